@@ -2,6 +2,7 @@
 //!
 //! Every command that prints a table can print the same as JSON.
 
+mod backup;
 mod bench;
 mod blob;
 mod cache;
@@ -16,11 +17,14 @@ mod export;
 mod failure;
 mod gc;
 mod import;
+mod new_cluster;
 mod node_config;
 mod output;
 mod policy;
+mod recover;
 #[cfg(test)]
 mod reference;
+mod restore;
 mod retention;
 mod scrub;
 mod serve;
@@ -116,6 +120,12 @@ enum Action {
     Export(export::Export),
     /// Check the images in such a directory, an OCI image layout, and push them
     Import(import::Import),
+    /// Copy everything that a running cluster has into a directory of backups
+    Backup(backup::Backup),
+    /// Give a new cluster everything that a backup has
+    Restore(restore::Restore),
+    /// Go on with the surviving nodes when a majority is gone for good
+    Recover(recover::Recover),
     /// Show, set and test the policy that says which images may run
     #[command(subcommand)]
     Policy(policy::Policy),
@@ -197,6 +207,9 @@ impl Cli {
             Action::WhoUses(who) => who.run(),
             Action::Export(export) => export.run(),
             Action::Import(import) => import.run(),
+            Action::Backup(backup) => backup.run(),
+            Action::Restore(restore) => restore.run(),
+            Action::Recover(recover) => recover.run(),
             Action::Policy(policy) => policy.run(),
             Action::Webhook(webhook) => webhook.run(),
             Action::NodeConfig(config) => config.run(),

@@ -4,5 +4,6 @@ pub mod bootstrap;
 pub mod directory;
 pub mod identity;
 pub mod peers;
+pub mod replacement;
 pub mod sealed;
 pub mod zones;

@@ -9,6 +9,7 @@ mod blob_list;
 mod error;
 mod index;
 mod manifest;
+mod new_blob;
 mod partial_blob;
 mod reader;
 #[cfg(test)]
@@ -19,8 +20,9 @@ pub use blob_list::BlobList;
 pub use error::LayoutError;
 pub use index::{Entry, Name};
 pub use manifest::{Blob, Manifest};
+pub use new_blob::NewBlob;
 pub use partial_blob::PartialBlob;
-pub use reader::Layout;
+pub use reader::{Layout, read_json};
 pub use writer::LayoutWriter;
 
 /// The file that makes a directory a layout, and the version that it states.

@@ -7,6 +7,7 @@
 // `println!` and `eprintln!` panic when nobody reads the output any more.
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
+mod backup;
 mod blobs;
 mod cli;
 mod cluster;
@@ -16,6 +17,7 @@ mod image_layout;
 mod kubernetes;
 mod proxy;
 mod reclaim;
+mod recovery;
 mod run;
 mod scrub;
 mod server;

@@ -61,6 +61,7 @@ pub fn run(config: Config, sources: &Sources) -> anyhow::Result<()> {
             Ended::Stopped => return Ok(()),
             Ended::Removed => end::prepare_to_join_again(&config)?,
             Ended::OtherKeys => end::forget_keys(&config)?,
+            Ended::Replaced(_) => {}
         }
     }
 }
@@ -144,6 +145,9 @@ async fn run_once(
     let other_keys = kubernetes::other_keys(config, kubernetes, &cluster.metadata)?;
     let (peers, confirmed) = (&cluster.peers, &startup.confirmed);
     let ended = end::wait(&mut signals, membership, &mut listeners, peers, confirmed, other_keys).await;
+    if let Ok(Ended::Replaced(replacement)) = &ended {
+        replacement.note(disk.data.path()).context("note that this node's cluster was replaced")?;
+    }
     if let (Ok(Ended::Stopped), Some(kubernetes)) = (&ended, kubernetes)
         && is_scaled_away(kubernetes).await
     {

@@ -240,6 +240,9 @@ impl Inner {
             | Command::SetRunning { .. }
             | Command::SetDue { .. }
             | Command::DeleteDue { .. }
+            | Command::HoldForBackup { .. }
+            | Command::EndBackup { .. }
+            | Command::SetRestoring { .. }
             | Command::Probe => {}
         }
     }

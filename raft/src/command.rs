@@ -8,16 +8,19 @@ use std::sync::OnceLock;
 use bytes::Bytes;
 
 use crate::digest::{Digest, PartitionId};
-use crate::id::{ClusterId, Generation, NodeId};
+use crate::id::{BackupId, ClusterId, Generation, NodeId};
 use crate::member::{Evidence, Member, MemberState};
 use crate::name::{Reference, RepoName, Tag};
 
 /// The highest feature level whose commands this version can apply. Level 5 has no command of its own: it brought
 /// policies that ask for labels of namespaces.
-pub const LEVEL: u32 = 6;
+pub const LEVEL: u32 = 7;
 
 /// The feature level that brought reclaiming, undo and retention.
 pub const RECLAIM_LEVEL: u32 = 6;
+
+/// The feature level that brought restoring, and backups that keep blobs from being reclaimed.
+pub const BACKUP_LEVEL: u32 = 7;
 
 /// The highest feature level whose commands this process can apply: [`LEVEL`], but in a debug build with
 /// `TROW_NEXT_LEVEL=1` one more. So upgrades can be tested before there is a next version.
@@ -93,6 +96,17 @@ pub struct Running {
     pub first_seen: u64,
     /// State time in milliseconds since which it has no users any more.
     pub gone_since: Option<u64>,
+}
+
+/// How far a restore is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestoreStep {
+    /// It is given up.
+    Cancel,
+    /// The blobs of the backup are being pushed.
+    Fill,
+    /// The node is about to begin the restored cluster. No other may, or there would be two.
+    Finish,
 }
 
 /// Every way the state can change.
@@ -202,6 +216,14 @@ pub enum Command {
     /// Deletes tags and untagged manifests whose notice is over, in this order. Each stays if it runs, or was pushed or
     /// pulled after the log index `planned`. Refused if the rules were changed after that.
     DeleteDue { references: Vec<(RepoName, Reference)>, planned: u64 },
+    /// Keeps all blobs from being reclaimed for the next [`BACKUP_HOLD`](crate::limits::BACKUP_HOLD). With `renew` it is
+    /// refused unless the backup's hold has lasted until now.
+    HoldForBackup { backup: BackupId, renew: bool },
+    /// Ends a backup's hold. Refused if it has not lasted until now.
+    EndBackup { backup: BackupId },
+    /// Takes a restore to its next step, for `node`. Meanwhile nothing is accepted that the backup would replace. Refused if
+    /// the cluster has images, or another member has taken the last step.
+    SetRestoring { node: NodeId, step: RestoreStep },
     /// Changes nothing. Belongs to the level after the last, see [`max_level`].
     Probe,
 }
@@ -212,6 +234,9 @@ impl Command {
     pub fn level(&self) -> u32 {
         match self {
             Command::Probe => LEVEL + 1,
+            Command::HoldForBackup { .. } | Command::EndBackup { .. } | Command::SetRestoring { .. } => {
+                BACKUP_LEVEL
+            }
             Command::Purge { .. }
             | Command::IndexUnused { .. }
             | Command::DeleteMany { .. }
@@ -295,4 +320,6 @@ pub enum Refusal {
     TooMany { limit: u64 },
     #[error("its current revision is {current}")]
     RevisionDiffers { current: u64 },
+    #[error("the cluster is being restored from a backup: wait until `trow restore` has ended")]
+    Restoring,
 }

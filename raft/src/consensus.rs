@@ -16,6 +16,7 @@ pub(crate) mod network;
 pub(crate) mod prefetch;
 pub(crate) mod snapshot;
 pub(crate) mod state_files;
+pub(crate) mod successor;
 pub(crate) mod too_old;
 pub(crate) mod types;
 pub(crate) mod wire;

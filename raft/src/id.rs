@@ -45,6 +45,8 @@ hex_id! {
     NodeId;
     /// A cluster's identity: a random number in the first command of the cluster.
     ClusterId;
+    /// A backup's identity: a random number.
+    BackupId;
 }
 
 /// The text is not 16 lower-case hex digits.

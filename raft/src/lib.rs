@@ -10,6 +10,7 @@
 //!
 //! Rules like C1 or H3 are explained in `docs/protocol.md`.
 
+pub mod backup;
 pub mod changes;
 pub mod codec;
 pub mod command;
@@ -34,7 +35,7 @@ pub mod state;
 pub use changes::{Changes, News, Touched};
 pub use command::{Applied, Command, Envelope, Outcome, Refusal};
 pub use digest::{Algorithm, Digest, PartitionId};
-pub use id::{ClusterId, Generation, NodeId};
+pub use id::{BackupId, ClusterId, Generation, NodeId};
 pub use level_rise::LevelRise;
 pub use member::{Evidence, Member, MemberState, Owner, Partition};
 pub use metadata::{

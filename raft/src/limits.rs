@@ -46,5 +46,9 @@ pub const SEALED_COUNT_MAX: u64 = 16;
 pub const SEALED_NAME_MAX: usize = 64;
 /// See [`SEALED_COUNT_MAX`].
 pub const SEALED_MAX: usize = 64 << 10;
+/// How long a backup keeps blobs from being reclaimed unless it renews its hold, in milliseconds of state time.
+pub const BACKUP_HOLD: u64 = 10 * 60 * 1000;
+/// Most backups at once.
+pub const BACKUPS_MAX: u64 = 64;
 /// Most voters. Further members are learners, which have the full state too.
 pub const VOTERS_MAX: usize = 5;

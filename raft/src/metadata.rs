@@ -35,6 +35,7 @@ mod scrub;
 mod service;
 mod settings;
 mod snapshot;
+mod successor;
 mod tasks;
 mod upkeep;
 
@@ -46,6 +47,7 @@ use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 
 pub use crate::consensus::network::{Connect, ConnectError};
+pub use crate::consensus::successor::SuccessorError;
 pub use crate::state::View;
 pub use error::{InitializeError, JoinError, OpenError, ProposeError, Unconfirmed};
 pub(crate) use liveness::Liveness;
@@ -54,6 +56,7 @@ pub use quorum::Leadership;
 pub use scrub::CHECKING_THREAD;
 pub use service::Service;
 pub use settings::{Annotate, Find, PeerId, Settings, Silence};
+pub use successor::LogEnd;
 
 use crate::changes::Changes;
 use crate::command::{Applied, Command};

@@ -80,6 +80,8 @@ variants! {
     H9AboveLevel = "h9-above-level",
     /// H10: a retry is applied again.
     H10NoOutcomeTable = "h10-no-outcome-table",
+    /// H13: a backup takes the state on disk, which lacks what was acknowledged since the last checkpoint.
+    H13BackupMissesWrites = "h13-backup-misses-writes",
 }
 
 /// At most one wrong rule in force; [`Planted::NONE`] in every release.

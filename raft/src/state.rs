@@ -10,6 +10,7 @@
 //! - **Invariant:** a batch is applied as a whole or not at all, together with its log position.
 
 mod apply;
+pub(crate) mod backup;
 mod branch_cache;
 pub(crate) mod check;
 mod error;
@@ -19,12 +20,14 @@ mod file;
 pub(crate) mod fuzzing;
 mod hash;
 mod import;
+mod incoming;
 mod key;
 mod overlay;
 mod pending;
 pub(crate) mod prefetch;
 mod row;
 mod rows;
+pub(crate) mod successor;
 #[cfg(test)]
 mod tests;
 mod valid;
@@ -39,7 +42,8 @@ use bytes::Bytes;
 
 pub use error::StateError;
 pub(crate) use export::FORMAT;
-pub(crate) use import::{Import, ImportError};
+pub(crate) use import::Import;
+pub(crate) use incoming::ImportError;
 pub use row::{
     BlobRow, DeletedManifest, Ending, FormerTag, LinkRow, ManifestRow, Moment, PolicyRow, SealedRow, TagMove,
     TagRow,

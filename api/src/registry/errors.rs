@@ -85,6 +85,7 @@ impl From<Refusal> for Error {
                 Error::new(Problem::SizeInvalid, "the blob is known with another size")
                     .detail(json!({ "known": known }))
             }
+            Refusal::Restoring => Error::new(Problem::Unavailable, refusal.to_string()),
             // The other refusals are about the cluster, and a client can only try again.
             other => {
                 tracing::warn!(refusal = %other, "the state refused a change and the client was told to try again; nothing to do unless it repeats");

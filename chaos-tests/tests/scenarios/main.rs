@@ -6,6 +6,7 @@
 mod admission;
 mod air_gap;
 mod at_once;
+mod backup;
 mod bench;
 mod client;
 mod clients;
@@ -31,6 +32,7 @@ mod power_cut;
 mod pull_survives;
 mod pull_through;
 mod reclaim;
+mod recover;
 mod released;
 mod rolling;
 mod scrub;

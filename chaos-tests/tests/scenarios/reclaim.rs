@@ -1,6 +1,6 @@
 //! Deleting, undo, retention and reclaiming, by the commands that people type.
 
 mod retention;
-mod site;
+pub mod site;
 mod space;
 mod undo;

@@ -3,7 +3,7 @@
 mod archive;
 mod opened;
 mod record;
-mod review;
+pub mod review;
 mod signed;
 mod upgraded;
 mod write;

@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use clap::Args;
-use futures::StreamExt as _;
-use reqwest::{Method, RequestBuilder, StatusCode, Url};
+use reqwest::{Body, Method, RequestBuilder, Response, StatusCode, Url};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
@@ -186,25 +185,60 @@ impl Client {
         question: &impl Serialize,
         mut on_line: impl FnMut(T),
     ) -> Result<(), ClientError> {
-        let no_server = |error| self.no_server(&error);
-        let silent = |_| ClientError::NoServer {
-            url: self.base.to_string(),
-            why: "it has stopped answering".to_owned(),
-        };
-        let request = self.request(Method::POST, path).json(question).timeout(STREAM_MAX);
-        let reply = timeout(SILENCE, request.send()).await.map_err(silent)?.map_err(no_server)?;
-        let status = reply.status();
-        if !status.is_success() {
-            return Err(self.refusal(status, &reply.bytes().await.map_err(no_server)?));
-        }
-        let (mut pieces, mut unread) = (reply.bytes_stream(), BytesMut::new());
-        while let Some(piece) = timeout(SILENCE, pieces.next()).await.map_err(silent)? {
-            unread.extend_from_slice(&piece.map_err(no_server)?);
+        let mut reply = self.begin_stream(self.request(Method::POST, path).json(question)).await?;
+        let mut unread = BytesMut::new();
+        while let Some(piece) = self.in_time(reply.chunk()).await? {
+            unread.extend_from_slice(&piece);
             while let Some(end) = unread.iter().position(|byte| *byte == b'\n') {
                 on_line(serde_json::from_slice(&unread.split_to(end + 1)).map_err(not_understood)?);
             }
         }
         Ok(())
+    }
+
+    /// Sends `body` to `path` of the admin API, and waits for the answer however long the work takes.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn send_and_wait<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: Body,
+    ) -> Result<T, ClientError> {
+        self.answer(self.request(method, path).body(body).timeout(STREAM_MAX)).await
+    }
+
+    /// Gets `path` of the admin API, and gives the answer to `on_piece` as it comes.
+    ///
+    /// # Errors
+    /// See [`ClientError`], or `on_piece` failed. A server that sends nothing for [`SILENCE`] counts as gone.
+    pub async fn download(
+        &self,
+        path: &str,
+        mut on_piece: impl FnMut(&[u8]) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let mut reply = self.begin_stream(self.request(Method::GET, path)).await?;
+        while let Some(piece) = self.in_time(reply.chunk()).await? {
+            on_piece(&piece)?;
+        }
+        Ok(())
+    }
+
+    async fn begin_stream(&self, request: RequestBuilder) -> Result<Response, ClientError> {
+        let reply = self.in_time(request.timeout(STREAM_MAX).send()).await?;
+        match reply.status() {
+            status if status.is_success() => Ok(reply),
+            status => Err(self.refusal(status, &self.in_time(reply.bytes()).await?)),
+        }
+    }
+
+    async fn in_time<T>(&self, step: impl Future<Output = reqwest::Result<T>>) -> Result<T, ClientError> {
+        timeout(SILENCE, step).await.map_err(|_| self.silent())?.map_err(|error| self.no_server(&error))
+    }
+
+    fn silent(&self) -> ClientError {
+        ClientError::NoServer { url: self.base.to_string(), why: "it has stopped answering".to_owned() }
     }
 
     fn request(&self, method: Method, path: &str) -> RequestBuilder {

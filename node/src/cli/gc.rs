@@ -84,6 +84,7 @@ fn run(common: &Common, dry_run: bool, now: bool) -> Result<(), Failure> {
 fn status(gc: &GcDocument) -> String {
     let (report, grace) = (&gc.report, human_duration(gc.grace_ms));
     let when = match (gc.begins_in_ms, gc.interval_ms) {
+        _ if gc.backups > 0 => "a backup is running: no blob goes before it has ended".to_owned(),
         (None, _) => {
             format!("reclaiming begins {grace} after the upgrade is finished, see `trow cluster upgrade`")
         }

@@ -1,13 +1,16 @@
-//! What `trow export` and `trow import` share: the contents of a repository, progress bars, and the report.
+//! What export, import, backup and restore share: the contents of a repository, progress bars, and the report.
 
 pub mod contents;
 pub mod progress;
 pub mod report;
 
+use std::sync::Arc;
+
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::failure::Failure;
-use crate::image_layout::LayoutError;
+use crate::backup::BackupError;
+use crate::image_layout::{Blob, LayoutError, LayoutWriter, PartialBlob};
 
 /// How many requests or files are worked on at once.
 const AT_ONCE: usize = 4;
@@ -25,6 +28,29 @@ pub async fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 
     tokio::task::spawn_blocking(work).await.expect("a panic ends the process")
 }
 
+/// Brings a file into the layout, and returns how many bytes that took. None if the layout had it. `fetch_rest` adds what it
+/// still lacks.
+pub async fn download_file(
+    writer: &Arc<LayoutWriter>,
+    blob: Blob,
+    mut fetch_rest: impl AsyncFnMut(&mut PartialBlob) -> Result<(), Failure>,
+) -> Result<Option<u64>, Failure> {
+    loop {
+        let writer = Arc::clone(writer);
+        let Some(mut partial) = in_background(move || writer.begin(blob)).await? else { return Ok(None) };
+        let kept = partial.written();
+        if partial.needs_more() {
+            fetch_rest(&mut partial).await?;
+        }
+        match in_background(move || partial.finish()).await {
+            Ok(()) => return Ok(Some(blob.size - kept)),
+            // What an earlier run left may have been wrong. It is gone now, so this happens once.
+            Err(LayoutError::Damaged(..)) if kept > 0 => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+}
+
 /// Adds to a failure in which state it leaves things.
 pub fn with_outcome(outcome: &str) -> impl Fn(Failure) -> Failure {
     move |failure| match failure {
@@ -36,6 +62,12 @@ pub fn with_outcome(outcome: &str) -> impl Fn(Failure) -> Failure {
 
 impl From<LayoutError> for Failure {
     fn from(error: LayoutError) -> Self {
+        Failure::Failed(error.to_string())
+    }
+}
+
+impl From<BackupError> for Failure {
+    fn from(error: BackupError) -> Self {
         Failure::Failed(error.to_string())
     }
 }

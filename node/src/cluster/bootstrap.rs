@@ -204,7 +204,8 @@ impl Candidate<'_> {
         let (answers, failures) = discovery::hello_all(self.peers).await;
         let own = OwnState {
             id: self.peers.id(),
-            expect: self.settings.expect,
+            // A node that has a cluster waits for its state, also one that once founded a cluster alone.
+            expect: self.settings.expect.filter(|_| self.commitment.joined.is_none()),
             ever_member: self.metadata.has_log(),
             committed: self.commitment.founders(),
             planted: self.settings.planted,
@@ -357,6 +358,23 @@ fn name_taken(name: &str) -> String {
         "a member of the cluster is called {name} already. If this node replaces it, it takes its place once that has been \
          silent for a few seconds; if not, start this node with another --name"
     )
+}
+
+/// The cluster that has admitted `node`, whether or not its state has come.
+///
+/// # Errors
+/// The node's promises cannot be read.
+pub fn joined(data_dir: &Path, node: NodeId) -> Result<Option<ClusterId>, CommitmentError> {
+    Ok(Commitment::load(data_dir, node)?.joined.map(|joined| joined.cluster))
+}
+
+/// Replaces the promises of `node`: it is a member of `cluster`, and founds no other.
+///
+/// # Errors
+/// That may not be on disk.
+pub fn belong_to(data_dir: &Path, node: NodeId, cluster: ClusterId) -> io::Result<()> {
+    let joined = Some(Joined { cluster, members: Vec::new() });
+    Commitment { node, set: Vec::new(), joined }.save(data_dir).map_err(io::Error::other)
 }
 
 /// Deletes this node's identity: its key, its promises, and all of `consensus`, the directory of log and state. The blobs

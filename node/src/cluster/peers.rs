@@ -53,6 +53,7 @@ pub use traffic::{Direction, Kind, Traffic};
 
 use crate::cluster::directory::ClusterDir;
 use crate::cluster::identity::Identity;
+use crate::cluster::replacement::Replacement;
 
 /// The settings of [`Peers`].
 pub struct PeerSettings {
@@ -106,6 +107,7 @@ impl Peers {
         let local = Arc::new(LocalNode {
             table: table::Table::new(settings.me.id, settings.dial),
             cluster: ArcSwap::from_pointee(settings.cluster),
+            replaced: watch::Sender::new(None),
             me: settings.me,
             cluster_dir: settings.cluster_dir,
             tls,
@@ -208,6 +210,16 @@ impl Peers {
     /// [`crate::cluster::bootstrap::forget`] and a new start.
     pub fn removed(&self) -> watch::Receiver<bool> {
         self.0.removed.subscribe()
+    }
+
+    /// Has a value once this node's cluster was replaced by another one.
+    pub fn replaced(&self) -> watch::Receiver<Option<Replacement>> {
+        self.0.local.replaced.subscribe()
+    }
+
+    /// Says that this node itself has replaced its cluster.
+    pub fn set_replaced(&self, replacement: Replacement) {
+        self.0.local.learn(replacement);
     }
 
     /// Stops polling, renewing, dialling and answering.

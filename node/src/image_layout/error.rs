@@ -36,11 +36,13 @@ pub enum LayoutError {
 }
 
 impl LayoutError {
-    pub(super) fn disk(path: &Path) -> impl Fn(io::Error) -> Self {
+    /// Makes the error for what the disk says about `path`.
+    pub fn disk(path: &Path) -> impl Fn(io::Error) -> Self {
         move |error| LayoutError::Disk(path.to_owned(), error)
     }
 
-    pub(super) fn invalid(path: &Path, why: impl Display) -> Self {
+    /// The error for a file of the wrong format.
+    pub fn invalid(path: &Path, why: impl Display) -> Self {
         LayoutError::Invalid(path.to_owned(), why.to_string())
     }
 }

@@ -55,10 +55,14 @@ pub struct Name {
 impl Entry {
     /// The entry for a manifest of `repo`.
     pub fn new(repo: &RepoName, tag: Option<&Tag>, manifest: &Manifest) -> Self {
+        Entry::of(repo, tag, &manifest.media_type, manifest.file)
+    }
+
+    /// The same for a manifest that was not read.
+    pub fn of(repo: &RepoName, tag: Option<&Tag>, media_type: &str, Blob { digest, size }: Blob) -> Self {
         let mut annotations = BTreeMap::from([(REPOSITORY.to_owned(), repo.to_string())]);
         annotations.extend(tag.map(|tag| (REF_NAME.to_owned(), format!("{repo}:{tag}"))));
-        let Blob { digest, size } = manifest.file;
-        Entry { media_type: manifest.media_type.clone(), digest, size, annotations, other_fields: Map::new() }
+        Entry { media_type: media_type.to_owned(), digest, size, annotations, other_fields: Map::new() }
     }
 
     /// The file of its manifest.

@@ -6,7 +6,7 @@ use trow_api::registry::manifest::parse::{Parsed, parse};
 use trow_raft::Digest;
 
 /// A file of a layout as a descriptor names it. It may be a manifest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub struct Blob {
     /// Its digest.
     pub digest: Digest,

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::reader::hash;
 use super::{Blob, LayoutError};
@@ -64,8 +64,14 @@ impl PartialBlob {
             let why = format!("{} bytes with the digest {} arrived for it", found.size, found.digest);
             return Err(LayoutError::Damaged(self.target, why));
         }
-        self.file.sync_all().map_err(&disk)?;
-        self.target.parent().map_or(Ok(()), fs::create_dir_all).map_err(&disk)?;
-        fs::rename(&self.path, &self.target).map_err(&disk)
+        put_in_place(&self.file, &self.path, &self.target)
     }
+}
+
+/// Gives the complete `file` at `path` its name, once its bytes are on the disk.
+pub(super) fn put_in_place(file: &File, path: &Path, target: &Path) -> Result<(), LayoutError> {
+    let disk = LayoutError::disk(path);
+    file.sync_all().map_err(&disk)?;
+    target.parent().map_or(Ok(()), fs::create_dir_all).map_err(&disk)?;
+    fs::rename(path, target).map_err(&disk)
 }

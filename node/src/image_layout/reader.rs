@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
-use trow_raft::Digest;
 use trow_raft::limits::MANIFEST_MAX;
+use trow_raft::{Algorithm, Digest};
 
 use super::index::Index;
 use super::{
@@ -30,12 +30,46 @@ impl Layout {
     /// # Errors
     /// There is none, or it is unfinished or of another version.
     pub fn open(dir: &Path) -> Result<Self, LayoutError> {
-        if dir.join(UNFINISHED).exists() {
+        let layout = Layout::at(dir);
+        if layout.is_unfinished() {
             return Err(LayoutError::Unfinished(dir.to_owned()));
         }
-        let layout = Layout { dir: dir.to_owned() };
         layout.check_version()?;
         Ok(layout)
+    }
+
+    /// The layout in `dir`, for a reader that does not go by its index.
+    pub fn at(dir: &Path) -> Self {
+        Layout { dir: dir.to_owned() }
+    }
+
+    /// Whether its writer was cut off, or is still at work.
+    pub fn is_unfinished(&self) -> bool {
+        self.dir.join(UNFINISHED).exists()
+    }
+
+    /// The digests that it has files for.
+    ///
+    /// # Errors
+    /// The disk refuses.
+    pub fn digests(&self) -> Result<Vec<Digest>, LayoutError> {
+        let mut digests = Vec::new();
+        for algorithm in [Algorithm::Sha256, Algorithm::Sha512].map(Algorithm::as_str) {
+            let dir = self.dir.join("blobs").join(algorithm);
+            if !dir.is_dir() {
+                continue;
+            }
+            for file in dir.read_dir().map_err(LayoutError::disk(&dir))? {
+                let name = file.map_err(LayoutError::disk(&dir))?.file_name();
+                digests.extend(format!("{algorithm}:{}", name.display()).parse::<Digest>());
+            }
+        }
+        Ok(digests)
+    }
+
+    /// Whether there is a file of the right size for `blob`. It is not read.
+    pub fn has(&self, blob: Blob) -> bool {
+        self.path(&blob.digest).metadata().is_ok_and(|found| found.is_file() && found.len() == blob.size)
     }
 
     pub(super) fn check_version(&self) -> Result<(), LayoutError> {
@@ -139,6 +173,10 @@ pub(super) fn open_file(path: &Path) -> Result<(File, u64), LayoutError> {
     Ok((File::open(path).map_err(LayoutError::disk(path))?, found.len()))
 }
 
-fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, LayoutError> {
+/// Reads a file of JSON.
+///
+/// # Errors
+/// It is missing or not valid.
+pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, LayoutError> {
     serde_json::from_reader(BufReader::new(open_file(path)?.0)).map_err(|why| LayoutError::invalid(path, why))
 }

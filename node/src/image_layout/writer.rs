@@ -8,8 +8,8 @@ use serde_json::json;
 use trow_raft::disk::atomic_file;
 
 use super::{
-    Blob, BlobList, Entry, INDEX, LEFT_OUT, Layout, LayoutError, MARKER, Name, PartialBlob, UNFINISHED,
-    VERSION, index,
+    Blob, BlobList, Entry, INDEX, LEFT_OUT, Layout, LayoutError, MARKER, Name, NewBlob, PartialBlob,
+    UNFINISHED, VERSION, index,
 };
 
 /// The only writer of a layout. Until [`Self::finish`] the layout is marked as unfinished.
@@ -69,6 +69,36 @@ impl LayoutWriter {
         }
     }
 
+    /// Begins a blob whose digest is not known yet.
+    ///
+    /// # Errors
+    /// The disk refuses.
+    pub fn begin_new(&self) -> Result<NewBlob, LayoutError> {
+        NewBlob::create(self.layout.clone())
+    }
+
+    /// Adds a blob that is in memory, unless the layout has it with the right bytes.
+    ///
+    /// # Errors
+    /// The disk refuses.
+    pub fn add(&self, blob: Blob, bytes: &[u8]) -> Result<(), LayoutError> {
+        // What an earlier writer left of it is not worth going on with.
+        let _ = fs::remove_file(self.layout.dir.join(UNFINISHED).join(blob.digest.hex()));
+        let Some(mut partial) = self.begin(blob)? else { return Ok(()) };
+        partial.append(bytes)?;
+        partial.finish()
+    }
+
+    /// Makes the names of all finished blobs durable.
+    ///
+    /// # Errors
+    /// The disk refuses.
+    pub fn sync(&self) -> Result<(), LayoutError> {
+        let synced =
+            sync_with_children(&self.layout.dir.join("blobs")).and_then(|()| self.locked_dir.sync_all());
+        synced.map_err(LayoutError::disk(&self.layout.dir))
+    }
+
     /// The entries that the layout had when it was opened.
     pub fn earlier_entries(&self) -> &[(Name, Entry)] {
         &self.earlier_entries
@@ -81,7 +111,7 @@ impl LayoutWriter {
     pub fn finish(&self, entries: &[Entry], left_out: BlobList) -> Result<(), LayoutError> {
         let dir = &self.layout.dir;
         let disk = LayoutError::disk(dir);
-        sync_with_children(&dir.join("blobs")).map_err(&disk)?;
+        self.sync()?;
         let left_out = self.earlier_left_out.0.clone().into_iter().chain(left_out.0);
         let left_out = BlobList(left_out.filter(|(digest, _)| !self.layout.path(digest).exists()).collect());
         if left_out.0.is_empty() {

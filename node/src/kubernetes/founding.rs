@@ -46,6 +46,24 @@ impl Founding {
         self.0.held_up.load().as_deref().cloned()
     }
 
+    /// Removes the entry by which this node was refused, for a restore. One that new founders wrote since then stays.
+    ///
+    /// # Errors
+    /// The API refuses, or does not answer.
+    pub async fn allow_again(&self) -> Result<(), ApiError> {
+        let Some(refused_by) = self.0.held_up.load_full() else { return Ok(()) };
+        let Some(found) = self.secret().read().await? else { return Ok(()) };
+        let mut data = found.data.clone().unwrap_or_default();
+        let birth = data.remove(BIRTH).map(|nodes| String::from_utf8_lossy(&nodes.0).into_owned());
+        if birth.is_some_and(|nodes| *refused_by == self.why_not(&nodes)) {
+            self.secret().write(Some(found), data).await?;
+            tracing::warn!(
+                "a restore has removed the record of the earlier cluster from the Secret: these nodes found a new one"
+            );
+        }
+        Ok(())
+    }
+
     fn secret(&self) -> ClusterSecret {
         ClusterSecret(self.0.clone())
     }
@@ -55,14 +73,18 @@ impl Founding {
             self.0.held_up.store(None);
             return Ok(());
         };
-        let (secret, namespace) = (self.0.names.secret(), &self.0.names.namespace);
-        let why = format!(
-            "a cluster was founded here before, by the nodes {nodes}, and none of its members answers: start the Pods that have \
-             their volumes. Only if all of its data is gone for good, allow a new one: kubectl -n {namespace} patch secret {secret} \
-             --type=json -p '[{{\"op\":\"remove\",\"path\":\"/data/{BIRTH}\"}}]'"
-        );
+        let why = self.why_not(nodes);
         self.0.held_up.store(Some(why.clone().into()));
         Err(Denied::ForGood(why))
+    }
+
+    fn why_not(&self, nodes: &str) -> String {
+        let (secret, namespace) = (self.0.names.secret(), &self.0.names.namespace);
+        format!(
+            "a cluster was founded here before, by the nodes {nodes}, and none of its members answers: start the Pods that have \
+             their volumes. Only if all of its data is gone for good, run `trow restore`, or allow an empty one: kubectl -n \
+             {namespace} patch secret {secret} --type=json -p '[{{\"op\":\"remove\",\"path\":\"/data/{BIRTH}\"}}]'"
+        )
     }
 }
 

@@ -22,6 +22,8 @@ use crate::cluster::directory::{self, ClusterFiles};
 pub(super) const BIRTH: &str = "birth";
 /// How often the leader looks whether the Secret is complete.
 const LOOK: Duration = Duration::from_secs(30);
+/// How often a node looks whether it leads.
+const LEADS: Duration = Duration::from_secs(1);
 /// How often a node without a cluster looks whether the Secret has other keys.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
 /// How long a node that starts waits for the administrator's present token.
@@ -39,10 +41,19 @@ enum Correction {
     Foreign,
 }
 
+/// The entry [`BIRTH`] as a member would write it.
+enum Birth {
+    /// The founders are not known any more, and an entry that is there stays.
+    IfMissing(String),
+    /// The node that began the cluster by a recovery or a restore. It takes the place of the old cluster's founders.
+    Replacing(String),
+}
+
 /// Compares what was found with what a member knows. `copy` is its cluster directory, or none if nodes get that in another way.
-fn correction(found: Option<&Data>, copy: Option<&ClusterFiles>, birth: &str) -> Correction {
+fn correction(found: Option<&Data>, copy: Option<&ClusterFiles>, birth: &Birth) -> Correction {
+    let (Birth::IfMissing(nodes) | Birth::Replacing(nodes)) = birth;
     let mut all = copy.map(entries).unwrap_or_default();
-    all.insert(BIRTH.to_owned(), ByteString(birth.into()));
+    all.insert(BIRTH.to_owned(), ByteString(nodes.as_str().into()));
     let Some(found) = found else { return Correction::Write(all) };
     let same =
         |name: &str| found.get(name).is_none_or(|there| all.get(name).is_none_or(|ours| ours == there));
@@ -51,6 +62,9 @@ fn correction(found: Option<&Data>, copy: Option<&ClusterFiles>, birth: &str) ->
         return if found.contains_key(BIRTH) { Correction::Foreign } else { Correction::Write(all) };
     }
     all.extend(found.clone());
+    if let Birth::Replacing(_) = birth {
+        all.insert(BIRTH.to_owned(), ByteString(nodes.as_str().into()));
+    }
     if all == *found { Correction::Nothing } else { Correction::Write(all) }
 }
 
@@ -164,10 +178,11 @@ impl ClusterSecret {
     pub async fn keep(self, metadata: Metadata, copy: Option<ClusterFiles>) {
         let mut trouble = Trouble::default();
         loop {
-            if leads(&metadata) {
-                let kept = self.put_back(&metadata, copy.as_ref()).await;
-                trouble.note("keep the cluster's Secret", &kept);
+            while !leads(&metadata) {
+                sleep(LEADS).await;
             }
+            let kept = self.put_back(&metadata, copy.as_ref()).await;
+            trouble.note("keep the cluster's Secret", &kept);
             sleep(LOOK).await;
         }
     }
@@ -182,7 +197,11 @@ impl ClusterSecret {
             return Ok(());
         }
         // Any entry keeps a new cluster from being founded.
-        let birth = founding::text(&members.iter().map(|member| member.id).collect());
+        let founder = metadata.local().founder().map_err(|error| error.to_string())?;
+        let birth = match founder {
+            Some(founder) => Birth::Replacing(founding::text(&[founder].into())),
+            None => Birth::IfMissing(founding::text(&members.iter().map(|member| member.id).collect())),
+        };
         let found = self.read().await.map_err(|error| error.to_string())?;
         let shown = self.0.names.shown_secret();
         match correction(
@@ -207,6 +226,18 @@ impl ClusterSecret {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn correction(found: Option<&Data>, copy: Option<&ClusterFiles>, birth: &str) -> Correction {
+        super::correction(found, copy, &Birth::IfMissing(birth.to_owned()))
+    }
+
+    #[test]
+    fn the_founder_of_a_recovered_cluster_replaces_those_of_the_old_one() {
+        let (old, birth) = (written(correction(None, None, "1,2,3")), Birth::Replacing("2".to_owned()));
+        let new = written(super::correction(Some(&old), None, &birth));
+        assert_eq!(new[BIRTH].0, b"2");
+        assert_eq!(super::correction(Some(&new), None, &birth), Correction::Nothing);
+    }
 
     fn written(correction: Correction) -> Data {
         let Correction::Write(data) = correction else { panic!("{correction:?}") };

@@ -134,6 +134,9 @@ async fn blobs(steps: &Steps, before: u64, reclaimed: &mut Reclaimed) -> Result<
 type DueBlobs = (Vec<(Digest, u64)>, Option<Position>);
 
 fn due_blobs(view: &View, from: &Position, before: u64) -> Result<DueBlobs, StateError> {
+    if !view.backups()?.is_empty() {
+        return Ok((Vec::new(), None));
+    }
     let (page, mut due) = (view.unlinked_blobs(from)?, Vec::new());
     for blob in page.items {
         if blob.since > before {

@@ -20,6 +20,7 @@ use super::{kubernetes, ready, wiring};
 use crate::blobs::peers::PeerBlobs;
 use crate::kubernetes::Kubernetes;
 use crate::proxy::warm::Warmer;
+use crate::recovery::restore::Restore;
 use crate::scrub;
 use crate::server::admin::{self, Admin};
 use crate::server::listener::{self, Limits};
@@ -58,6 +59,11 @@ pub(super) fn router(
         explainer: content.explainer.clone(),
         policy_origin: kubernetes::policy_origin(kubernetes),
         stateful_set: kubernetes::stateful_set(kubernetes),
+        survivors: content.survivors.clone(),
+        restore: Restore {
+            founder: content.survivors.founder.clone(),
+            allow_founding: kubernetes::allow_founding(kubernetes),
+        },
     };
     trow_api::router(Api {
         metadata: cluster.metadata.clone(),

@@ -31,7 +31,7 @@ pub(super) async fn open(
         me: me.clone(),
         join: config.cluster.join.clone(),
         dial: config.cluster.dial.clone(),
-        cluster: None,
+        cluster: bootstrap::joined(disk.data.path(), disk.identity.id())?,
     })?;
     let metadata = Metadata::open(trow_raft::Settings {
         id: disk.identity.id(),
@@ -50,6 +50,10 @@ pub(super) async fn open(
         find: discovery::find(&peers),
     })
     .await?;
+    // Before any peer is answered: it may be one of another cluster that has the same members.
+    if let Some(cluster) = metadata.local().cluster()? {
+        peers.set_cluster(cluster);
+    }
     Ok(Cluster { peers, metadata })
 }
 

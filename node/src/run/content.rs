@@ -22,6 +22,8 @@ use crate::proxy::eviction::Evictor;
 use crate::proxy::expiry;
 use crate::proxy::upstream::Registries;
 use crate::reclaim;
+use crate::recovery::Founder;
+use crate::recovery::survivors::Survivors;
 use crate::scrub::Scrub;
 use crate::scrub::state::StateScrub;
 
@@ -42,6 +44,8 @@ pub(super) struct Content {
     pub reclaim: reclaim::Settings,
     /// Looks for damage in what this node keeps.
     pub scrub: Scrub,
+    /// Recovers from the loss of a majority.
+    pub survivors: Survivors,
 }
 
 /// The parts that fetch and delete blobs in the background, from [`Upkeep::start`] on.
@@ -68,6 +72,10 @@ pub(super) fn build(
     let others = wiring::others(&peer_blobs);
     let state_scrub =
         StateScrub::open(&disk.data.path().join("raft"), metadata.clone(), store.clone(), peer_blobs.clone());
+    let peers = cluster.peers.clone();
+    let founder =
+        Founder::new(metadata.clone(), disk.data.path().to_owned(), move |new| peers.set_replaced(new));
+    let survivors = Survivors { founder, peers: peer_blobs.clone(), store: store.clone() };
     let secret = disk.cluster_dir.derive("uploads");
     let blobs = ClusterBlobs::new(
         me.id,
@@ -110,6 +118,7 @@ pub(super) fn build(
             status,
             explainer,
             scrub,
+            survivors,
             reclaim: settings::reclaim(config),
         },
         Upkeep { repair, removal, evictor },

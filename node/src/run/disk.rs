@@ -32,6 +32,7 @@ pub(super) struct OnDisk {
 /// node that joins nobody: the others would not accept a new one. In Kubernetes it comes from a Secret, which may take a while.
 pub(super) async fn open(config: &Config, kubernetes: Option<&Kubernetes>) -> anyhow::Result<OnDisk> {
     let data = DataDir::open(&config.data_dir)?;
+    super::end::enter_new_cluster(config, &data)?;
     if let Some(secret) = kubernetes.cloned().map(ClusterSecret) {
         provide_cluster_dir(&secret, &config.cluster.dir, config.ops_listen).await?;
         if config.has_own_cluster_dir() {

@@ -1,7 +1,7 @@
 //! Why a run ends, and what comes after it.
 //!
-//! A run ends when it is told to, when this node was removed from its cluster, and when a part ends that must not. A
-//! removed node runs again only under a new id, and only if it has nodes to join.
+//! A run ends when it is told to, when this node was removed from its cluster or that was replaced, and when a part ends
+//! that must not. A removed node runs again only under a new id, and only if it has nodes to join.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -14,7 +14,9 @@ use trow_raft::ClusterId;
 
 use crate::cluster::bootstrap::{self, BootstrapError};
 use crate::cluster::directory;
+use crate::cluster::identity::Identity;
 use crate::cluster::peers::Peers;
+use crate::cluster::replacement::{self, Replacement, Role};
 use crate::config::Config;
 use crate::run::data_dir::DataDir;
 
@@ -26,6 +28,8 @@ pub(super) enum Ended {
     Removed,
     /// The node had no cluster yet, and the keys by which it would find one are others now.
     OtherKeys,
+    /// A recovery or a restore has replaced the node's cluster.
+    Replaced(Replacement),
 }
 
 /// The signals that tell a node to end, caught from the moment that this is made.
@@ -74,7 +78,8 @@ pub(super) async fn wait(
     confirmed: &AtomicBool,
     mut other_keys: BoxFuture<'static, ()>,
 ) -> anyhow::Result<Ended> {
-    let mut removed = peers.removed();
+    let (mut removed, mut replaced) = (peers.removed(), peers.replaced());
+    replaced.mark_changed();
     let mut is_member = false;
     loop {
         tokio::select! {
@@ -90,6 +95,9 @@ pub(super) async fn wait(
             },
             () = &mut other_keys, if !is_member => return Ok(Ended::OtherKeys),
             _ = removed.wait_for(|removed| *removed) => return after_removal(confirmed),
+            Ok(()) = replaced.changed() => if let Some(replacement) = *replaced.borrow() {
+                return Ok(Ended::Replaced(replacement));
+            },
             served = &mut *listeners => return match served {
                 Ok(Ok(())) => Err(anyhow::anyhow!("the client listener ended")),
                 Ok(Err(error)) => Err(error),
@@ -123,6 +131,28 @@ pub(super) fn prepare_to_join_again(config: &Config) -> anyhow::Result<()> {
     tracing::info!("this node was removed from its cluster: it joins again under a new id, with its blobs");
     let data = DataDir::open(&config.data_dir)?;
     bootstrap::forget(data.path(), &data.path().join("raft")).context("delete the old identity")
+}
+
+/// Before a run: if the node's cluster was replaced, makes the data directory one of the new cluster.
+pub(super) fn enter_new_cluster(config: &Config, data: &DataDir) -> anyhow::Result<()> {
+    let dir = data.path();
+    if let Some(noted) = Replacement::noted(dir).context("read replaced.json in the data directory")? {
+        let cluster = noted.cluster;
+        match noted.role {
+            Role::Lost if config.cluster.join.is_empty() => anyhow::bail!(
+                "this node's cluster was replaced by the cluster {cluster}, which goes on without it: start it with --join to \
+                 join that one under a new id, with its blobs"
+            ),
+            Role::Lost => {
+                tracing::warn!(%cluster, "this node's cluster was replaced by one that goes on without it: it joins that one under a new id, with its blobs; changes that only this node knew are lost, and its old metadata stays in raft.before until you delete that")
+            }
+            Role::Founder | Role::Member => {
+                tracing::info!(%cluster, "this node goes on in the cluster that replaces its old one; raft.before in the data directory can be deleted once that is healthy")
+            }
+        }
+        noted.carry_out(dir, Identity::open(dir)?.id()).context("change over to the new cluster")?;
+    }
+    replacement::discard_next(dir).context("delete what an unfinished recovery or restore left")
 }
 
 /// Forgets the keys of a node that never was in a cluster, and what it promised to others that have them. The next run gets the

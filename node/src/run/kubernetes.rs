@@ -18,6 +18,7 @@ use crate::kubernetes::{
     WebhookSources, WorkloadWatch, finish_leaving, watch_spread,
 };
 use crate::reclaim::running::ListWorkloads;
+use crate::recovery::restore::AllowFounding;
 use crate::server::admin::StatefulSet;
 use crate::server::admin::policy::{AskOrigin, Origin};
 use crate::server::webhook_tls::Trust;
@@ -99,6 +100,20 @@ pub(super) fn policy_origin(kubernetes: Option<&Kubernetes>) -> AskOrigin {
             match kubernetes {
                 Some(kubernetes) => PolicyObject(kubernetes).origin().await,
                 None => Origin::Commands,
+            }
+        })
+    })
+}
+
+/// Takes the record of an earlier cluster out of the Secret, if that keeps this node from founding one.
+pub(super) fn allow_founding(kubernetes: Option<&Kubernetes>) -> AllowFounding {
+    let kubernetes = kubernetes.cloned();
+    Arc::new(move || {
+        let founding = kubernetes.clone().map(Founding);
+        Box::pin(async move {
+            match founding {
+                Some(founding) => founding.allow_again().await.map_err(|error| error.to_string()),
+                None => Ok(()),
             }
         })
     })

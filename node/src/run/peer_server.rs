@@ -24,7 +24,8 @@ pub(super) fn start(listener: TcpListener, cluster: &Cluster, content: &Content)
     poll::start(peers, metadata, content.status.clone());
     let raft = tonic::service::Routes::new(metadata.service());
     let blobs = content.blobs.peer_router().merge(content.cache.peer_router());
-    let blobs = blobs.merge(scrub::peers::router(content.scrub.clone()));
+    let blobs =
+        blobs.merge(scrub::peers::router(content.scrub.clone())).merge(content.survivors.peer_router());
     let routes = PeerRoutes { raft, blobs };
     let closing = CancellationToken::new();
     let task = tokio::spawn(listener::serve(listener, peers.clone(), routes, closing.clone()));

@@ -3,6 +3,7 @@
 //! All of them need the admin token. Without it every path is 401, whether it exists or not, also for users. What is said about
 //! other nodes was asked at that moment, or is at most two seconds old.
 
+pub mod backup;
 mod blob;
 mod cache;
 pub mod distinct;
@@ -36,6 +37,8 @@ use trow_raft::Metadata;
 
 use crate::blobs::ClusterBlobs;
 use crate::proxy::warm::Warmer;
+use crate::recovery::restore::Restore;
+use crate::recovery::survivors::Survivors;
 use crate::scrub::peers::AskMembers;
 use crate::server::webhook_tls::Trust;
 use document::StatefulSetDocument;
@@ -75,6 +78,18 @@ pub struct Admin {
     pub trust: Trust,
     /// Deleting, undo, retention and reclaiming.
     pub images: images::Images,
+    /// Recovers from the loss of a majority.
+    pub survivors: Survivors,
+    /// Restores a backup.
+    pub restore: Restore,
+}
+
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RestoreQuery {
+    /// How many blobs of the backup the cluster was not given, because they are damaged.
+    #[serde(default)]
+    may_lack: usize,
 }
 
 /// The routes under `/-/trow/v1`.
@@ -118,6 +133,21 @@ async fn answer(admin: Admin, path: &str, request: Request) -> Result<Response, 
         }
         (method, ["gc" | "images" | "retention", ..]) => admin.images.answer(method, path, uri, body).await,
         (&Method::GET, ["blobs", digest]) => blob::locate(metadata, blobs, digest).await.map(json),
+        (&Method::GET, ["blobs", digest, "bytes"]) => {
+            backup::bytes(metadata, blobs, request::parsed(digest)?, request::query(uri)?).await
+        }
+        (&Method::POST, ["backups"]) => backup::begin(metadata).await.map(json),
+        (&Method::PUT, ["backups", id]) => backup::renew(metadata, request::parsed(id)?).await.map(json),
+        (&Method::DELETE, ["backups", id]) => backup::end(metadata, request::parsed(id)?).await.map(json),
+        (&Method::GET, ["backups", id, "metadata"]) => backup::rows(metadata, request::parsed(id)?).await,
+        (&Method::GET, ["restore", id]) => Ok(json(admin.restore.look(request::parsed(id)?).await?)),
+        (&Method::POST, ["restore", id]) => Ok(json(admin.restore.begin(request::parsed(id)?).await?)),
+        (&Method::PUT, ["restore", id]) => {
+            let RestoreQuery { may_lack } = request::query(uri)?;
+            Ok(json(admin.restore.finish(request::parsed(id)?, may_lack, body).await?))
+        }
+        (&Method::DELETE, ["restore"]) => Ok(json(admin.restore.cancel().await?)),
+        (&Method::POST, ["recovery"]) => Ok(json(admin.survivors.recover(request::json(body).await?).await?)),
         (&Method::GET, ["cache"]) => cache::list(metadata, holds, uri).await.map(json),
         (&Method::DELETE, ["cache"]) => cache::purge(metadata, uri).await.map(json),
         (&Method::PUT, ["cache", "pins"]) => cache::pin(metadata, uri).await,
@@ -137,7 +167,10 @@ async fn answer(admin: Admin, path: &str, request: Request) -> Result<Response, 
             ["status" | "health" | "cache" | "policy"]
             | ["cache", "pins" | "warm"]
             | ["policy", "explain"]
-            | ["scrub"]
+            | ["scrub" | "backups" | "restore" | "recovery"]
+            | ["backups" | "restore", _]
+            | ["backups", _, "metadata"]
+            | ["blobs", _, "bytes"]
             | ["upgrade", "finish"]
             | ["webhook", "ca"]
             | ["blobs", _]

@@ -4,9 +4,9 @@
 use bytes::Bytes;
 
 use crate::codec::{CodecError, digest_from};
-use crate::command::{Command, NewManifest, Running, TagCondition, max_level};
+use crate::command::{Command, NewManifest, RestoreStep, Running, TagCondition, max_level};
 use crate::digest::{Digest, PartitionId};
-use crate::id::{ClusterId, Generation, NodeId};
+use crate::id::{BackupId, ClusterId, Generation, NodeId};
 use crate::member::{Evidence, Member, MemberState};
 use crate::name::{Reference, RepoName, Tag};
 use crate::proto::entry as proto;
@@ -125,6 +125,17 @@ pub(super) fn command(coded: Coded) -> Decoded<Command> {
         },
         Coded::SetDue(it) => Command::SetDue { add: pins(&it.add)?, remove: pins(&it.remove)? },
         Coded::DeleteDue(it) => Command::DeleteDue { references: pins(&it.references)?, planned: it.planned },
+        Coded::HoldForBackup(it) => Command::HoldForBackup { backup: BackupId(it.backup), renew: it.renew },
+        Coded::EndBackup(it) => Command::EndBackup { backup: BackupId(it.backup) },
+        Coded::SetRestoring(it) => {
+            let step = match it.step.try_into() {
+                Ok(proto::set_restoring::Step::Cancel) => RestoreStep::Cancel,
+                Ok(proto::set_restoring::Step::Fill) => RestoreStep::Fill,
+                Ok(proto::set_restoring::Step::Finish) => RestoreStep::Finish,
+                Err(_) => return Err(CodecError::Unknown { what: "a step of a restore" }),
+            };
+            Command::SetRestoring { node: NodeId(it.node), step }
+        }
         Coded::Probe(_) if Command::Probe.level() <= max_level() => Command::Probe,
         Coded::Probe(_) => return Err(CodecError::Unknown { what: "a command" }),
     })

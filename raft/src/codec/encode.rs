@@ -1,7 +1,7 @@
 //! Encodes commands.
 
 use crate::codec::digest_bytes;
-use crate::command::{Command, NewManifest, Running, TagCondition};
+use crate::command::{Command, NewManifest, RestoreStep, Running, TagCondition};
 use crate::digest::Digest;
 use crate::id::NodeId;
 use crate::member::{Evidence, Member};
@@ -167,6 +167,18 @@ pub(super) fn command(command: &Command) -> Coded {
         }
         Command::DeleteDue { references, planned } => {
             Coded::DeleteDue(proto::DeleteDue { references: pins(references), planned: *planned })
+        }
+        Command::HoldForBackup { backup, renew } => {
+            Coded::HoldForBackup(proto::HoldForBackup { backup: backup.0, renew: *renew })
+        }
+        Command::EndBackup { backup } => Coded::EndBackup(proto::EndBackup { backup: backup.0 }),
+        Command::SetRestoring { node, step } => {
+            let step = match step {
+                RestoreStep::Cancel => proto::set_restoring::Step::Cancel,
+                RestoreStep::Fill => proto::set_restoring::Step::Fill,
+                RestoreStep::Finish => proto::set_restoring::Step::Finish,
+            };
+            Coded::SetRestoring(proto::SetRestoring { node: node.0, step: step.into() })
         }
         Command::Probe => Coded::Probe(proto::Nothing {}),
     }

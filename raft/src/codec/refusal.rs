@@ -29,6 +29,7 @@ pub(super) fn encode(refusal: &Refusal) -> proto::Refusal {
         Refusal::Invalid => Why::Invalid(Nothing {}),
         Refusal::TooMany { limit } => Why::TooMany(*limit),
         Refusal::RevisionDiffers { current } => Why::RevisionDiffers(*current),
+        Refusal::Restoring => Why::Restoring(Nothing {}),
     };
     proto::Refusal { why: Some(why) }
 }
@@ -55,5 +56,6 @@ pub(super) fn decode(refusal: proto::Refusal) -> Result<Refusal, CodecError> {
         Why::Invalid(_) => Refusal::Invalid,
         Why::TooMany(limit) => Refusal::TooMany { limit },
         Why::RevisionDiffers(current) => Refusal::RevisionDiffers { current },
+        Why::Restoring(_) => Refusal::Restoring,
     })
 }

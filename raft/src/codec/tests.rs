@@ -115,6 +115,9 @@ fn commands() -> Vec<Command> {
         Command::SetRunning { set: vec![running(None)], remove: vec![running(Some(0))], is_complete: true },
         Command::SetDue { add: pins(), remove: vec![] },
         Command::DeleteDue { references: pins(), planned: 9 },
+        Command::HoldForBackup { backup: crate::BackupId(7), renew: true },
+        Command::EndBackup { backup: crate::BackupId(7) },
+        Command::SetRestoring { node: NodeId(1), step: crate::command::RestoreStep::Finish },
     ]
 }
 
@@ -145,6 +148,7 @@ fn every_outcome_comes_back_as_it_was() {
         Refusal::BlobsUnknown { digests: digests.clone() },
         Refusal::ManifestsUnknown { digests: digests.clone() },
         Refusal::NotFound,
+        Refusal::Restoring,
         Refusal::InUse,
         Refusal::ConditionFailed { current: None },
         Refusal::ConditionFailed { current: Some(digests[1]) },

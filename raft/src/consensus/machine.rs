@@ -11,6 +11,8 @@
 mod hashes;
 mod replace;
 
+pub(super) use replace::replay;
+
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, RwLock};
@@ -178,6 +180,11 @@ impl Machine {
     /// A path for a file under construction.
     pub(crate) fn scratch(&self, kind: &str) -> std::path::PathBuf {
         self.0.files.scratch(kind)
+    }
+
+    /// The state as it is on disk.
+    pub(crate) fn saved_view(&self) -> View {
+        self.state().saved()
     }
 
     /// The last entry that the state on disk has.

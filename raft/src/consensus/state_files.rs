@@ -67,6 +67,13 @@ impl StateFiles {
         Ok((files, state))
     }
 
+    /// Makes a new directory whose state is the complete and durable file at `from`.
+    pub(crate) fn create_with(dir: &Path, from: &Path) -> io::Result<()> {
+        fs::create_dir(dir)?;
+        fs::rename(from, dir.join(FIRST))?;
+        StateFiles { dir: dir.to_owned(), reserve: None, next: AtomicU64::new(1) }.set_current(FIRST)
+    }
+
     /// Whether there is a directory of state files at `dir`, complete or damaged.
     pub(crate) fn exist(dir: &Path) -> bool {
         dir.join(CURRENT).exists()

@@ -4,6 +4,7 @@
 //! command checks everything before it writes anything, so a refused one changes nothing; only its outcome is
 //! remembered.
 
+mod backup;
 mod blobs;
 mod cached;
 mod evidence;
@@ -19,6 +20,7 @@ mod reclaim;
 mod restore;
 mod retention;
 mod sealed;
+pub(super) mod successor;
 mod tags;
 mod undo;
 
@@ -29,7 +31,7 @@ use super::rows::Rows;
 use super::versions::Versions;
 use super::writer::Writer;
 use super::{ApplyEntry, StateError};
-use crate::command::{Applied, Command, Envelope, Outcome, RECLAIM_LEVEL, Refusal, max_level};
+use crate::command::{Applied, BACKUP_LEVEL, Command, Envelope, Outcome, RECLAIM_LEVEL, Refusal, max_level};
 use crate::planted::Planted;
 
 /// The log index of the entry that had the effect of the command, or why it was refused.
@@ -133,6 +135,9 @@ fn once(
 
 fn command(writer: &mut Writer<'_>, cx: &Context<'_>, command: &Command) -> Effect {
     match command {
+        _ if cx.level >= BACKUP_LEVEL && backup::must_wait_for_restore(writer, command)? => {
+            Ok(Err(Refusal::Restoring))
+        }
         Command::Bootstrap { cluster, rf, level } => members::bootstrap(writer, cx, *cluster, *rf, *level),
         Command::CommitBlob { repo, .. }
         | Command::MountBlob { to: repo, .. }
@@ -200,6 +205,9 @@ fn command(writer: &mut Writer<'_>, cx: &Context<'_>, command: &Command) -> Effe
         }
         Command::SetDue { add, remove } => retention::set_due(writer, cx, add, remove),
         Command::DeleteDue { references, planned } => retention::delete_due(writer, cx, references, *planned),
+        Command::HoldForBackup { backup, renew } => backup::hold(writer, cx, *backup, *renew),
+        Command::EndBackup { backup } => backup::end(writer, cx, *backup),
+        Command::SetRestoring { node, step } => backup::set_restoring(writer, cx, *node, *step),
         Command::Probe => Ok(Ok(cx.index)),
     }
 }

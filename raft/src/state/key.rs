@@ -102,6 +102,8 @@ tables! {
     Running = "running",
     /// repository, reference → when its notice began.
     Due = "due",
+    /// backup → state time until which it keeps blobs from being reclaimed.
+    Backup = "backup",
 }
 
 /// Marks a link that is unused because its manifest was deleted, and that no client has asked for since.
@@ -116,6 +118,12 @@ impl Table {
     /// Whether its rows are part of the state hash.
     pub(super) const fn is_agreed(self) -> bool {
         !matches!(self, Table::Consensus)
+    }
+
+    /// Whether its rows are about the nodes of one cluster, and so are in no backup. All other tables are.
+    pub(super) const fn is_about_nodes(self) -> bool {
+        use Table::{Away, Backup, Member, Partition, Proposer, Purged, Recent, Removed, Sealed};
+        matches!(self, Member | Removed | Partition | Away | Proposer | Recent | Sealed | Purged | Backup)
     }
 }
 
@@ -137,6 +145,21 @@ pub(super) mod meta {
     pub(crate) const INDEXED_AT: &[u8] = b"indexed_at";
     pub(crate) const RETENTION: &[u8] = b"retention";
     pub(crate) const RUNNING_AT: &[u8] = b"running_at";
+    /// There while a restore runs: the node that finishes it, or 0.
+    pub(crate) const RESTORING: &[u8] = b"restoring";
+    /// The prefix of the next three. Programs of lower levels keep any single value, so a recovery needs no level.
+    pub(crate) const ORIGIN: &[u8] = b"origin/";
+    /// The node that began this cluster from another one's state.
+    pub(crate) const FOUNDER: &[u8] = b"origin/founder";
+    /// Before the id of a cluster whose nodes this one took over: the last entry that it has of that one.
+    pub(crate) const REPLACED: &[u8] = b"origin/replaced/";
+    /// Before the id of a cluster whose backup was restored: which backup.
+    pub(crate) const RESTORED: &[u8] = b"origin/restored/";
+
+    /// The key for `cluster` after one of these prefixes.
+    pub(crate) fn of_cluster(prefix: &[u8], cluster: u64) -> Vec<u8> {
+        [prefix, &cluster.to_be_bytes()].concat()
+    }
 
     pub(crate) const APPLIED: &[u8] = b"applied";
     pub(crate) const LOG_ID: &[u8] = b"log_id";

@@ -7,8 +7,9 @@ use std::collections::BTreeSet;
 use super::key::{self, Table, meta};
 use super::row::{self, BlobRow, LinkRow, ManifestRow, Row, TagRow};
 use super::{StateError, key::after_prefix};
+use crate::backup::STAGING;
 use crate::digest::{Digest, PartitionId};
-use crate::id::NodeId;
+use crate::id::{BackupId, NodeId};
 use crate::member::{Member, Partition, counted, write_quorum};
 use crate::name::{RepoName, Tag};
 
@@ -81,6 +82,43 @@ pub(super) trait Rows {
             users.extend(self.collect(Table::Use, &key::repo_digest(&repo, blob), user)?);
         }
         Ok(users)
+    }
+
+    /// The backups whose hold lasts.
+    fn backups(&self) -> Result<Vec<BackupId>, StateError>
+    where
+        Self: Sized,
+    {
+        let now = self.number(Table::Meta, meta::TIME)?;
+        let holds = self.collect(Table::Backup, &[], |id, until| {
+            Some((key::split_number(id)?.0, key::split_number(until)?.0))
+        })?;
+        Ok(holds.into_iter().filter(|(_, until)| *until > now).map(|(id, _)| BackupId(id)).collect())
+    }
+
+    /// A repository that has a manifest, a deleted one or a blob. What is cached or staged for a restore does not count.
+    fn any_repo_in_use(&self) -> Result<Option<RepoName>, StateError> {
+        for table in [Table::Manifest, Table::Deleted, Table::Link] {
+            let mut from = Vec::new();
+            while let Some(repo) = self.next_repo(table, &from)? {
+                let is_staged = table == Table::Link && repo.as_str() == STAGING;
+                if !is_staged && !repo.is_cached() {
+                    return Ok(Some(repo));
+                }
+                from = [repo.as_str().as_bytes(), &[1]].concat();
+            }
+        }
+        Ok(None)
+    }
+
+    /// The repository of the first row from `from` on.
+    fn next_repo(&self, table: Table, from: &[u8]) -> Result<Option<RepoName>, StateError> {
+        let mut found = None;
+        self.scan(table, from, None, &mut |key, _| {
+            found = Some(key::split_repo(key).ok_or(StateError::Row { table: table.name() })?.0);
+            Ok(false)
+        })?;
+        Ok(found)
     }
 
     /// How many keys begin with `prefix`.

@@ -1,5 +1,6 @@
 //! Tests of what commands do to the rows: one by one, at random, and in the schedules of the protocol.
 
+mod backup;
 mod bench;
 mod cached;
 mod commands;

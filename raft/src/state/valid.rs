@@ -64,6 +64,7 @@ pub(super) fn row(table: Table, key: &[u8], value: &[u8]) -> bool {
             Running::decode(value).is_some_and(|row| key::running(&row.digest, &row.via) == key)
         }
         Table::Due => key::split_pin(key).is_some() && Moment::decode(value).is_some(),
+        Table::Backup => number(key).is_some() && number(value).is_some(),
         Table::Recent => key.len() == 24 && decode_applied(Bytes::copy_from_slice(value)).is_ok(),
     }
 }

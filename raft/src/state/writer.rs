@@ -58,9 +58,18 @@ impl Rows for Writer<'_> {
 impl<'t> Writer<'t> {
     /// On the state of `before`, for the batch that begins with the entry at `first`.
     pub(super) fn open(mut before: Overlay, versions: &'t Versions, first: u64) -> Result<Self, StateError> {
+        before.batch += 1;
+        Writer::beside(before, versions, first)
+    }
+
+    /// For changes that are never published. It does not see the batch that is applied to the state meanwhile.
+    pub(super) fn beside(
+        mut before: Overlay,
+        versions: &'t Versions,
+        first: u64,
+    ) -> Result<Self, StateError> {
         let changes = Arc::<Pending>::default();
         before.layers.insert(0, changes.clone());
-        before.batch += 1;
         let hash = before.number(Table::Consensus, meta::HASH)?;
         Ok(Writer { rows: before, changes, hash, versions, first })
     }

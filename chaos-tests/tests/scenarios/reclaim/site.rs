@@ -43,7 +43,9 @@ impl Site {
     }
 
     pub async fn json(&self, words: &str) -> Result<Value> {
-        Ok(serde_json::from_str(&self.ends(0, &format!("{words} --output json")).await?)?)
+        // It is one line, after whatever went to standard error.
+        let said = self.ends(0, &format!("{words} --output json")).await?;
+        Ok(serde_json::from_str(said.lines().last().unwrap_or_default())?)
     }
 
     /// Pushes a new image of two blobs and 10,064 bytes.

@@ -12,10 +12,10 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use clap::Args;
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use trow_raft::limits::MANIFEST_MAX;
 
-use super::{Client, ClientError, SILENCE, STREAM_MAX, Server, messages};
+use super::{Client, STREAM_MAX, Server, messages};
 use crate::cli::failure::Failure;
 
 /// The pauses between attempts, in seconds.
@@ -41,6 +41,11 @@ pub struct Registry {
 }
 
 impl Login {
+    /// With the admin token.
+    pub fn as_admin(server: Server) -> Login {
+        Login { server, user: None, password_file: None }
+    }
+
     /// A client of the registry, once that has answered.
     ///
     /// # Errors
@@ -85,16 +90,7 @@ impl Registry {
     }
 
     async fn in_time<T>(&self, step: impl Future<Output = reqwest::Result<T>>) -> Result<T, Failure> {
-        let done = timeout(SILENCE, step).await.map_err(|_| self.silent())?;
-        Ok(done.map_err(|error| self.client.no_server(&error))?)
-    }
-
-    fn silent(&self) -> Failure {
-        ClientError::NoServer {
-            url: self.client.base.to_string(),
-            why: "it has stopped answering".to_owned(),
-        }
-        .into()
+        Ok(self.client.in_time(step).await?)
     }
 
     /// Sends a request that must succeed.

@@ -6,8 +6,8 @@ use trow_raft::{Reference, RepoName};
 
 use crate::cli::client::registry::{Registry, with_retries};
 use crate::cli::failure::Failure;
-use crate::cli::transfer::in_background;
-use crate::image_layout::{Blob, LayoutError, LayoutWriter, PartialBlob};
+use crate::cli::transfer::download_file;
+use crate::image_layout::{Blob, LayoutWriter, PartialBlob};
 
 /// From where, and to where.
 pub struct Download<'a> {
@@ -35,8 +35,10 @@ impl Download<'_> {
             }
             Ok(())
         };
-        let copied =
-            self.file(blob, async |partial| with_retries(async || fetch_rest(partial).await).await).await?;
+        let copied = download_file(&self.writer, blob, async |partial| {
+            with_retries(async || fetch_rest(partial).await).await
+        })
+        .await?;
         on_progress(blob.size);
         Ok(copied)
     }
@@ -49,27 +51,6 @@ impl Download<'_> {
                 self.registry.manifest(repo, &Reference::Digest(file.digest)).await?.ok_or_else(deleted)?;
             Ok(partial.append(&bytes[partial.written() as usize..])?)
         };
-        self.file(file, fetch_rest).await.map(drop)
-    }
-
-    async fn file(
-        &self,
-        blob: Blob,
-        mut fetch_rest: impl AsyncFnMut(&mut PartialBlob) -> Result<(), Failure>,
-    ) -> Result<Option<u64>, Failure> {
-        loop {
-            let writer = Arc::clone(&self.writer);
-            let Some(mut partial) = in_background(move || writer.begin(blob)).await? else { return Ok(None) };
-            let kept = partial.written();
-            if partial.needs_more() {
-                fetch_rest(&mut partial).await?;
-            }
-            match in_background(move || partial.finish()).await {
-                Ok(()) => return Ok(Some(blob.size - kept)),
-                // What an earlier run left may have been wrong. It is gone now, so this happens once.
-                Err(LayoutError::Damaged(..)) if kept > 0 => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
+        download_file(&self.writer, file, fetch_rest).await.map(drop)
     }
 }

@@ -24,6 +24,7 @@ pub(super) fn no_cluster(verdict: &mut Verdict, status: &StatusDocument) {
 /// Runs all checks.
 pub(super) fn run(verdict: &mut Verdict, status: &StatusDocument) {
     quorum(verdict, status);
+    restore(verdict, status);
     lost(verdict, status);
     status.members.iter().filter(|member| is_down(member)).for_each(|member| down(verdict, status, member));
     copies(verdict, status);
@@ -52,6 +53,21 @@ fn quorum(verdict: &mut Verdict, status: &StatusDocument) {
     verdict.advise(
         "until then writes are refused, content by digest is served, and tags and this answer may be stale",
     );
+    let may_be_gone = |member: &&MemberDocument| {
+        is_down(member) && member.last_seen_ms.is_none_or(|ago| Duration::from_millis(ago) >= MAY_BE_GONE)
+    };
+    if voters.iter().copied().filter(may_be_gone).count() * 2 >= voters.len() {
+        verdict.advise(
+            "only if they are gone for good: `trow recover --dry-run`, see docs/operations/lost-quorum.md",
+        );
+    }
+}
+
+fn restore(verdict: &mut Verdict, status: &StatusDocument) {
+    if status.restoring {
+        verdict.find(Severity::Changing, "a backup is being restored, and pushes are refused".to_owned());
+        verdict.advise("if `trow restore` is not running any more, run it again, or give up with `trow restore --cancel`");
+    }
 }
 
 fn lost(verdict: &mut Verdict, status: &StatusDocument) {

@@ -59,6 +59,7 @@ fn status(members: Vec<MemberDocument>) -> StatusDocument {
         policy_revision: None,
         level_rise: None,
         stateful_set: None,
+        restoring: false,
     }
 }
 

@@ -152,6 +152,9 @@ async fn open(
     let session =
         Session { cluster_dir: &local.cluster_dir, dialler: local.me.id, listener: found, exported };
     let greeted = session.dial(&mut stream, Greeting { kind, cluster: local.cluster() }).await;
+    if let Err(GreetingError::Replaced(replacement)) = greeted {
+        local.learn(replacement);
+    }
     greeted.map_err(|source| DialError::Greeting { address: at(), source })?;
     Ok(PeerConnection { node: found, stream: CountedStream::new(stream, kind, local.traffic.clone()) })
 }

@@ -2,12 +2,14 @@
 //!
 //! ```text
 //! dialler:  trow/1 <raft|control|blob> <cluster id or -> <proof>\n
-//! listener: ok <cluster id or -> <proof>\n      or      no <why>\n
+//! listener: ok <cluster id or -> <proof>\n      or      no <why>\n      or      no replaced <cluster id> <member|lost> <proof>\n
 //! ```
 //!
 //! Both sides prove that they know the join secret, and compare cluster ids, so that requests need not repeat either. A
 //! proof is an HMAC over both node ids, the cluster id, which side speaks, and key material that is exported from this TLS
 //! session. So it cannot be used on another connection. Membership is checked later, in `gate.rs`.
+//!
+//! The last answer is for a node of a cluster that the listener's has replaced, by a recovery or a restore.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -18,6 +20,7 @@ use trow_raft::{ClusterId, NodeId};
 
 use super::traffic::Kind;
 use crate::cluster::directory::ClusterDir;
+use crate::cluster::replacement::{Replacement, Role};
 
 /// The longest line, in bytes.
 const LINE_MAX: usize = 256;
@@ -49,6 +52,9 @@ pub enum GreetingError {
         /// This node's.
         ours: ClusterId,
     },
+    /// The dialler's cluster was replaced by the listener's.
+    #[error("its cluster was replaced by the cluster {}", .0.cluster)]
+    Replaced(Replacement),
     /// The other side refused, and said why.
     #[error("refused: {0}")]
     Refused(String),
@@ -100,6 +106,9 @@ impl Session<'_> {
         stream.write_all(line.as_bytes()).await?;
         stream.flush().await?;
         let reply = line_of(stream).await?;
+        if let Some(rest) = reply.strip_prefix("no replaced ") {
+            return Err(GreetingError::Replaced(self.read_replacement(rest, &cluster)?));
+        }
         if let Some(why) = reply.strip_prefix("no ") {
             return Err(GreetingError::Refused(why.to_owned()));
         }
@@ -109,17 +118,36 @@ impl Session<'_> {
         same(parse(cluster)?, ours.cluster)
     }
 
-    /// Answers as the listener, and returns the greeting. A refusal is sent before it is returned.
+    /// Reads what has replaced the cluster `old`.
+    fn read_replacement(&self, text: &str, old: &str) -> Result<Replacement, GreetingError> {
+        let (said, proof) = text.rsplit_once(' ').ok_or(GreetingError::Garbled)?;
+        self.check("replaced", &format!("{old} {said}"), proof)?;
+        let (cluster, role) = match said.split_once(' ') {
+            Some((cluster, "member")) => (cluster, Role::Member),
+            Some((cluster, "lost")) => (cluster, Role::Lost),
+            _ => return Err(GreetingError::Garbled),
+        };
+        Ok(Replacement { cluster: parse(cluster)?.ok_or(GreetingError::Garbled)?, role })
+    }
+
+    /// Answers as the listener, and returns the greeting. A refusal is sent before it is returned. `role_after` says what the
+    /// dialler is in this cluster, if this has replaced the given one.
     pub(super) async fn listen<S>(
         &self,
         stream: &mut S,
         ours: Option<ClusterId>,
+        role_after: impl Fn(ClusterId) -> Option<Role>,
     ) -> Result<Greeting, GreetingError>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let result = line_of(stream).await.and_then(|line| self.judge(&line, ours));
+        let mut result = line_of(stream).await.and_then(|line| self.judge(&line, ours));
         let reply = match &result {
+            &Err(GreetingError::OtherCluster { theirs, ours }) if let Some(role) = role_after(theirs) => {
+                result = Err(GreetingError::Replaced(Replacement { cluster: ours, role }));
+                let said = format!("{ours} {}", if role == Role::Member { "member" } else { "lost" });
+                format!("no replaced {said} {}\n", self.proof("replaced", &format!("{theirs} {said}")))
+            }
             Ok(_) => format!("ok {} {}\n", text(ours), self.proof("listener", &text(ours))),
             Err(GreetingError::Garbled) => "HTTP/1.1 400 Bad Request\r\nconnection: close\r\n\r\n".to_owned(),
             Err(error) => format!("no {error}\n"),
@@ -181,6 +209,7 @@ mod tests {
 
     const A: NodeId = NodeId(1);
     const B: NodeId = NodeId(2);
+    const REPLACED: ClusterId = ClusterId(9);
 
     fn dir() -> (tempfile::TempDir, ClusterDir) {
         let temp = tempfile::tempdir().unwrap();
@@ -196,7 +225,8 @@ mod tests {
         let dial = Session { cluster_dir: dialler.0, dialler: A, listener: B, exported: dialler.1 };
         let listen = Session { cluster_dir: listener.0, dialler: A, listener: B, exported: listener.1 };
         let wanted = Greeting { kind: Kind::Raft, cluster: dialler.2 };
-        tokio::join!(dial.dial(&mut near, wanted), listen.listen(&mut far, listener.2))
+        let role_after = |cluster| (cluster == REPLACED).then_some(Role::Lost);
+        tokio::join!(dial.dial(&mut near, wanted), listen.listen(&mut far, listener.2, role_after))
     }
 
     #[tokio::test]
@@ -220,6 +250,20 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_node_believes_that_its_cluster_was_replaced_only_with_a_proof() {
+        let (_temp, dir) = dir();
+        let (dialled, _) = greet((&dir, [1; 32], Some(REPLACED)), (&dir, [1; 32], Some(ClusterId(2)))).await;
+        let told = Replacement { cluster: ClusterId(2), role: Role::Lost };
+        assert!(matches!(dialled, Err(GreetingError::Replaced(found)) if found == told));
+        let session = Session { cluster_dir: &dir, dialler: A, listener: B, exported: [1; 32] };
+        let unproven = format!("{} lost {}", ClusterId(2), "0".repeat(64));
+        assert!(matches!(
+            session.read_replacement(&unproven, &REPLACED.to_string()),
+            Err(GreetingError::Secret)
+        ));
+    }
+
+    #[tokio::test]
     async fn foreign_secret_and_replayed_proof_are_refused() {
         let ((_one, dir), (_two, other)) = (dir(), dir());
         let (dialled, listened) = greet((&dir, [1; 32], None), (&other, [1; 32], None)).await;
@@ -235,7 +279,7 @@ mod tests {
         let (mut near, mut far) = tokio::io::duplex(1024);
         let session = Session { cluster_dir: &dir, dialler: A, listener: B, exported: [0; 32] };
         near.write_all(b"GET /blob/../../etc/passwd HTTP/1.1\r\n\r\n").await.unwrap();
-        assert!(matches!(session.listen(&mut far, None).await, Err(GreetingError::Garbled)));
+        assert!(matches!(session.listen(&mut far, None, |_| None).await, Err(GreetingError::Garbled)));
         drop(far);
         let mut reply = String::new();
         near.read_to_string(&mut reply).await.unwrap();

@@ -6,6 +6,7 @@ use futures::future::BoxFuture;
 use trow_raft::{ClusterId, Member, Metadata, NodeId};
 
 use super::status::StatusFn;
+use crate::cluster::replacement::Role;
 
 /// What the state of this node says, for an answer to one peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -17,6 +18,7 @@ pub(super) struct Membership {
 }
 
 type MembershipFn = Arc<dyn Fn(NodeId) -> Membership + Send + Sync>;
+type RoleFn = Arc<dyn Fn(ClusterId, NodeId) -> Option<Role> + Send + Sync>;
 type JoinFn = Arc<dyn Fn(Member) -> BoxFuture<'static, Result<ClusterId, String>> + Send + Sync>;
 
 /// A function for each kind of question.
@@ -24,6 +26,8 @@ type JoinFn = Arc<dyn Fn(Member) -> BoxFuture<'static, Result<ClusterId, String>
 pub(super) struct Hooks {
     /// Who is a member, for the peer that asks.
     pub(super) membership: MembershipFn,
+    /// What a node of another cluster is in this one, if this has replaced it.
+    pub(super) role_after: RoleFn,
     /// Makes a node a member.
     pub(super) join: JoinFn,
     /// This node's status.
@@ -33,7 +37,7 @@ pub(super) struct Hooks {
 impl Hooks {
     /// Answers from `metadata`.
     pub(super) fn of(metadata: Metadata, status: StatusFn) -> Hooks {
-        let (state, join) = (metadata.clone(), metadata);
+        let (state, origin, join) = (metadata.clone(), metadata.clone(), metadata);
         Hooks {
             membership: Arc::new(move |peer| {
                 let view = state.local();
@@ -42,6 +46,13 @@ impl Hooks {
                     removed: view.removed(peer).unwrap_or(false),
                     members: view.members().unwrap_or_default(),
                 }
+            }),
+            role_after: Arc::new(move |cluster, peer| {
+                let view = origin.local();
+                view.replaced().ok()?.iter().find(|(replaced, _)| *replaced == cluster)?;
+                // One that has voted here must not begin again with an empty log under the same id.
+                let is_awaited = view.member(peer).ok()?.is_some() && !origin.voters().contains(&peer);
+                Some(if is_awaited { Role::Member } else { Role::Lost })
             }),
             join: Arc::new(move |member| {
                 let metadata = join.clone();

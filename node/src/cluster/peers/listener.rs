@@ -29,6 +29,7 @@ use trow_raft::{NodeId, PeerId};
 use super::counted_stream::CountedStream;
 use super::dial::{CONNECTION_WINDOW, STREAM_WINDOW};
 use super::greeting::{EXPORTER, Greeting, GreetingError, Session};
+use super::hooks::Hooks;
 use super::local::LocalNode;
 use super::refusals::Refusals;
 use super::traffic::Kind;
@@ -81,9 +82,9 @@ pub async fn serve(listener: TcpListener, peers: Peers, routes: PeerRoutes, clos
         let Some((tcp, from, permit)) = accepted else { continue };
         let (local, grpc, blobs, closing) =
             (Arc::clone(&peers.0.local), Arc::clone(&grpc), blobs.clone(), closing.clone());
-        let refusals = Arc::clone(&refusals);
+        let (refusals, hooks) = (Arc::clone(&refusals), peers.0.hooks.load_full());
         tracker.spawn(async move {
-            let proven = prove(&local, tcp).await;
+            let proven = prove(&local, hooks, tcp).await;
             drop(permit);
             match proven {
                 Ok((stream, node, greeting)) => {
@@ -93,6 +94,11 @@ pub async fn serve(listener: TcpListener, peers: Peers, routes: PeerRoutes, clos
                 }
                 // Something has only looked whether the port is open, or a node has stopped meanwhile.
                 Err(Refused::Gone) => tracing::debug!(%from, "a connection to the peer port ended before it began"),
+                Err(error @ Refused::Greeting(GreetingError::Replaced(_))) => {
+                    if refusals.is_new(from.ip(), &error.to_string()) {
+                        tracing::info!(%from, "told a node that its cluster was replaced by this one; it joins by itself");
+                    }
+                }
                 Err(error @ Refused::Misdirected) => {
                     if refusals.is_new(from.ip(), &error.to_string()) {
                         tracing::info!(%from, "another node looks here for one that this one has replaced, or whose address it has now; that passes");
@@ -131,6 +137,7 @@ async fn accept(
 /// Does TLS and the greeting, which prove the node id of the other side.
 async fn prove(
     local: &LocalNode,
+    hooks: Option<Arc<Hooks>>,
     tcp: TcpStream,
 ) -> Result<(TlsStream<TcpStream>, NodeId, Greeting), Refused> {
     let _ = tcp.set_nodelay(true);
@@ -148,7 +155,8 @@ async fn prove(
     let exported = session.export_keying_material([0; 32], EXPORTER, None);
     let exported = exported.map_err(|error| Refused::Tls(error.to_string()))?;
     let session = Session { cluster_dir: &local.cluster_dir, dialler: node, listener: local.me.id, exported };
-    let greeting = session.listen(&mut stream, local.cluster()).await?;
+    let role_after = |cluster| hooks.as_ref().and_then(|hooks| (hooks.role_after)(cluster, node));
+    let greeting = session.listen(&mut stream, local.cluster(), role_after).await?;
     Ok((stream, node, greeting))
 }
 

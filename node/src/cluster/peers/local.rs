@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use trow_raft::{ClusterId, Member};
 
@@ -10,6 +11,7 @@ use super::table::Table;
 use super::tls::Tls;
 use super::traffic::Traffic;
 use crate::cluster::directory::ClusterDir;
+use crate::cluster::replacement::Replacement;
 
 /// What it takes to open a peer connection, and to accept one.
 pub(super) struct LocalNode {
@@ -20,6 +22,8 @@ pub(super) struct LocalNode {
     pub(super) tls: Tls,
     /// The cluster that this node belongs to, as far as it knows.
     pub(super) cluster: ArcSwap<Option<ClusterId>>,
+    /// The cluster that has replaced that one.
+    pub(super) replaced: watch::Sender<Option<Replacement>>,
     /// The other nodes.
     pub(super) table: Table,
     pub(super) traffic: Traffic,
@@ -30,5 +34,10 @@ pub(super) struct LocalNode {
 impl LocalNode {
     pub(super) fn cluster(&self) -> Option<ClusterId> {
         **self.cluster.load()
+    }
+
+    /// Notes what has replaced this node's cluster. The first word counts.
+    pub(super) fn learn(&self, replacement: Replacement) {
+        self.replaced.send_if_modified(|known| known.is_none() && known.replace(replacement).is_none());
     }
 }

@@ -49,6 +49,9 @@ pub struct StatusDocument {
     /// The StatefulSet of Kubernetes whose Pods the nodes are; null elsewhere, and if they do not use the Kubernetes API.
     #[serde(default)]
     pub stateful_set: Option<StatefulSetDocument>,
+    /// Whether a restore has begun and not ended.
+    #[serde(default)]
+    pub restoring: bool,
 }
 
 /// A StatefulSet of Kubernetes.

@@ -8,6 +8,7 @@ use trow_api::{Error, Problem};
 use trow_raft::{ProposeError, Refusal, Unconfirmed};
 
 use crate::reclaim::steps::ReclaimError;
+use crate::recovery::RecoveryError;
 
 /// Also what the command line says if a node answers 503 without a message.
 pub const NO_QUORUM: &str = "the cluster has no quorum: `trow cluster status` names the nodes to start";
@@ -86,6 +87,15 @@ impl From<ReclaimError> for AdminError {
             ReclaimError::Refused(why) => {
                 AdminError::Conflict(format!("something changed meanwhile ({why}): look, and try again"))
             }
+        }
+    }
+}
+
+impl From<RecoveryError> for AdminError {
+    fn from(error: RecoveryError) -> Self {
+        match error {
+            RecoveryError::Refused(why) => AdminError::Conflict(why),
+            RecoveryError::Unavailable(why) => AdminError::Unavailable(why),
         }
     }
 }

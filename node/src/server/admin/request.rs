@@ -27,3 +27,15 @@ pub(super) async fn text(body: Body, what: &str, limit: usize) -> Result<String,
     }
     String::from_utf8(bytes).map_err(|_| bad("it is not UTF-8".to_owned()))
 }
+
+/// Reads a small body of JSON into `T`.
+pub(super) async fn json<T: DeserializeOwned>(body: Body) -> Result<T, AdminError> {
+    let text = text(body, "the request", 64 << 10).await?;
+    serde_json::from_str(&text)
+        .map_err(|error| AdminError::BadRequest(format!("the request cannot be read: {error}")))
+}
+
+/// Reads a segment of the path into `T`.
+pub(super) fn parsed<T: std::str::FromStr<Err: std::fmt::Display>>(segment: &str) -> Result<T, AdminError> {
+    segment.parse().map_err(|error| AdminError::BadRequest(format!("{segment:?}: {error}")))
+}

@@ -109,6 +109,7 @@ impl ClusterView {
             level_rise: LevelRise::next(view)?
                 .map(|rise| LevelRiseDocument { level: rise.level, in_ms: rise.left.as_millis() as u64 }),
             stateful_set: self.stateful_set.clone(),
+            restoring: view.is_restoring()?,
         })
     }
 

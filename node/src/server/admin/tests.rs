@@ -93,6 +93,9 @@ impl Node {
         };
         let peers = PeerBlobs::new(Arc::new(alone), Arc::new(|_| None));
         let limits = Limits { expiry: BOUND, max_sessions: 1, max_bytes: 1 };
+        let founder = crate::recovery::Founder::new(metadata.clone(), data, |_| ());
+        let survivors =
+            super::Survivors { founder: founder.clone(), peers: peers.clone(), store: store.clone() };
         let blobs = ClusterBlobs::new(ME, store, (&metadata).into(), peers, b"secret", limits, Planted::NONE);
         let cluster = crate::cluster::directory::create(&dir.path().join("cluster")).unwrap();
         let held = Held::default();
@@ -115,6 +118,8 @@ impl Node {
             explainer,
             policy_origin: Arc::new(move || Box::pin(std::future::ready(origin.lock().unwrap().clone()))),
             stateful_set: Arc::new(|| None),
+            survivors,
+            restore: super::Restore { founder, allow_founding: Arc::new(|| Box::pin(async { Ok(()) })) },
             survey: Arc::new(|_, _| Box::pin(async { Vec::new() })),
             blobs_in: Arc::new(|_| Some(0)),
             scrub: Arc::new(|_| Box::pin(async { Ok(Default::default()) })),

@@ -71,7 +71,7 @@ impl Machine {
 }
 
 /// Applies the log to `state` up to `last`, which is committed.
-async fn replay(mut state: State, log: &LogStore, last: u64) -> io::Result<State> {
+pub(in crate::consensus) async fn replay(mut state: State, log: &LogStore, last: u64) -> io::Result<State> {
     let mut reader = log.clone().get_log_reader().await;
     loop {
         let next = applied(&state)? + 1;

@@ -27,6 +27,8 @@ pub(super) fn purge(
         manifests::remove(writer, cx, repo, digest)?;
         undo::forget_manifest(writer, repo, digest)?;
     }
+    // Running backups have all this too. They begin again when they find their hold gone.
+    writer.remove_prefix(Table::Backup, &[])?;
     let members = writer.members()?;
     for blob in blobs {
         for repo in writer.collect(Table::LinkedIn, &key::digest(blob), |name, _| key::repo_name(name))? {

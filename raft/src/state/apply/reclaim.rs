@@ -19,6 +19,11 @@ pub(super) fn reclaim(
     blobs: &[Digest],
     before: u64,
 ) -> Effect {
+    // The blobs of a restore are unused until its end, which may take longer than their grace.
+    if writer.has(Table::Meta, meta::RESTORING)? {
+        return Ok(Ok(cx.index));
+    }
+    let blobs = if writer.backups()?.is_empty() { blobs } else { &[] };
     let before = before.min(cx.time);
     let is_blind = cx.planted.is(Variant::H6BlindReclaim);
     for (repo, digest) in links {

@@ -74,7 +74,7 @@ impl Registry {
             tokio::select! {
                 reply = &mut sending => break reply.map_err(|error| self.client.no_server(&error))?,
                 Ok(()) = sent.changed() => on_progress(*sent.borrow()),
-                () = sleep(STANDSTILL_MAX) => return Err(self.silent()),
+                () = sleep(STANDSTILL_MAX) => return Err(self.client.silent().into()),
             }
         };
         self.successful(reply).await.map(drop)

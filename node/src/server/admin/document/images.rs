@@ -17,6 +17,9 @@ pub struct GcDocument {
     pub interval_ms: u64,
     /// How much is left of the grace before the first reclaim; null until an upgrade has begun it.
     pub begins_in_ms: Option<u64>,
+    /// How many backups are running. No blob goes before they have ended.
+    #[serde(default)]
+    pub backups: usize,
     /// What is unused.
     #[serde(flatten)]
     pub report: Report,

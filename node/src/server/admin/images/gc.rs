@@ -34,12 +34,17 @@ pub(super) async fn status(
         grace_ms: settings.grace.as_millis() as u64,
         interval_ms: settings.interval.as_millis() as u64,
         begins_in_ms: began.map(|began| began.saturating_add(settings.kept_for()).saturating_sub(time)),
+        backups: steps.metadata.local().backups()?.len(),
         report,
         untagged: untagged.get(&steps.metadata, COUNT).await,
     })
 }
 
 pub(super) async fn run(steps: &Steps, settings: Settings, query: RunQuery) -> Result<Reclaimed, AdminError> {
+    if query.give_up.is_some() && steps.read(|view| Ok(!view.backups()?.is_empty())).await? {
+        let why = "a backup is running, and no blob goes before it has ended: wait for it or stop it; nothing was given up";
+        return Err(AdminError::Conflict(why.to_owned()));
+    }
     let reclaimed = reclaim(steps, settings, query.give_up).await?;
     let Reclaimed { blobs, bytes, .. } = reclaimed;
     tracing::info!(blobs, bytes, undo_given_up = query.give_up, "reclaimed for the administrator");

@@ -1,0 +1,94 @@
+//! Backups and restores that are cut off, and backups that are damaged.
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+use chaos_tests::cluster::Plan;
+use chaos_tests::image::Image;
+use chaos_tests::report::scenario;
+
+use super::{file, held_up};
+use crate::reclaim::site::{LIMIT, Site};
+
+/// Many more than are sent at once, so that halfway some are done and some are not begun.
+const LAYERS: usize = 32;
+const SIZE: u64 = 50_000;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn killed_runs_go_on_and_what_is_half_done_is_not_used() {
+    scenario("backup-interrupted", LIMIT, interrupted()).await;
+}
+
+async fn interrupted() -> Result<()> {
+    let temp = tempfile::tempdir()?;
+    let (backup, restore) =
+        (format!("backup {}", temp.path().display()), format!("restore {}", temp.path().display()));
+    let (old, new) = tokio::try_join!(Site::start(Plan::of(1)), Site::start(Plan::of(1)))?;
+    new.says(1, &restore, "there is no backup in").await?;
+    old.push("shop", "small").await?;
+    old.ends(0, &backup).await?;
+    let big = Image::random(&[SIZE; LAYERS]);
+    big.push(&old.nodes[0], "shop", "big").await?;
+
+    held_up(&old, &backup, 4000).await?.0.kill().await?;
+    new.says(1, &restore, "was cut off, or is still running").await?;
+    new.says(0, &format!("{restore} --check --backup 1"), "is whole: 1 repository, 1 tag").await?;
+    let rest = old.json(&backup).await?;
+    ensure!(
+        rest["copied"]["blobs"].as_u64().is_some_and(|blobs| (1..LAYERS as u64).contains(&blobs)),
+        "{rest}"
+    );
+
+    held_up(&new, &restore, LAYERS as u64 * SIZE / 2).await?.0.kill().await?;
+    ensure!(new.nodes[0].manifest("shop", "big").await?.status == 404, "a tag is there before its content");
+    let refused = Image::random(&[]).push(&new.nodes[0], "other", "1").await?;
+    ensure!(refused.status == 503 && refused.to_string().contains("being restored"), "{refused}");
+    new.says(0, "cluster status", "trow restore --cancel").await?;
+    new.ends(0, "restore --cancel").await?;
+    new.ends(0, "cache pin nginx:1").await?;
+    new.says(0, &restore, "is restored").await?;
+    new.pulls("shop", "big", &big).await?;
+    new.push("other", "1").await?;
+    old.done()?;
+    new.done()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_backup_is_refused_mended_or_restored_without_the_damage() {
+    scenario("backup-damaged", LIMIT, damaged()).await;
+}
+
+async fn damaged() -> Result<()> {
+    let temp = tempfile::tempdir()?;
+    let (backup, restore) =
+        (format!("backup {}", temp.path().display()), format!("restore {}", temp.path().display()));
+    let (old, new) = tokio::try_join!(Site::start(Plan::of(1)), Site::start(Plan::of(1)))?;
+    let (whole, rotten) = (old.push("shop", "whole").await?, old.push("shop", "rotten").await?);
+    let (layer, rot) = (rotten.blobs[1].0, vec![0; 10_000]);
+    let first = old.json(&backup).await?;
+
+    let metadata = file(temp.path(), &serde_json::from_value(first["metadata"]["digest"].clone())?);
+    let rows = fs::read(&metadata)?;
+    fs::write(&metadata, &rows[..rows.len() - 1])?;
+    new.says(1, &format!("{restore} --without-damaged"), &format!("{} is damaged", metadata.display()))
+        .await?;
+    fs::write(&metadata, rows)?;
+
+    fs::write(file(temp.path(), &layer), &rot)?;
+    new.says(1, &restore, &format!("{} is damaged", layer.hex())).await?;
+    ensure!(
+        new.json("cluster status").await?["blobs"]["durable"] == 0,
+        "a refused restore changed the cluster"
+    );
+    ensure!(old.json(&format!("{backup} --verify")).await?["copied"]["blobs"] == 1);
+    new.ends(0, &format!("{restore} --check")).await?;
+
+    fs::write(file(temp.path(), &layer), &rot)?;
+    new.says(0, &format!("{restore} --without-damaged"), "without 1 damaged blob").await?;
+    new.pulls("shop", "whole", &whole).await?;
+    ensure!(new.nodes[0].head_blob("shop", &layer).await?.status == 404);
+    rotten.push(&new.nodes[0], "shop", "rotten").await?;
+    new.pulls("shop", "rotten", &rotten).await?;
+    old.done()?;
+    new.done()
+}

@@ -1,0 +1,129 @@
+//! What a backup has, and that a restored cluster has the same.
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+use chaos_tests::binary;
+use chaos_tests::cluster::{Cluster, Plan};
+use chaos_tests::kubernetes::until;
+use chaos_tests::report::scenario;
+use chaos_tests::require;
+use serde_json::json;
+
+use super::file;
+use crate::reclaim::site::{LIMIT, SOON, Site};
+
+const POLICY: &str = "version: 1\nmode: enforce\ndefault: deny\nallow:\n  - image: docker.io/library/*\n";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_of_another_size_is_restored_with_images_policy_and_undo() {
+    scenario("backup-round-trip", LIMIT, round_trip()).await;
+}
+
+async fn with_webhooks(nodes: usize) -> Result<Site> {
+    let mut cluster = Cluster::prepare(Plan::of(nodes)).await?;
+    crate::released::review::listen(&mut cluster)?;
+    cluster.start_all().await?;
+    let site = Site { nodes: cluster.clients(), cluster };
+    until("there is a CA", SOON, async || Ok(site.ends(0, "webhook ca").await.is_ok())).await?;
+    Ok(site)
+}
+
+async fn round_trip() -> Result<()> {
+    let temp = tempfile::tempdir()?;
+    let (dir, policy) = (temp.path().join("backups"), temp.path().join("policy.yaml"));
+    let (old, mut new) = tokio::try_join!(with_webhooks(1), with_webhooks(4))?;
+    fs::write(&policy, POLICY)?;
+    old.ends(0, &format!("policy set {}", policy.display())).await?;
+    let (moved, deleted) = (old.push("shop", "latest").await?, old.push("team/app", "1").await?);
+    let first = old.json(&format!("backup {}", dir.display())).await?;
+    ensure!(first["copied"]["blobs"] == 4 && first["tags"] == 2, "{first}");
+
+    let latest = old.push("shop", "latest").await?;
+    old.ends(0, "delete team/app").await?;
+    let second = old.json(&format!("backup {}", dir.display())).await?;
+    ensure!(second["copied"] == json!({"blobs": 2, "bytes": 10_064}) && second["blobs"] == 6, "{second}");
+    old.says(0, &format!("restore {} --check", dir.display()), "is whole").await?;
+    old.says(1, &format!("restore {}", dir.display()), "this cluster has images").await?;
+    new.says(1, &format!("backup {}", dir.display()), "has backups of another cluster").await?;
+
+    let (empty, own_ca) = (new.json("cluster status").await?, new.ends(0, "webhook ca").await?);
+    let restored = new.json(&format!("restore {}", dir.display())).await?;
+    ensure!(![&empty["cluster_id"], &second["cluster_id"]].contains(&&restored["cluster_id"]), "{restored}");
+    new.pulls("shop", "latest", &latest).await?;
+    for asked in ["policy get", "tag history shop:latest"] {
+        ensure!(new.json(asked).await? == old.json(asked).await?, "{asked} differs");
+    }
+    ensure!(new.ends(0, "webhook ca").await? == own_ca, "secrets came with the backup");
+    ensure!(new.nodes[0].tags("trow-restore").await?.status == 404);
+    new.says(0, &format!("restore {}", dir.display()), "nothing was changed now").await?;
+
+    new.cluster.settled(SOON).await?;
+    ensure!(new.files(&latest) == 2 * 3, "the blobs do not have three copies each");
+    new.cluster.nodes[3].kill();
+    new.nodes.truncate(3);
+    until("undelete", SOON, async || Ok(new.ends(0, "undelete team/app").await.is_ok())).await?;
+    new.ends(0, "tag restore shop:latest").await?;
+    new.pulls("team/app", "1", &deleted).await?;
+    new.pulls("shop", "latest", &moved).await?;
+
+    // The restored cluster goes on in the same directory. What no backup that is kept needs goes.
+    new.cluster.nodes[3].start()?;
+    new.cluster.healthy(SOON).await?;
+    new.ends(0, &format!("delete shop@{} --purge", latest.digest)).await?;
+    let third = new.json(&format!("backup {} --keep 2", dir.display())).await?;
+    ensure!(third["removed"] == json!([first["name"]]) && file(&dir, &latest.digest).exists(), "{third}");
+    new.ends(0, &format!("backup {} --keep 2", dir.display())).await?;
+    ensure!(!file(&dir, &latest.digest).exists() && !file(&dir, &latest.blobs[1].0).exists());
+    new.says(0, &format!("restore {} --check --backup 3", dir.display()), "is whole").await?;
+    old.done()?;
+    new.done()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_is_read_without_trow() {
+    if !require::tools(&["skopeo"]) {
+        return;
+    }
+    scenario("backup-skopeo", LIMIT, async {
+        let (temp, site) = (tempfile::tempdir()?, Site::start(Plan::of(1)).await?);
+        let (dir, out) = (temp.path().join("backups"), temp.path().join("out"));
+        let image = site.push("team/app", "1").await?;
+        site.push("team/app", "2").await?;
+        site.ends(0, &format!("backup {}", dir.display())).await?;
+        let mut skopeo = tokio::process::Command::new("skopeo");
+        skopeo.args(["--insecure-policy", "copy", "--quiet", "--preserve-digests"]);
+        skopeo.arg(format!("oci:{}:team/app:1", dir.display())).arg(format!("dir:{}", out.display()));
+        ensure!(skopeo.status().await?.success());
+        ensure!(fs::read(out.join("manifest.json"))? == image.manifest);
+        ensure!(fs::read(out.join(image.blobs[1].0.hex()))? == image.blobs[1].1.bytes());
+        site.done()
+    })
+    .await;
+}
+
+/// Whether a backup has a push that was acknowledged just before it began.
+async fn has_the_last_push(plan: Plan) -> Result<bool> {
+    let (temp, mut site) = (tempfile::tempdir()?, Site::start(plan).await?);
+    // A stop writes the state to the disk, so that there is an older one to take by mistake.
+    site.push("shop", "first").await?;
+    site.cluster.nodes[0].signal(rustix::process::Signal::TERM);
+    site.cluster.nodes[0].wait(SOON)?;
+    site.cluster.start_all().await?;
+    let last = site.push("shop", "last").await?;
+    site.ends(0, &format!("backup {}", temp.path().display())).await?;
+    site.done()?;
+    Ok(file(temp.path(), &last.digest).exists())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_that_misses_an_acknowledged_push_is_caught() {
+    scenario("backup-planted", LIMIT, async {
+        let plan = Plan::of(1).program(binary::planted());
+        let wrong = plan.clone().env("TROW_PLANTED", "h13-backup-misses-writes");
+        let (right, wrong) = tokio::try_join!(has_the_last_push(plan), has_the_last_push(wrong))?;
+        ensure!(right && !wrong, "with the right rule: {right}, with the wrong one: {wrong}");
+        Ok(())
+    })
+    .await;
+}

@@ -1,0 +1,127 @@
+//! A majority is lost for good, and the rest goes on.
+
+use anyhow::{Result, ensure};
+use chaos_tests::cluster::Plan;
+use chaos_tests::image::Image;
+use chaos_tests::kubernetes::until;
+use chaos_tests::report::scenario;
+use serde_json::Value;
+
+use crate::reclaim::site::{LIMIT, SOON, Site};
+
+/// The names and ids of the members.
+fn members(status: &Value) -> Vec<(&Value, &Value)> {
+    status["members"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(|member| (&member["name"], &member["id"]))
+        .collect()
+}
+
+fn lose_files(site: &Site, node: usize, image: &Image) -> Result<()> {
+    let hex = image.blobs[1].0.hex();
+    Ok(std::fs::remove_file(
+        site.cluster.nodes[node].data_dir.join("blobs/sha256").join(&hex[..2]).join(&hex),
+    )?)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_of_three_goes_on_alone_and_the_lost_join_anew_with_their_blobs() {
+    scenario("recover-one", LIMIT, one_of_three()).await;
+}
+
+async fn one_of_three() -> Result<()> {
+    let mut site = Site::start(Plan::of(3)).await?;
+    let (kept, elsewhere) = (site.push("shop", "kept").await?, site.push("shop", "elsewhere").await?);
+    let deleted = site.push("shop", "deleted").await?;
+    site.ends(0, "delete shop:deleted").await?;
+    site.cluster.settled(SOON).await?;
+    let before = site.json("cluster status").await?;
+
+    site.cluster.nodes[2].kill();
+    site.says(1, "recover --lost n3", "2 of 3 voters answer, which is a majority").await?;
+    site.cluster.nodes[1].kill();
+    lose_files(&site, 0, &elsewhere)?;
+    site.says(1, "recover", "Only if these are gone for good: trow recover --lost n2 --lost n3").await?;
+    site.says(1, "recover --lost n2", "no answer from n3").await?;
+    site.says(1, "recover --lost n1 --lost n2 --lost n3", "n1 answers, so it is not lost").await?;
+    site.says(1, "recover --lost n2 --lost n4", "\"n4\" is neither the name nor the id").await?;
+    let plan = site.json("recover --dry-run").await?;
+    ensure!(plan["missing"]["images"] == serde_json::json!(["shop:elsewhere"]), "{plan}");
+
+    site.says(0, "recover --lost n2 --lost n3", "No survivor has 1 blob").await?;
+    let all = std::mem::replace(&mut site.nodes, site.cluster.clients());
+    let after = site.json("cluster status").await?;
+    ensure!(after["cluster_id"] != before["cluster_id"] && members(&after).len() == 1, "{after}");
+    site.pulls("shop", "kept", &kept).await?;
+    let later = site.push("shop", "later").await?;
+    site.says(1, "recover --lost n2 --lost n3", "nothing to recover from").await?;
+
+    // Together they are a majority of the old cluster.
+    site.cluster.nodes[1].start()?;
+    site.cluster.nodes[2].start()?;
+    until("both have joined", SOON, async || Ok(members(&site.json("cluster status").await?).len() == 3))
+        .await?;
+    site.cluster.healthy(SOON).await?;
+    let joined = site.json("cluster status").await?;
+    ensure!(
+        members(&joined).iter().filter(|member| members(&before).contains(member)).count() == 1,
+        "{joined}"
+    );
+    until("no blob is lost", SOON, async || Ok(site.json("cluster status").await?["blobs"]["lost"] == 0))
+        .await?;
+    site.cluster.settled(SOON).await?;
+    site.nodes = all;
+    site.ends(0, "tag restore shop:deleted").await?;
+    for (tag, image) in [("kept", &kept), ("elsewhere", &elsewhere), ("later", &later), ("deleted", &deleted)]
+    {
+        site.pulls("shop", tag, image).await?;
+    }
+    site.done()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_of_five_go_on_with_the_state_of_the_one_that_is_ahead() {
+    scenario("recover-two", LIMIT, two_of_five()).await;
+}
+
+async fn two_of_five() -> Result<()> {
+    let mut site = Site::start(Plan::of(5).config("[replication]\nfactor = 5\n")).await?;
+    let early = site.push("shop", "early").await?;
+    site.cluster.settled(SOON).await?;
+    // Only n2, n3 and n4 have the next push. n2 is killed before it can write its state, so it has it in its log alone.
+    site.cluster.nodes[0].kill();
+    site.cluster.nodes[4].kill();
+    site.cluster.leader(SOON).await?;
+    let late = Image::random(&[10_000]);
+    until("the push", SOON, async || Ok(late.push(&site.nodes[2], "shop", "late").await?.status == 201))
+        .await?;
+    for node in 1..=3 {
+        site.cluster.nodes[node].kill();
+    }
+    for node in 0..=1 {
+        site.cluster.nodes[node].start()?;
+    }
+    for node in 0..=1 {
+        site.cluster.nodes[node].ready(SOON).await?;
+    }
+
+    let done = site.json("recover --lost n3 --lost n4 --lost n5").await?;
+    ensure!(done["source"] == "n2" && done["survivors"] == serde_json::json!(["n1", "n2"]), "{done}");
+    site.nodes.truncate(2);
+    site.pulls("shop", "late", &late).await?;
+    let pushed = site.push("shop", "after").await?;
+    for node in 0..=1 {
+        site.cluster.nodes[node].kill();
+    }
+    for node in 0..=1 {
+        site.cluster.nodes[node].start()?;
+    }
+    site.cluster.healthy(SOON).await?;
+    for (tag, image) in [("early", &early), ("late", &late), ("after", &pushed)] {
+        site.pulls("shop", tag, image).await?;
+    }
+    ensure!(site.ends(0, "scrub").await?.matches("sound").count() == 2, "the new state is not sound");
+    site.done()
+}

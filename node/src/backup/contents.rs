@@ -1,0 +1,120 @@
+//! Which images and blobs a backup has, as its metadata says.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use trow_raft::backup::{Item, Reader};
+use trow_raft::{BackupId, ClusterId, Digest, RepoName, Tag};
+
+use super::{Description, FORMAT};
+use crate::image_layout::{Blob, Entry, Layout, LayoutError};
+
+/// The contents of one backup. What is cached from other registries is left out: their blobs are in no backup.
+#[derive(Debug, Default)]
+pub struct Contents {
+    /// The blobs that have bytes.
+    pub blobs: Vec<Blob>,
+    lost: Vec<Digest>,
+    /// The media type of each manifest in each repository.
+    manifests: BTreeMap<(RepoName, Digest), String>,
+    manifest_sizes: BTreeMap<Digest, u64>,
+    tags: Vec<(RepoName, Tag, Digest)>,
+    documents: BTreeMap<String, String>,
+    cluster: ClusterId,
+    level: u32,
+    index: u64,
+}
+
+impl Contents {
+    /// Reads and checks the file `metadata`. `on_manifest` gets each manifest once, with its bytes.
+    ///
+    /// # Errors
+    /// The file is missing, damaged or of a later version, or `on_manifest` failed.
+    pub fn read(
+        layout: &Layout,
+        metadata: Blob,
+        mut on_manifest: impl FnMut(Blob, &[u8]) -> Result<(), LayoutError>,
+    ) -> Result<Contents, LayoutError> {
+        let (mut contents, mut reader) = (Contents::default(), Reader::default());
+        let (mut rows, mut manifests) = (Ok(()), Ok(()));
+        layout.check(metadata, |piece| {
+            if rows.is_ok() {
+                rows = reader.push(piece, |item| match item {
+                    Item::Body { digest, bytes }
+                        if manifests.is_ok() && contents.manifest_sizes.contains_key(&digest) =>
+                    {
+                        manifests = on_manifest(Blob { digest, size: bytes.len() as u64 }, bytes);
+                    }
+                    item => contents.add(item),
+                });
+            }
+        })?;
+        rows.and_then(|()| reader.finish())
+            .map_err(|why| LayoutError::invalid(&layout.path(&metadata.digest), why))?;
+        manifests.map(|()| contents)
+    }
+
+    fn add(&mut self, item: Item<'_>) {
+        match item {
+            Item::Index(index) => self.index = index,
+            Item::Cluster(cluster) => self.cluster = cluster,
+            Item::Level(level) => self.level = level,
+            Item::Blob { digest, is_lost: true, .. } => self.lost.push(digest),
+            Item::Blob { digest, size, .. } => self.blobs.push(Blob { digest, size }),
+            Item::Manifest { repo, digest, media_type, size } if !repo.is_cached() => {
+                self.manifests.insert((repo, digest), media_type);
+                self.manifest_sizes.insert(digest, size);
+            }
+            Item::Tag { repo, tag, digest } if !repo.is_cached() => self.tags.push((repo, tag, digest)),
+            Item::Document { name, text } => {
+                self.documents.insert(name.to_owned(), String::from_utf8_lossy(text).into_owned());
+            }
+            Item::Manifest { .. } | Item::Tag { .. } | Item::Body { .. } => {}
+        }
+    }
+
+    /// The files of the manifests. A restore does not need them, since the metadata has their bytes too.
+    pub fn manifest_files(&self) -> impl Iterator<Item = Blob> {
+        self.manifest_sizes.iter().map(|(&digest, &size)| Blob { digest, size })
+    }
+
+    /// The files of all blobs and manifests.
+    pub fn files(&self) -> impl Iterator<Item = Blob> {
+        self.blobs.iter().copied().chain(self.manifest_files())
+    }
+
+    /// The index of the layout: an entry for each tag, and one for each manifest that has none.
+    pub(super) fn entries(&self) -> Vec<Entry> {
+        let entry = |repo: &RepoName, tag, digest: Digest| {
+            let media_type = self.manifests.get(&(repo.clone(), digest))?;
+            Some(Entry::of(repo, tag, media_type, Blob { digest, size: *self.manifest_sizes.get(&digest)? }))
+        };
+        let tagged: BTreeSet<_> = self.tags.iter().map(|(repo, _, digest)| (repo, digest)).collect();
+        let untagged = self.manifests.keys().filter(|(repo, digest)| !tagged.contains(&(repo, digest)));
+        let untagged = untagged.filter_map(|(repo, digest)| entry(repo, None, *digest));
+        self.tags
+            .iter()
+            .filter_map(|(repo, tag, digest)| entry(repo, Some(tag), *digest))
+            .chain(untagged)
+            .collect()
+    }
+
+    /// The description of a backup with these contents.
+    pub fn describe(&self, id: BackupId, began_at: String, metadata: Blob) -> Description {
+        Description {
+            format: FORMAT,
+            id,
+            began_at,
+            cluster_id: self.cluster,
+            level: self.level,
+            log_id: self.index,
+            metadata,
+            repositories: self.manifests.keys().map(|(repo, _)| repo).collect::<BTreeSet<_>>().len() as u64,
+            manifests: self.manifests.len() as u64,
+            tags: self.tags.len() as u64,
+            blobs: self.blobs.len() as u64,
+            bytes: self.blobs.iter().map(|blob| blob.size).fold(0, u64::saturating_add),
+            lost_blobs: self.lost.clone(),
+            documents: self.documents.clone(),
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Copies the metadata of a cluster into a layout, and then the manifests and blobs that it names.
+
+use std::sync::Arc;
+
+use crate::backup::Contents;
+use crate::cli::client::Client;
+use crate::cli::client::registry::with_retries;
+use crate::cli::failure::Failure;
+use crate::cli::spinner::spinner;
+use crate::cli::transfer::report::Amount;
+use crate::cli::transfer::{concurrently, download_file, in_background, progress};
+use crate::image_layout::{Blob, Layout, LayoutWriter, PartialBlob};
+
+/// From where, and to where.
+pub(super) struct Copier<'a> {
+    pub client: &'a Client,
+    /// The path of the backup in the admin API.
+    pub hold: &'a str,
+    pub layout: Layout,
+    pub writer: Arc<LayoutWriter>,
+    /// Whether files that are there are read. Otherwise their size is enough: each was checked when it got its name.
+    pub verify: bool,
+}
+
+/// What is in the layout now.
+pub(super) struct Copied {
+    pub metadata: Blob,
+    pub contents: Contents,
+    /// The blobs that were not there before.
+    pub amount: Amount,
+}
+
+impl Copier<'_> {
+    pub(super) async fn everything(&self) -> Result<Copied, Failure> {
+        let at_work = spinner("metadata and manifests".to_owned());
+        let metadata = with_retries(async || self.metadata().await).await?;
+        let (layout, writer, verify) = (self.layout.clone(), self.writer.clone(), self.verify);
+        let (contents, to_copy) = in_background(move || {
+            let is_there = |file| !verify && layout.has(file);
+            let add = |file, bytes: &[u8]| if is_there(file) { Ok(()) } else { writer.add(file, bytes) };
+            let contents = Contents::read(&layout, metadata, add)?;
+            let to_copy: Vec<Blob> = contents.blobs.iter().copied().filter(|blob| !is_there(*blob)).collect();
+            Ok::<_, Failure>((contents, to_copy))
+        })
+        .await?;
+        drop(at_work);
+        let bar = progress::of_bytes("blobs", &to_copy);
+        let sizes =
+            concurrently(to_copy, async |blob| self.blob(blob, progress::of_one_file(&bar)).await).await?;
+        Ok(Copied { metadata, contents, amount: sizes.into_iter().flatten().collect() })
+    }
+
+    async fn metadata(&self) -> Result<Blob, Failure> {
+        let mut file = self.writer.begin_new()?;
+        self.client.download(&format!("{}/metadata", self.hold), |piece| Ok(file.append(piece)?)).await?;
+        Ok(in_background(move || file.finish()).await?)
+    }
+
+    async fn blob(&self, blob: Blob, mut on_progress: impl FnMut(u64)) -> Result<Option<u64>, Failure> {
+        let mut fetch_rest = async |partial: &mut PartialBlob| {
+            // The connection may have broken after the last byte.
+            if !partial.needs_more() {
+                return Ok(());
+            }
+            let path = format!("blobs/{}/bytes?from={}", blob.digest, partial.written());
+            let append = |piece: &[u8]| {
+                partial.append(piece)?;
+                on_progress(partial.written());
+                Ok(())
+            };
+            self.client.download(&path, append).await
+        };
+        let retried =
+            async |partial: &mut PartialBlob| with_retries(async || fetch_rest(partial).await).await;
+        let copied = download_file(&self.writer, blob, retried).await?;
+        on_progress(blob.size);
+        Ok(copied)
+    }
+}

@@ -1,0 +1,50 @@
+//! Waits until the nodes have changed over to the cluster that a recovery or a restore began.
+
+use std::time::Duration;
+
+use reqwest::Method;
+use tokio::time::{Instant, sleep};
+use trow_raft::ClusterId;
+use trow_raft::limits::VOTERS_MAX;
+
+use super::client::Client;
+use super::failure::Failure;
+use super::spinner::spinner;
+use crate::server::admin::document::{MemberDocument, StatusDocument};
+
+/// Each node is sent the whole state.
+const LIMIT: Duration = Duration::from_secs(600);
+const LOOK: Duration = Duration::from_millis(250);
+
+/// Returns when `cluster` has a quorum, and the members with these names have its state and their votes.
+pub(super) async fn wait(client: &Client, cluster: ClusterId, names: &[String]) -> Result<(), Failure> {
+    let (_at_work, until) =
+        (spinner("waiting for the nodes to change over".to_owned()), Instant::now() + LIMIT);
+    let mut late = names.join(", ");
+    while Instant::now() < until {
+        // The node stops answering for a moment.
+        if let Ok(status) = client.ask::<StatusDocument>(Method::GET, "status").await
+            && status.cluster_id == Some(cluster.to_string())
+            && status.quorum
+        {
+            let behind = status
+                .members
+                .iter()
+                .filter(|member| names.contains(&member.name) && !has_arrived(member, &status));
+            late = behind.map(|member| member.name.as_str()).collect::<Vec<_>>().join(", ");
+            if late.is_empty() {
+                return Ok(());
+            }
+        }
+        sleep(LOOK).await;
+    }
+    Err(Failure::Failed(format!(
+        "the new cluster {cluster} has begun, but not yet on {late}: see their logs and `trow cluster status`; do not run this again"
+    )))
+}
+
+fn has_arrived(member: &MemberDocument, status: &StatusDocument) -> bool {
+    let voters = status.members.iter().filter(|member| member.role == "voter").count();
+    let needs_no_vote = voters >= VOTERS_MAX || member.state == "draining";
+    member.state != "down" && member.applied > Some(0) && (member.role == "voter" || needs_no_vote)
+}

@@ -1,0 +1,100 @@
+//! `trow recover`: the way out when a majority of the nodes is gone for good.
+
+use clap::Args;
+use reqwest::Method;
+
+use super::client::{Client, block_on};
+use super::common::Common;
+use super::failure::Failure;
+use super::new_cluster;
+use super::output::note;
+use super::spinner::spinner;
+use super::transfer::with_outcome;
+use crate::recovery::survivors::{RecoveryDocument, RecoveryRequest};
+use crate::text::{counted, human_bytes};
+
+const EXAMPLES: &str = "\
+Examples:
+
+  trow recover --dry-run
+  trow recover --lost n2 --lost n3
+
+Name a node that survived with --server. The survivors go on as a new cluster; changes that only the
+lost nodes had are gone. First make sure that those are not just cut off, and start whatever can be
+started. See docs/operations/lost-quorum.md.";
+
+/// `trow recover`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Recover {
+    /// The name or id of a member that is gone for good; each that does not answer must be named
+    #[arg(long, value_name = "NODE")]
+    lost: Vec<String>,
+    /// Only say who answers, whose state would be taken, and what may be missing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Recover {
+    pub(super) fn run(self) -> Result<(), Failure> {
+        let client = self.common.server.client()?;
+        let planned = block_on(self.ask(&client, true)).map_err(with_outcome("Nothing was changed."))?;
+        if self.dry_run {
+            return self.common.print(&planned, |planned| {
+                format!(
+                    "{}\n\nOnly if these are gone for good: trow recover --lost {}",
+                    plan(planned),
+                    planned.lost.join(" --lost ")
+                )
+            });
+        }
+        note(&plan(&planned));
+        let done = block_on(async {
+            let done = self.ask(&client, false).await?;
+            if let Some(cluster) = done.cluster_id {
+                new_cluster::wait(&client, cluster, &done.survivors).await?;
+            }
+            Ok(RecoveryDocument { missing: planned.missing, ..done })
+        })?;
+        self.common.print(&done, |done| {
+            format!(
+                "Recovered: the cluster {} of {} accepts pushes. Add nodes now; lost ones that come back join by themselves.",
+                done.cluster_id.unwrap_or_default(),
+                done.survivors.join(", ")
+            )
+        })
+    }
+
+    async fn ask(&self, client: &Client, dry_run: bool) -> Result<RecoveryDocument, Failure> {
+        let _at_work =
+            spinner(if dry_run { "asking the members" } else { "writing the new state" }.to_owned());
+        let request = serde_json::json!(RecoveryRequest { lost: self.lost.clone(), dry_run });
+        Ok(client.send_and_wait(Method::POST, "recovery", request.to_string().into()).await?)
+    }
+}
+
+fn plan(plan: &RecoveryDocument) -> String {
+    let RecoveryDocument { source, log_id, no_quorum_since, .. } = plan;
+    let (survivors, lost, missing) =
+        (plan.survivors.join(", "), plan.lost.join(", "), plan.missing.clone().unwrap_or_default());
+    let blobs = if missing.blobs == 0 {
+        "The survivors have every blob of that state.".to_owned()
+    } else {
+        let images =
+            missing.images.iter().map(String::as_str).chain(missing.more_images.then_some("and more"));
+        format!(
+            "No survivor has {} ({}). Images with them cannot be pulled until they are pushed again, or a lost node joins with its disk:{}",
+            counted(missing.blobs, "blob"),
+            human_bytes(missing.bytes),
+            images.map(|image| format!("\n  {image}")).collect::<String>()
+        )
+    };
+    format!(
+        "These answer: {survivors}. These do not: {lost}.\n\
+         The state of {source} is furthest ahead: it has every change up to log entry {log_id}, and has seen no quorum since {no_quorum_since}.\n\
+         What the others acknowledged without it may be missing: new images and tags are gone then, and deleted ones are back.\n\
+         {blobs}"
+    )
+}

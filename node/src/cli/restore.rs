@@ -1,0 +1,211 @@
+//! `trow restore`: gives a new cluster everything that a backup has.
+//!
+//! All files are checked before the cluster is changed. The backup is only read.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use reqwest::{Body, Method};
+use serde::Serialize;
+use serde::de::IgnoredAny;
+use tokio::time::{Instant, sleep};
+use tokio_util::io::ReaderStream;
+use trow_raft::backup::STAGING;
+use trow_raft::{ClusterId, Digest, RepoName};
+
+use super::backup::summary;
+use super::client::registry::{Login, with_retries};
+use super::client::{Client, block_on};
+use super::common::Common;
+use super::failure::Failure;
+use super::new_cluster;
+use super::output::note;
+use super::spinner::spinner;
+use super::transfer::{concurrently, in_background, progress, with_outcome};
+use crate::backup::{Backup, Backups, Contents, Description};
+use crate::image_layout::{Blob, Layout, LayoutError};
+use crate::recovery::restore::RestoreDocument;
+use crate::server::admin::document::StatusDocument;
+use crate::text::counted;
+
+const EXAMPLES: &str = "\
+Examples:
+
+  trow restore /mnt/backups/trow
+  trow restore /mnt/backups/trow --backup 12
+  trow restore /mnt/backups/trow --check
+
+Start a new cluster of any size first, and name one of its nodes. It refuses pushes until the restore
+has ended. If that is interrupted, run it again and it goes on. See docs/operations/backup.md.";
+
+const UNCHANGED: &str = "Nothing was changed.";
+const UNFINISHED: &str =
+    "The restore is unfinished. Run it again, and it goes on; `trow restore --cancel` gives it up.";
+/// How long nodes that have no cluster yet are waited for.
+const FOUNDING: Duration = Duration::from_secs(120);
+/// How many damaged files are named.
+const NAMED: usize = 10;
+
+/// `trow restore`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Restore {
+    /// The directory that `trow backup` wrote
+    #[arg(required_unless_present = "cancel")]
+    dir: Option<PathBuf>,
+    /// The name or number of a backup in it [default: the newest]
+    #[arg(long, value_name = "NAME")]
+    backup: Option<String>,
+    /// Only read and check every file of the backup; needs no server
+    #[arg(long)]
+    check: bool,
+    /// Go on without blobs that are damaged or missing; images that have them must be pushed again
+    #[arg(long, conflicts_with = "check")]
+    without_damaged: bool,
+    /// Give up a restore that was interrupted, so that the cluster accepts pushes again
+    #[arg(long, conflicts_with_all = ["dir", "backup", "check", "without_damaged"])]
+    cancel: bool,
+    #[command(flatten)]
+    common: Common,
+}
+
+/// What was restored or checked.
+#[derive(Serialize)]
+struct Report {
+    name: String,
+    backup: Description,
+    /// The cluster that has it; null after a check.
+    cluster_id: Option<ClusterId>,
+    /// The blobs that were left out.
+    damaged: Vec<Digest>,
+}
+
+impl Restore {
+    pub(super) fn run(self) -> Result<(), Failure> {
+        let Some(dir) = &self.dir else {
+            let _: IgnoredAny = self.common.ask(Method::DELETE, "restore")?;
+            return self.common.print(&serde_json::json!({ "cancelled": true }), |_| {
+                "No restore is running any more.".to_owned()
+            });
+        };
+        let mut report = block_on(self.restore(dir))?;
+        report.backup.documents.clear();
+        self.common.print(&report, |Report { name, backup, cluster_id, damaged }| match cluster_id {
+            None => format!("The backup {name} is whole: {}.", summary(backup)),
+            Some(cluster) if damaged.is_empty() => {
+                format!("The backup {name} is restored, as cluster {cluster}: {}.", summary(backup))
+            }
+            Some(cluster) => format!(
+                "The backup {name} is restored without {}, as cluster {cluster}.",
+                counted(damaged.len() as u64, "damaged blob")
+            ),
+        })
+    }
+
+    async fn restore(&self, dir: &Path) -> Result<Report, Failure> {
+        let (backups, unchanged) = (Backups::at(dir), with_outcome(UNCHANGED));
+        let Backup { name, description } =
+            backups.choose(self.backup.as_deref()).map_err(|why| unchanged(why.into()))?;
+        let (layout, path) = (backups.layout(), format!("restore/{}", description.id));
+        let mut report = Report { name, backup: description, cluster_id: None, damaged: Vec::new() };
+        if self.check {
+            return self.whole_blobs(&layout, &mut report).await.map(|_| report);
+        }
+        let client = self.common.server.client()?;
+        // Before the files are read, which may take hours.
+        let looked = client.ask(Method::GET, &path).await.map_err(|why| unchanged(why.into()))?;
+        if let RestoreDocument::Done { cluster_id } = looked {
+            note(&"this cluster was restored from this backup before; nothing was changed now");
+            return Ok(Report { cluster_id: Some(cluster_id), ..report });
+        }
+        let blobs = self.whole_blobs(&layout, &mut report).await.map_err(&unchanged)?;
+        begin(&client, &path).await.map_err(&unchanged)?;
+        self.push(&layout, blobs).await.map_err(with_outcome(UNFINISHED))?;
+        let status: StatusDocument = with_retries(async || Ok(client.ask(Method::GET, "status").await?))
+            .await
+            .map_err(with_outcome(UNFINISHED))?;
+        let cluster = finish(&client, &path, &layout, &report).await.map_err(with_outcome(UNFINISHED))?;
+        let up: Vec<String> = status
+            .members
+            .into_iter()
+            .filter(|member| member.state != "down")
+            .map(|member| member.name)
+            .collect();
+        new_cluster::wait(&client, cluster, &up).await?;
+        Ok(Report { cluster_id: Some(cluster), ..report })
+    }
+
+    /// Reads all files, and returns the blobs that are right.
+    async fn whole_blobs(&self, layout: &Layout, report: &mut Report) -> Result<Vec<Blob>, Failure> {
+        let (files, metadata) = (layout.clone(), report.backup.metadata);
+        let contents = in_background(move || Contents::read(&files, metadata, |_, _| Ok(()))).await?;
+        let files: Vec<Blob> = contents.files().collect();
+        let bar = progress::of_bytes("checking", &files);
+        let checked = concurrently(files, async |file| {
+            let (layout, bar) = (layout.clone(), bar.clone());
+            let checked =
+                in_background(move || layout.check(file, |piece| bar.inc(piece.len() as u64))).await;
+            Ok(checked.err().map(|why| (file, why)))
+        });
+        let damaged: std::collections::BTreeMap<Blob, LayoutError> =
+            checked.await?.into_iter().flatten().collect();
+        drop(bar);
+        if !damaged.is_empty() && !self.without_damaged {
+            let named: Vec<String> = damaged.values().take(NAMED).map(ToString::to_string).collect();
+            return Err(Failure::Failed(format!(
+                "{}\nThe backup {} has {}. `trow backup --verify` mends it if the old cluster still runs; \
+                 otherwise take an older one with --backup, or the rest of this one with --without-damaged.",
+                named.join("\n"),
+                report.name,
+                counted(damaged.len() as u64, "bad file")
+            )));
+        }
+        let (bad, whole): (Vec<Blob>, _) = contents.blobs.iter().partition(|blob| damaged.contains_key(blob));
+        report.damaged = bad.iter().map(|blob| blob.digest).collect();
+        Ok(whole)
+    }
+
+    async fn push(&self, layout: &Layout, blobs: Vec<Blob>) -> Result<(), Failure> {
+        let registry = Login::as_admin(self.common.server.clone()).connect().await?;
+        let staging: RepoName = STAGING.parse().expect("a valid name");
+        let bar = progress::of_bytes("blobs", &blobs);
+        let pushed = concurrently(blobs, async |blob| {
+            let mut on_progress = progress::of_one_file(&bar);
+            // One that an earlier run pushed is mounted.
+            registry.push_blob(&staging, blob, &layout.path(&blob.digest), &mut on_progress).await?;
+            on_progress(blob.size);
+            Ok(())
+        });
+        pushed.await.map(drop)
+    }
+}
+
+async fn begin(client: &Client, path: &str) -> Result<(), Failure> {
+    let (_at_work, until) =
+        (spinner("waiting for the nodes to found a cluster".to_owned()), Instant::now() + FOUNDING);
+    while with_retries(async || Ok(client.ask::<RestoreDocument>(Method::POST, path).await?)).await?
+        == RestoreDocument::NoCluster
+    {
+        if Instant::now() >= until {
+            return Err(Failure::Unanswered(
+                "the nodes do not found a cluster: their logs say what they wait for".to_owned(),
+            ));
+        }
+        sleep(Duration::from_millis(500)).await;
+    }
+    Ok(())
+}
+
+async fn finish(client: &Client, path: &str, layout: &Layout, report: &Report) -> Result<ClusterId, Failure> {
+    let (_at_work, file) = (spinner("metadata".to_owned()), layout.path(&report.backup.metadata.digest));
+    let rows = tokio::fs::File::open(&file).await.map_err(LayoutError::disk(&file))?;
+    let rows = Body::wrap_stream(ReaderStream::with_capacity(rows, 256 << 10));
+    match client
+        .send_and_wait(Method::PUT, &format!("{path}?may_lack={}", report.damaged.len()), rows)
+        .await?
+    {
+        RestoreDocument::Done { cluster_id } => Ok(cluster_id),
+        other => Err(Failure::Failed(format!("the server's answer is not understood: {other:?}"))),
+    }
+}

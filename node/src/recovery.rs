@@ -1,0 +1,122 @@
+//! The two ways in which a new cluster takes the place of this node's: recovery from the loss of a majority (`survivors.rs`),
+//! and a restore from a backup (`restore.rs`).
+//!
+//! In both, one node writes the new cluster's log and state beside its own, and then changes over by writing one file. Until
+//! then nothing has changed. The other nodes learn of it when they next greet that one, see `cluster/replacement.rs`.
+
+mod missing;
+pub mod restore;
+pub mod survivors;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Mutex, OwnedMutexGuard};
+use trow_raft::metadata::SuccessorError;
+use trow_raft::{ClusterId, Metadata, ProposeError, StateError, Unconfirmed};
+
+use crate::blobs::store::blocking;
+use crate::cluster::replacement::{self, Replacement, Role};
+pub use missing::Missing;
+
+/// Why nothing was changed.
+#[derive(Clone, Debug, thiserror::Error, Serialize, Deserialize)]
+pub enum RecoveryError {
+    /// The cluster is not as it must be for this.
+    #[error("{0}")]
+    Refused(String),
+    /// It may succeed later.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl From<StateError> for RecoveryError {
+    fn from(error: StateError) -> Self {
+        RecoveryError::Refused(error.to_string())
+    }
+}
+
+impl From<SuccessorError> for RecoveryError {
+    fn from(error: SuccessorError) -> Self {
+        RecoveryError::Refused(error.to_string())
+    }
+}
+
+impl From<Unconfirmed> for RecoveryError {
+    fn from(error: Unconfirmed) -> Self {
+        RecoveryError::Unavailable(format!("{error}: see `trow cluster status`"))
+    }
+}
+
+impl From<ProposeError> for RecoveryError {
+    fn from(error: ProposeError) -> Self {
+        match error {
+            ProposeError::Level { .. } | ProposeError::Refused(_) => {
+                RecoveryError::Refused(error.to_string())
+            }
+            _ => RecoveryError::Unavailable(format!("{error}: see `trow cluster status`")),
+        }
+    }
+}
+
+/// Makes this node the founder of a new cluster. Cheap to clone.
+#[derive(Clone)]
+pub struct Founder {
+    metadata: Metadata,
+    data_dir: PathBuf,
+    /// Ends the run of this node.
+    restart: Arc<dyn Fn(Replacement) + Send + Sync>,
+    /// Held during an attempt, and for good after one that succeeded.
+    turn: Arc<Mutex<()>>,
+}
+
+impl Founder {
+    /// For the node with this metadata and data directory.
+    pub fn new(
+        metadata: Metadata,
+        data_dir: PathBuf,
+        restart: impl Fn(Replacement) + Send + Sync + 'static,
+    ) -> Founder {
+        Founder { metadata, data_dir, restart: Arc::new(restart), turn: Arc::default() }
+    }
+
+    /// Has `write` make the new log and state in the directory that it is given, and changes over if that succeeds. It goes on
+    /// to its end if the caller goes away.
+    async fn found<F>(&self, write: impl FnOnce(PathBuf) -> F) -> Result<ClusterId, RecoveryError>
+    where
+        F: Future<Output = Result<ClusterId, RecoveryError>> + Send + 'static,
+    {
+        let busy = |_| {
+            RecoveryError::Unavailable(
+                "this node is at work on a recovery or a restore already: wait for it".to_owned(),
+            )
+        };
+        let turn = self.turn.clone().try_lock_owned().map_err(busy)?;
+        let (founder, written) = (self.clone(), write(replacement::next_dir(&self.data_dir)));
+        let work = tokio::spawn(async move {
+            let written = written.await;
+            blocking(move || founder.change_over(written, turn)).await
+        });
+        work.await.map_err(|_| RecoveryError::Unavailable("this node is stopping".to_owned()))?
+    }
+
+    fn change_over(
+        &self,
+        written: Result<ClusterId, RecoveryError>,
+        turn: OwnedMutexGuard<()>,
+    ) -> Result<ClusterId, RecoveryError> {
+        let cluster = written.inspect_err(|_| {
+            // What stays all the same goes at the next start.
+            let _ = replacement::discard_next(&self.data_dir);
+        })?;
+        // The note may be on disk even if writing it fails, and then needs this very directory.
+        std::mem::forget(turn);
+        let replacement = Replacement { cluster, role: Role::Founder };
+        let noted = replacement.note(&self.data_dir);
+        (self.restart)(replacement);
+        noted.map(|()| cluster).map_err(|error| {
+            RecoveryError::Unavailable(format!("it is not known whether the new cluster begins, since the disk failed ({error}): see `trow cluster status`"))
+        })
+    }
+}

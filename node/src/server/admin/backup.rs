@@ -1,0 +1,159 @@
+//! `backups…` and `blobs/<digest>/bytes`: what `trow backup` reads.
+//!
+//! A backup takes a hold first and the metadata after it, so no blob that this names is reclaimed. Below the feature level
+//! that has holds it goes without one, and fails if it takes so long that a blob goes.
+
+use std::io::{self, BufWriter, Write};
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::response::{IntoResponse as _, Response};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_stream::wrappers::ReceiverStream;
+use trow_api::registry::storage::Blobs as _;
+use trow_raft::command::BACKUP_LEVEL;
+use trow_raft::{BackupId, ClusterId, Command, Digest, Metadata, Outcome, Refusal, backup};
+
+use super::error::AdminError;
+use super::metadata::{ACTOR, CONFIRM_FOR_CHANGE};
+use crate::blobs::ClusterBlobs;
+
+/// How often a stream of metadata looks at its hold while the client takes nothing.
+const LOOK: Duration = Duration::from_millis(200);
+const PIECE: usize = 256 << 10;
+
+/// `POST backups`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct BackupDocument {
+    /// Names the backup in further requests.
+    pub id: BackupId,
+    /// This cluster, those that it has replaced, and the one whose backup it began with.
+    pub clusters: Vec<ClusterId>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct BytesQuery {
+    /// The first byte.
+    #[serde(default)]
+    from: u64,
+}
+
+pub(super) async fn begin(metadata: &Metadata) -> Result<BackupDocument, AdminError> {
+    let (id, view) = (BackupId(rand::random()), metadata.read(CONFIRM_FOR_CHANGE).await?);
+    let earlier = view.replaced()?.into_iter().map(|(cluster, _)| cluster);
+    let restored = view.restored()?.map(|(cluster, _)| cluster);
+    let clusters = view.cluster()?.into_iter().chain(earlier).chain(restored).collect();
+    drop(view);
+    change_hold(metadata, Command::HoldForBackup { backup: id, renew: false }).await?;
+    tracing::info!(backup = %id, "a backup begins");
+    Ok(BackupDocument { id, clusters })
+}
+
+pub(super) async fn renew(metadata: &Metadata, backup: BackupId) -> Result<(), AdminError> {
+    change_hold(metadata, Command::HoldForBackup { backup, renew: true }).await
+}
+
+pub(super) async fn end(metadata: &Metadata, backup: BackupId) -> Result<(), AdminError> {
+    change_hold(metadata, Command::EndBackup { backup }).await?;
+    tracing::info!(%backup, "a backup has ended");
+    Ok(())
+}
+
+async fn change_hold(metadata: &Metadata, command: Command) -> Result<(), AdminError> {
+    if metadata.check_level(BACKUP_LEVEL).is_err() {
+        return Ok(());
+    }
+    match metadata.propose(ACTOR, command).await?.outcome {
+        Outcome::Done => Ok(()),
+        Outcome::Refused(Refusal::NotFound) => Err(hold_is_gone()),
+        Outcome::Refused(refusal) => Err(AdminError::Conflict(format!("no backup can begin: {refusal}"))),
+    }
+}
+
+fn hold_is_gone() -> AdminError {
+    AdminError::NotFound(
+        "the backup was ended: something was purged meanwhile, or it stood still for ten minutes".to_owned(),
+    )
+}
+
+fn holds(metadata: &Metadata, backup: BackupId) -> bool {
+    metadata.check_level(BACKUP_LEVEL).is_err()
+        || metadata.local().backups().is_ok_and(|all| all.contains(&backup))
+}
+
+/// The metadata with everything that was acknowledged so far. The body breaks off when the hold ends.
+pub(super) async fn rows(metadata: &Metadata, id: BackupId) -> Result<Response, AdminError> {
+    let view = metadata.read_for_backup(CONFIRM_FOR_CHANGE).await?;
+    if !holds(metadata, id) {
+        return Err(hold_is_gone());
+    }
+    let (pieces, body) = mpsc::channel(2);
+    let sender =
+        Sender { pieces: pieces.clone(), metadata: metadata.clone(), id, runtime: Handle::current() };
+    tokio::spawn(async move {
+        let write = move || {
+            let mut to = BufWriter::with_capacity(PIECE, sender);
+            backup::write(&view, &mut to).map_err(io::Error::other).and_then(|()| to.flush())
+        };
+        if let Err(error) = crate::blobs::store::blocking(write).await {
+            tracing::info!(backup = %id, cause = %error, "the metadata was not sent to its end");
+            let _ = pieces.send(Err(error)).await;
+        }
+    });
+    Ok(Body::from_stream(ReceiverStream::new(body)).into_response())
+}
+
+/// Passes bytes from a thread that may block to the body of a reply.
+struct Sender {
+    pieces: mpsc::Sender<io::Result<Bytes>>,
+    metadata: Metadata,
+    id: BackupId,
+    runtime: Handle,
+}
+
+impl Write for Sender {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        while holds(&self.metadata, self.id) {
+            if let Ok(room) = self.runtime.block_on(async { timeout(LOOK, self.pieces.reserve()).await }) {
+                room.map_err(|_| io::Error::other("the client has gone"))?
+                    .send(Ok(Bytes::copy_from_slice(bytes)));
+                return Ok(bytes.len());
+            }
+        }
+        Err(io::Error::other(hold_is_gone().to_string()))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// The bytes of a blob, whether or not a repository still links it.
+pub(super) async fn bytes(
+    metadata: &Metadata,
+    blobs: &ClusterBlobs,
+    digest: Digest,
+    query: BytesQuery,
+) -> Result<Response, AdminError> {
+    let row = match metadata.local().blob(&digest)? {
+        Some(row) => Some(row),
+        None => metadata.read(CONFIRM_FOR_CHANGE).await?.blob(&digest)?,
+    };
+    let size = row
+        .filter(|row| !row.lost)
+        .ok_or_else(|| AdminError::NotFound(format!("the cluster does not have the blob {digest}")))?
+        .size;
+    if query.from >= size.max(1) {
+        return Err(AdminError::BadRequest(format!("the blob has only {size} bytes")));
+    }
+    let bytes = blobs.open(&digest, size, query.from..size).await;
+    let bytes = bytes.map_err(|error| {
+        AdminError::Unavailable(format!("{digest}: {error}; see `trow blob locate {digest}`"))
+    })?;
+    Ok(Body::from_stream(bytes).into_response())
+}

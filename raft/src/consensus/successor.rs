@@ -1,0 +1,209 @@
+//! Writes log and state of a new cluster that takes the place of this one, into a directory that no node uses yet.
+//!
+//! The node that writes them is the only voter. Its log is empty and begins after the state, so that the other members,
+//! which begin as learners with nothing, are sent the state.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use openraft::storage::RaftLogStorage as _;
+use tokio::task::spawn_blocking;
+
+use super::log_store::LogStore;
+use super::machine::replay;
+use super::snapshot::position;
+use super::state_files::StateFiles;
+use super::types::{LogId, Membership, StoredMembership, Vote};
+use super::wire;
+use crate::backup::Unreadable;
+use crate::digest::{Digest, PartitionId};
+use crate::disk::reserve::Reserve;
+use crate::id::{BackupId, ClusterId, NodeId};
+use crate::planted::Planted;
+use crate::proto::raft as pb;
+use crate::state::successor::{self, Beginning};
+use crate::state::{Import, ImportError, State, StateError, View};
+
+/// No new cluster was written. The one that runs is as it was.
+#[derive(Debug, thiserror::Error)]
+pub enum SuccessorError {
+    /// The metadata of the backup cannot be used.
+    #[error("the metadata of the backup cannot be used: {0}")]
+    Backup(#[from] Unreadable),
+    /// The backup has a blob that the cluster was not given.
+    #[error("the cluster lacks the blob {0} of the backup")]
+    BlobMissing(Digest),
+    /// The backup needs later versions than the members run.
+    #[error("the backup is of feature level {backup} and the cluster at {cluster}: upgrade its nodes first")]
+    Level {
+        /// The backup's.
+        backup: u32,
+        /// The cluster's.
+        cluster: u32,
+    },
+    /// This node cannot begin a cluster.
+    #[error("this node is no member of a cluster")]
+    NoMember,
+    /// The disk failed or is full, or the state is damaged.
+    #[error("the new state cannot be written: {0}")]
+    Disk(#[from] io::Error),
+}
+
+impl From<StateError> for SuccessorError {
+    fn from(error: StateError) -> Self {
+        SuccessorError::Disk(match error {
+            StateError::Io(error) => error,
+            other => io::Error::other(other),
+        })
+    }
+}
+
+/// A directory with a state that is not the new cluster's yet.
+pub(crate) struct Draft {
+    dir: PathBuf,
+    state: State,
+}
+
+const DRAFT: &str = "draft.redb";
+
+impl Draft {
+    /// With the rows of `view`, and all entries that `log` has after them.
+    ///
+    /// These may not be known here as committed, and acknowledged all the same: the leader counts this node's copy before
+    /// it says so. If they were not, their clients got no answer, and either outcome is right.
+    pub(crate) async fn of_survivor(dir: &Path, view: View, log: &LogStore) -> Result<Draft, SuccessorError> {
+        let last = log.clone().get_log_state().await?.last_log_id.map_or(0, |id| id.index);
+        let file = empty_dir(dir)?.join(DRAFT);
+        let copy = move || {
+            Import::copy(&view, &file).map_err(io::Error::other)?;
+            Ok::<_, SuccessorError>(State::open(&file, Planted::NONE)?)
+        };
+        let state = spawn_blocking(copy).await.map_err(io::Error::other)??;
+        Ok(Draft { dir: dir.to_owned(), state: replay(state, log, last).await? })
+    }
+
+    /// With the rows of a backup. Blocks.
+    pub(crate) fn of_backup(dir: &Path, mut rows: impl Read) -> Result<Draft, SuccessorError> {
+        let failed = |error| match error {
+            ImportError::State(error) if !error.is_too_old() => error.into(),
+            error => SuccessorError::Backup(error.into()),
+        };
+        let file = empty_dir(dir)?.join(DRAFT);
+        let (mut import, mut piece) = (Import::create(&file)?, vec![0; 256 << 10]);
+        loop {
+            match rows.read(&mut piece).map_err(|error| Unreadable::Damaged(error.to_string()))? {
+                0 => break,
+                len => import.push(&piece[..len]).map_err(failed)?,
+            }
+        }
+        import.finish().map_err(failed)?;
+        let state = State::open(&file, Planted::NONE)?;
+        if state.view()?.cluster()?.is_none() {
+            return Err(Unreadable::Damaged("it is of no cluster".to_owned()).into());
+        }
+        Ok(Draft { dir: dir.to_owned(), state })
+    }
+
+    /// Makes it a cluster of the `survivors`. Blocks.
+    pub(crate) fn recover(self, me: NodeId, survivors: &BTreeSet<NodeId>) -> Result<Drafted, SuccessorError> {
+        let view = self.state.view()?;
+        let (beginning, first) = begin(me, &view, &view, |id| survivors.contains(&id))?;
+        drop(view);
+        successor::recover(&self.state, &beginning, survivors)?;
+        self.close(beginning.cluster, first)
+    }
+
+    /// Makes it a cluster of the members of `nodes`, which must have all of its blobs but `may_lack`. Blocks.
+    pub(crate) fn restore(
+        self,
+        me: NodeId,
+        backup: BackupId,
+        nodes: &View,
+        may_lack: usize,
+    ) -> Result<Drafted, SuccessorError> {
+        let view = self.state.view()?;
+        if view.level()? > nodes.level()? {
+            return Err(SuccessorError::Level { backup: view.level()?, cluster: nodes.level()? });
+        }
+        let mut lost = Vec::new();
+        for partition in PartitionId::all() {
+            for (digest, row) in view.blobs_in(partition, None, usize::MAX)? {
+                if !row.lost && nodes.blob(&digest)?.is_none_or(|here| here.lost || here.size != row.size) {
+                    lost.push(digest);
+                }
+            }
+        }
+        if let Some(digest) = lost.get(may_lack) {
+            return Err(SuccessorError::BlobMissing(*digest));
+        }
+        let (beginning, first) = begin(me, &view, nodes, |_| true)?;
+        drop(view);
+        successor::restore(&self.state, &beginning, backup, nodes, &lost)?;
+        self.close(beginning.cluster, first)
+    }
+
+    fn close(self, cluster: ClusterId, first: LogId) -> Result<Drafted, SuccessorError> {
+        drop(self.state);
+        StateFiles::create_with(&self.dir.join("state"), &self.dir.join(DRAFT))?;
+        Ok(Drafted { dir: self.dir, cluster, first })
+    }
+}
+
+/// A directory with the new cluster's state, and no log yet.
+pub(crate) struct Drafted {
+    dir: PathBuf,
+    cluster: ClusterId,
+    first: LogId,
+}
+
+impl Drafted {
+    /// Adds the log. The directory is complete and durable then.
+    pub(crate) async fn finish(self) -> Result<ClusterId, SuccessorError> {
+        let reserve = Arc::new(Reserve::open(&self.dir.join("reserve"))?);
+        let log = LogStore::open(&self.dir.join("log.redb"), reserve, Planted::NONE);
+        let mut log = log.map_err(io::Error::other)?;
+        log.save_vote(&Vote { leader_id: self.first.leader_id, committed: false }).await?;
+        log.purge(self.first).await?;
+        log.flush().await?;
+        spawn_blocking(move || log.close()).await.map_err(io::Error::other)?;
+        File::open(&self.dir)?.sync_all()?;
+        Ok(self.cluster)
+    }
+}
+
+/// How a cluster begins that has the rows of `content`, and those members of `nodes` that stay.
+fn begin(
+    me: NodeId,
+    content: &View,
+    nodes: &View,
+    stays: impl Fn(NodeId) -> bool,
+) -> Result<(Beginning, LogId), SuccessorError> {
+    let replaced = nodes.cluster()?.zip(nodes.member(me)?).ok_or(SuccessorError::NoMember)?.0;
+    let ends = [position(content)?.last_log_id, position(nodes)?.last_log_id];
+    let term = ends.iter().flatten().map(|id| id.leader_id.term).max().unwrap_or(0).saturating_add(1);
+    let index = successor::first_index_after(content.applied()?.max(nodes.applied()?));
+    let first = wire::log_id_from(pb::LogId { term, node: me.0, index });
+    let members: BTreeMap<u64, ()> =
+        nodes.members()?.iter().filter(|member| stays(member.id)).map(|member| (member.id.0, ())).collect();
+    let membership = Membership::new(vec![BTreeSet::from([me.0])], members).map_err(io::Error::other)?;
+    let beginning = Beginning {
+        cluster: ClusterId(rand::random()),
+        founder: me,
+        replaces: (replaced, nodes.applied()?),
+        index,
+        log_id: wire::encode_log_id(&first),
+        membership: wire::encode_stored_membership(&StoredMembership::new(Some(first), membership)),
+    };
+    Ok((beginning, first))
+}
+
+/// Makes `dir`, without what an earlier attempt left there.
+fn empty_dir(dir: &Path) -> io::Result<&Path> {
+    if dir.exists() {
+        fs::remove_dir_all(dir)?;
+    }
+    fs::create_dir(dir).map(|()| dir)
+}

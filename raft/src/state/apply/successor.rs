@@ -1,0 +1,149 @@
+//! Makes the first state of a new cluster out of an old one's: a survivor's, or a backup's.
+//!
+//! These are the only changes that no log entry makes. They are made to a copy that no node uses yet. Log indexes and state
+//! time go on from where they were, since rows refer to both.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use super::{Context, members, partitions, retention};
+use crate::command::SYSTEM;
+use crate::digest::{Digest, PartitionId};
+use crate::id::{BackupId, ClusterId, NodeId};
+use crate::member::{Member, MemberState};
+use crate::planted::Planted;
+use crate::state::key::{self, Table, meta};
+use crate::state::row::{BlobRow, Row as _, encode_member};
+use crate::state::rows::Rows;
+use crate::state::writer::Writer;
+use crate::state::{StateError, View};
+
+/// How the new cluster begins.
+pub(crate) struct Beginning {
+    pub cluster: ClusterId,
+    /// Its only voter.
+    pub founder: NodeId,
+    /// The cluster whose nodes it takes over, and the last entry that it has of that one.
+    pub replaces: (ClusterId, u64),
+    /// Its first position in the log, and that position and the membership as consensus encodes them.
+    pub index: u64,
+    pub log_id: Bytes,
+    pub membership: Bytes,
+}
+
+/// Removes all members but the `survivors`. These keep their partitions, so their copies count from the start.
+pub(in crate::state) fn recover(
+    writer: &mut Writer<'_>,
+    beginning: &Beginning,
+    survivors: &BTreeSet<NodeId>,
+) -> Result<(), StateError> {
+    let cx = context(writer, beginning)?;
+    for lost in writer.members()?.iter().filter(|member| !survivors.contains(&member.id)) {
+        // Only a node that is no member is refused.
+        let _ = members::remove(writer, &cx, lost.id)?;
+    }
+    begin(writer, beginning)
+}
+
+/// Gives the rows of a backup the nodes of `nodes`, the cluster that has been given its blobs, all but the `lost` ones.
+pub(in crate::state) fn restore(
+    writer: &mut Writer<'_>,
+    beginning: &Beginning,
+    backup: BackupId,
+    nodes: &View,
+    lost: &[Digest],
+) -> Result<(), StateError> {
+    without_nodes(writer)?;
+    let source = writer.number(Table::Meta, meta::CLUSTER)?;
+    writer.set_number(Table::Meta, &meta::of_cluster(meta::RESTORED, source), backup.0)?;
+    writer.set_number(Table::Meta, meta::RF, nodes.rf()?.into())?;
+    for (table, prefix) in [
+        (Table::Member, &[][..]),
+        (Table::Removed, &[]),
+        (Table::Partition, &[]),
+        (Table::Sealed, &[]),
+        (Table::Meta, meta::REPLACED),
+    ] {
+        nodes
+            .rows()
+            .scan_prefix(table, prefix, &mut |key, value| writer.put(table, key, value).map(|()| true))?;
+    }
+    for digest in held_away(nodes.rows())? {
+        if let Some((row, here)) = writer.blob(&digest)?.zip(nodes.blob(&digest)?) {
+            writer.set_blob(&digest, Some(&BlobRow { away: here.away, ..row }))?;
+        }
+    }
+    for digest in lost {
+        if let Some(row) = writer.blob(digest)? {
+            writer.set_blob(digest, Some(&BlobRow { lost: true, ..row }))?;
+        }
+    }
+    begin(writer, beginning)
+}
+
+/// Leaves what a backup has: nothing about nodes, no secrets, and no blobs that only wait to be reclaimed.
+pub(in crate::state) fn without_nodes(writer: &mut Writer<'_>) -> Result<(), StateError> {
+    for digest in held_away(writer)? {
+        if let Some(row) = writer.blob(&digest)? {
+            writer.set_blob(&digest, Some(&BlobRow { away: Vec::new(), ..row }))?;
+        }
+    }
+    let mut unlinked = Vec::new();
+    writer.scan(Table::Blob, &[], None, &mut |key, value| {
+        if BlobRow::read(value)?.unlinked_since.is_some() {
+            unlinked.extend(key::only_digest(key));
+        }
+        Ok(true)
+    })?;
+    for digest in unlinked {
+        if !writer.has_prefix(Table::DeletedUse, &key::digest(&digest))? {
+            writer.set_blob(&digest, None)?;
+        }
+    }
+    for table in Table::ALL.iter().filter(|table| table.is_about_nodes()) {
+        writer.remove_prefix(*table, &[])?;
+    }
+    writer.remove_prefix(Table::Meta, meta::ORIGIN)?;
+    writer.remove(Table::Meta, meta::RESTORING).map(drop)
+}
+
+fn held_away(rows: &impl Rows) -> Result<Vec<Digest>, StateError> {
+    rows.collect(Table::Away, &[], |key, _| key::only_digest(key::split_number(key)?.1))
+}
+
+fn begin(writer: &mut Writer<'_>, beginning: &Beginning) -> Result<(), StateError> {
+    let (cx, (replaced, last)) = (context(writer, beginning)?, beginning.replaces);
+    writer.set_number(Table::Meta, meta::CLUSTER, beginning.cluster.0)?;
+    writer.set_number(Table::Meta, meta::FOUNDER, beginning.founder.0)?;
+    writer.set_number(Table::Meta, &meta::of_cluster(meta::REPLACED, replaced.0), last)?;
+    // It may have been joining or leaving.
+    if let Some(founder) = writer.member(beginning.founder)? {
+        let founder = Member { state: MemberState::Active, ..founder };
+        writer.put(Table::Member, &key::node(founder.id), &encode_member(&founder))?;
+    }
+    // All nodes begin with empty logs, and number their proposals anew.
+    for table in [Table::Proposer, Table::Recent, Table::Backup] {
+        writer.remove_prefix(table, &[])?;
+    }
+    // Files may have come and gone by entries that this state lacks.
+    partitions::verify_again(writer, &cx, PartitionId::all().collect())?;
+    // And so may pulls and Pods. Retention must not take the gap for a time in which nothing was used.
+    if cx.reclaims() {
+        let _ = retention::note_pulls(writer, &cx, &[], true)?;
+        writer.remove(Table::Meta, meta::RUNNING_AT)?;
+    }
+    writer.put(Table::Consensus, meta::MEMBERSHIP, &beginning.membership)?;
+    writer.advance(beginning.index, &beginning.log_id)
+}
+
+fn context(writer: &Writer<'_>, beginning: &Beginning) -> Result<Context<'static>, StateError> {
+    Ok(Context {
+        index: beginning.index,
+        level: writer.number(Table::Meta, meta::LEVEL)? as u32,
+        time: writer.number(Table::Meta, meta::TIME)?,
+        now: 0,
+        actor: SYSTEM,
+        planted: Planted::NONE,
+    })
+}

@@ -1,0 +1,53 @@
+//! Reads where a cluster comes from, and which backups and restores are running.
+
+use super::View;
+use crate::id::{BackupId, ClusterId, NodeId};
+use crate::member::Member;
+use crate::name::RepoName;
+use crate::state::StateError;
+use crate::state::key::{self, Table, meta};
+use crate::state::rows::Rows as _;
+
+impl View {
+    /// The node that began this cluster by a recovery or a restore; none if it began empty.
+    pub fn founder(&self) -> Result<Option<NodeId>, StateError> {
+        let id = self.rows.number(Table::Meta, meta::FOUNDER)?;
+        Ok(self.rows.has(Table::Meta, meta::FOUNDER)?.then_some(NodeId(id)))
+    }
+
+    /// The clusters whose nodes this one took over, each with the last entry that it has of that one.
+    pub fn replaced(&self) -> Result<Vec<(ClusterId, u64)>, StateError> {
+        self.by_cluster(meta::REPLACED)
+    }
+
+    /// The cluster whose backup was restored here, and which backup.
+    pub fn restored(&self) -> Result<Option<(ClusterId, BackupId)>, StateError> {
+        Ok(self.by_cluster(meta::RESTORED)?.pop().map(|(cluster, backup)| (cluster, BackupId(backup))))
+    }
+
+    fn by_cluster(&self, prefix: &[u8]) -> Result<Vec<(ClusterId, u64)>, StateError> {
+        self.rows.collect(Table::Meta, prefix, |cluster, value| {
+            Some((ClusterId(key::split_number(cluster)?.0), key::split_number(value)?.0))
+        })
+    }
+
+    /// The backups that are running, and keep blobs from being reclaimed.
+    pub fn backups(&self) -> Result<Vec<BackupId>, StateError> {
+        self.rows.backups()
+    }
+
+    /// Whether a restore has begun and not ended.
+    pub fn is_restoring(&self) -> Result<bool, StateError> {
+        self.rows.has(Table::Meta, meta::RESTORING)
+    }
+
+    /// The member that alone may finish the restore, if it has come so far.
+    pub fn restore_finisher(&self) -> Result<Option<Member>, StateError> {
+        self.member(NodeId(self.rows.number(Table::Meta, meta::RESTORING)?))
+    }
+
+    /// A repository whose content a restore would destroy, if there is one.
+    pub fn any_repo_in_use(&self) -> Result<Option<RepoName>, StateError> {
+        self.rows.any_repo_in_use()
+    }
+}
