@@ -1,7 +1,8 @@
-//! Images of other registries: asked for by `upstream`, kept by `cache` for the whole cluster.
+//! The pull-through cache for images of other registries.
 //!
-//! Files go by `eviction` when the disk is full, manifests by `expiry` when nobody asks for them, and
-//! `warm` pulls images before anybody does.
+//! `upstream` talks to the registries, and `cache` keeps their content for the whole cluster. `eviction`
+//! deletes blobs when the disk is full, `expiry` removes unused manifests, and `warm` pulls images ahead of
+//! time.
 
 pub mod cache;
 pub mod eviction;

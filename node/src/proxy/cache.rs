@@ -1,16 +1,15 @@
-//! The cache of other registries: what one node fetched from them, all nodes of the cluster have.
+//! The cache of other registries. What one node has fetched is available to all.
 //!
-//! - [`manifests`]: a manifest by tag or digest. [`refresh`] asks upstreams what a tag is now.
-//! - [`blobs`]: the layers and configurations that manifests list.
-//! - [`lists`]: tags and referrers.
-//! - [`fetcher_ring`]: for each repository and blob there is one node that asks the upstream on behalf of
-//!   all, its fetcher.
-//! - [`local_manifests`], [`local_blobs`]: what this node has. [`origins`] and [`logins`] keep apart what was
-//!   fetched with credentials.
+//! - [`manifests`] serves a manifest by tag or digest. [`refresh`] asks the upstream where a tag points.
+//! - [`blobs`] serves layers and configs.
+//! - [`lists`] serves lists of tags and referrers.
+//! - [`fetcher_ring`] picks the *fetcher* of a repository or blob: the node that asks the upstream for all.
+//! - [`local_manifests`] and [`local_blobs`] read what this node has.
+//! - [`origins`] and [`logins`] protect *private* content: what was fetched with credentials.
 //!
-//! Always holds: a node that another one asks does the work itself and asks no third one to ask an upstream,
-//! so that requests end also where nodes disagree about who is the fetcher; a pull does not wait for the log.
-//! Who may pull is judged by the API, and the upstreams are spoken to by [`crate::proxy::upstream`].
+//! A node never forwards a peer's request to another fetcher, so requests cannot loop when nodes disagree
+//! about who that is. A pull never waits for the Raft log. The API authorizes callers, and
+//! [`crate::proxy::upstream`] talks to the registries.
 
 mod blobs;
 mod errors;
@@ -51,10 +50,10 @@ use local_manifests::LocalManifests;
 use logins::SharedLogins;
 use manifests::Manifests;
 
-/// How long a request waits for this node to know what it has cached.
+/// How long a request waits for the store to load its list of cached blobs.
 const INDEXED: Duration = Duration::from_secs(5);
 
-/// What upstream registries have, through this node. Cheap to clone.
+/// Serves the content of upstream registries. Cheap to clone.
 #[derive(Clone)]
 pub struct Cache {
     registries: Registries,
@@ -63,7 +62,7 @@ pub struct Cache {
     manifests: Arc<Manifests>,
     lists: Arc<Lists>,
     blobs: Arc<UpstreamBlobs>,
-    /// For which registries there were credentials. While it runs, it asks the other nodes for theirs.
+    /// The task that learns from other nodes which repositories have had credentials.
     pub logins: SharedLogins,
 }
 
@@ -84,7 +83,7 @@ pub struct Parts {
 }
 
 impl Cache {
-    /// Made of `parts`. Needs a Tokio runtime.
+    /// Needs a Tokio runtime.
     pub fn new(parts: Parts) -> Cache {
         let Parts { me, store, agreed, peers, blobs, registries } = parts;
         let ring = FetcherRing::new(me, agreed.clone(), peers.silence_fn());
@@ -129,7 +128,7 @@ impl Cache {
         Cache { registries, local_manifests, local_blobs, manifests, lists, blobs, logins }
     }
 
-    /// What peers ask of this node, for the peer listener's HTTP/1.1 side.
+    /// The routes for other nodes, on the HTTP/1.1 side of the peer listener.
     pub fn peer_router(&self) -> Router {
         let answers = serve_peers::manifests::Answers {
             registries: self.registries.clone(),
@@ -142,15 +141,15 @@ impl Cache {
         serve_peers::router(blobs.merge(serve_peers::manifests::routes(answers)))
     }
 
-    /// Shows what is counted here, and of the upstreams, at each scrape.
+    /// Registers the metrics of the cache and of the upstreams.
     pub fn register(&self, registry: &mut Registry) {
         self.manifests.register(registry);
         self.registries.register(registry);
         registry.register_collector(Box::new(self.blobs.metrics()));
     }
 
-    /// Waits a moment for this node to know which of its files are cached: right after a start it would take
-    /// them for blobs that were pushed. That may take longer than clients wait, and they have other mirrors.
+    /// Waits briefly until the store knows which blobs are cached; before that they would look like pushed
+    /// ones. The wait is limited, since clients can try other mirrors.
     async fn indexed(&self) -> Result<(), PullError> {
         let unavailable = |_| PullError::Unavailable {
             why: "this node was started just now and reads what it has cached: ask another one, or try again"

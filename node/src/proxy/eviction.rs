@@ -83,7 +83,7 @@ struct Inner {
     state: AgreedState,
     room: Room,
     unlinker: Unlinker,
-    /// Held by who makes room. Others wait for the room that is made.
+    /// Held by the task that makes room. Others wait for it.
     turn: tokio::sync::Mutex<()>,
     /// After no room could be made, the time before which it is not tried again.
     stuck_until: Mutex<Option<Instant>>,

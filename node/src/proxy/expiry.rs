@@ -30,8 +30,8 @@ pub use usage::UsageRecorder;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// How long a cached manifest stays after it was last pulled.
 pub const KEEP: Duration = Duration::from_secs(30 * 24 * 3600);
-/// A manifest that was pulled so lately stays however many there are. Usage is recorded about once a day, so less would
-/// let a flood of new manifests remove those that are in use.
+/// A manifest that was pulled within this time always stays. Pulls are recorded about once a day, so with
+/// less a flood of new manifests could push out those in use.
 const KEEP_MIN: Duration = Duration::from_secs(2 * 24 * 3600);
 /// How much room cached manifests may take in the state.
 const ROOM: Room = Room { high: CACHED_MAX / 4 * 3, low: CACHED_MAX / 2 };
@@ -81,7 +81,7 @@ pub async fn run(metadata: Metadata) {
     }
 }
 
-/// Goes once through all cached manifests; how many it proposed to remove.
+/// Goes once through all cached manifests. Returns how many it proposed to remove.
 async fn remove_expired(state: &AgreedState, room: Room) -> Result<u64, ExpiryError> {
     let crowded = crowded_out(state, room).await?;
     let (mut position, mut count) = (None, 0);
@@ -148,7 +148,7 @@ fn batch(view: &View, from: Position) -> Result<(Vec<Cached>, Position), StateEr
     Ok((batch, next))
 }
 
-/// Of one batch, those that were last pulled before `limit`: when, and their size.
+/// The time of the last pull and the size of each manifest in a batch that was last pulled before `limit`.
 fn sizes(view: &View, from: Position, limit: u64) -> Result<(Vec<(u64, u64)>, Position), StateError> {
     let (batch, next) = batch(view, from)?;
     let mut sizes = Vec::new();

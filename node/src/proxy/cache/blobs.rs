@@ -1,8 +1,8 @@
-//! Blobs of other registries, through this node.
+//! Serves blobs of other registries.
 //!
-//! Always holds: bytes are given under a name only when a manifest of that name lists the blob, or the
-//! upstream itself says under that very name that it has it, whatever is here; and only where
-//! [`super::origins`] allows it. A pull does not wait for the log.
+//! Having a blob's file is not enough to serve it under a repository's name. A manifest of that repository
+//! must list the blob, or the upstream must confirm that the repository has it. [`super::origins`] must allow
+//! it too. A pull never waits for the Raft log.
 
 mod fetcher;
 mod fill;
@@ -46,7 +46,7 @@ use upstream::Upstream;
 /// copying goes on meanwhile.
 const HOLD: Duration = Duration::from_secs(20);
 
-/// The size of a blob as a manifest of the name lists it; `None` when no manifest that is known does.
+/// Looks up a blob's size in the known manifests of a repository. `None` if none of them lists the blob.
 pub type ListedSize =
     Arc<dyn Fn(UpstreamName, Digest) -> BoxFuture<'static, Result<Option<u64>, PullError>> + Send + Sync>;
 
@@ -59,11 +59,11 @@ pub struct UpstreamBlobs {
     ring: FetcherRing,
     peers: PeerBlobs,
     local: LocalBlobs,
-    /// This node's part when it is the fetcher.
+    /// Used when this node is the fetcher.
     pub(super) fetcher: BlobFetcher,
     /// Keeps copies for other nodes.
     pub(super) copies: CopyKeeper,
-    /// Sizes of blobs that upstreams are being asked for.
+    /// Running requests to upstreams for the size of a blob.
     sizes: SingleFlight<(RepoName, Digest), Result<u64, PullError>>,
 }
 
@@ -88,7 +88,7 @@ pub struct Parts {
 }
 
 impl UpstreamBlobs {
-    /// Made of `parts`. Needs a Tokio runtime.
+    /// Needs a Tokio runtime.
     pub fn new(parts: Parts) -> UpstreamBlobs {
         let Parts { me, agreed, cluster_blobs, listed, registries, ring, peers, local } = parts;
         let upstream = Upstream::new(registries.clone());
@@ -115,10 +115,10 @@ impl UpstreamBlobs {
         BlobMetrics { fills: self.fetcher.fills.clone(), reads: self.fetcher.reads.clone() }
     }
 
-    /// The size of a blob, in bytes. Fetches nothing.
+    /// The size of a blob in bytes, without fetching it.
     ///
     /// # Errors
-    /// As the upstream says, when no manifest here lists it under this name.
+    /// The upstream's error, if no known manifest of this repository lists the blob.
     pub async fn blob_size(&self, name: &UpstreamName, digest: &Digest) -> Result<u64, PullError> {
         let rules = RepoRules::of(&self.registries, name)?;
         if let Some(size) = (self.listed)(name.clone(), *digest).await? {
@@ -127,7 +127,7 @@ impl UpstreamBlobs {
         if rules.offline {
             return Err(PullError::Offline);
         }
-        // Whoever asks at the same time is answered by the same HEAD.
+        // Concurrent callers share one HEAD request.
         let (registries, name, digest) = (self.registries.clone(), name.clone(), *digest);
         let asked = self.sizes.join((name.as_stored().clone(), digest), move || async move {
             registries.blob_size(&name, &digest).await.map_err(errors::from_upstream)
@@ -135,10 +135,10 @@ impl UpstreamBlobs {
         asked.outcome().await.unwrap_or(Err(PullError::Failed))
     }
 
-    /// The bytes of a blob as they arrive: all, or the `range` that is made of its size.
+    /// Streams a blob. `range` gets the blob's size and returns the wanted bytes.
     ///
     /// # Errors
-    /// As the upstream says before the first byte.
+    /// The upstream's error, if it comes before the first byte.
     pub async fn blob(
         &self,
         name: &UpstreamName,
@@ -161,8 +161,8 @@ impl UpstreamBlobs {
         Ok(content(read::open(fetcher, ring, peers, request).await?))
     }
 
-    /// Makes a write quorum hold a blob that is cached and may be given under `name`. Returns its size and
-    /// their evidence, or `None` when it is not cached or too few hold it now.
+    /// Stores a cached blob durably on a write quorum, if it may be served under `name`. Returns its size and
+    /// the members' evidence. `None` if it is not cached, or too few members have stored it.
     pub async fn hold(&self, name: &UpstreamName, digest: &Digest) -> Option<(u64, Vec<Evidence>)> {
         check_allowed(&self.registries, name).ok()?;
         (self.listed)(name.clone(), *digest).await.ok()??;
@@ -175,7 +175,7 @@ impl UpstreamBlobs {
         Some((held.size, held.evidence))
     }
 
-    /// Whether some node has it and may give it under the name.
+    /// Whether some node has the blob and may serve it under this name.
     async fn is_cached(&self, name: &UpstreamName, digest: &Digest) -> bool {
         if self.local.size(name, digest).is_some() {
             return true;

@@ -1,8 +1,7 @@
-//! Errors about upstream registries, as they go from the upstream to the node that asked it, and on to the
-//! client.
+//! Converts errors on their way from an upstream, through the fetcher, to the client.
 //!
-//! Always holds: what one node heard reaches the client of another node unchanged. Trouble between nodes
-//! becomes "try again", and never "it does not exist".
+//! An upstream's error reaches the client unchanged, whichever node it asked. A failure between nodes becomes
+//! "try again", never "not found".
 
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use crate::blobs::peers::PeerError;
 use crate::blobs::peers::wire::{Fault, UpstreamSaid};
 use crate::proxy::upstream::UpstreamError;
 
-/// When to come back after trouble between nodes.
+/// The `Retry-After` for a failure between nodes.
 const SOON: Duration = Duration::from_secs(2);
 
 /// What an upstream's refusal or failure means to a client.

@@ -1,9 +1,9 @@
 //! The fetcher: the one node that asks an upstream registry for a repository or a blob on behalf of all
 //! others.
 //!
-//! It is found on a ring of hashes over the members that are active and were heard lately, so that most
-//! things keep their fetcher when a node comes or goes. Nodes may disagree for a moment. Then an upstream is
-//! asked twice, and nothing else depends on it.
+//! It is chosen by consistent hashing over the active, healthy members, so most keys keep their fetcher when
+//! a node comes or goes. Nodes may disagree for a moment; the only effect is a second request to the
+//! upstream.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::blobs::AgreedState;
 
 /// A member that was heard within this time is healthy.
 const HEALTHY: Duration = Duration::from_secs(2);
-/// Places of each member on the ring: the more, the more even.
+/// Points on the ring for each member. More points spread the keys more evenly.
 const PLACES: u16 = 256;
 
 /// Says which node is the fetcher. Cheap to clone.
@@ -25,11 +25,11 @@ pub struct FetcherRing {
     me: NodeId,
     agreed: AgreedState,
     silence: Silence,
-    /// It is made anew only when other members are healthy than before.
+    /// Rebuilt only when the set of healthy members changes.
     ring: Arc<Mutex<Arc<Ring>>>,
 }
 
-/// A ring over `members`. A place hashes as the two numbers and nothing else, so that all builds agree.
+/// A hash ring over `members`. A point's hash depends only on two numbers, so that all builds agree.
 #[derive(Default)]
 struct Ring {
     members: Vec<NodeId>,
@@ -49,12 +49,12 @@ impl Ring {
 }
 
 impl FetcherRing {
-    /// Of the node `me`, among the members in the agreed state, of which `silence` tells when each was heard.
+    /// The ring as node `me` sees it. `silence` tells how long ago each member was last heard.
     pub fn new(me: NodeId, agreed: AgreedState, silence: Silence) -> FetcherRing {
         FetcherRing { me, agreed, silence, ring: Arc::default() }
     }
 
-    /// The fetcher of `key` among the healthy members, those in `without` aside; this node when none is left.
+    /// The fetcher of `key` among the healthy members, except those in `without`. This node if none is left.
     pub fn fetcher(&self, key: &str, without: &[NodeId]) -> NodeId {
         let ring = self.ring();
         let found = match ring.members.iter().any(|node| without.contains(node)) {

@@ -1,7 +1,7 @@
 //! Whether a blob belongs to a repository: a manifest of that repository lists it.
 //!
-//! A blob is not given under a name because it happens to be here. Where no manifest that is known lists it,
-//! the upstream must say that it has it under that very name.
+//! Having the blob's file is not enough. If no known manifest lists the blob, the upstream must confirm that
+//! this repository has it.
 
 use std::sync::Arc;
 
@@ -24,8 +24,8 @@ pub struct ListedBlobs {
 }
 
 impl ListedBlobs {
-    /// The size that a manifest of the repository gives for the blob that it lists. None when no manifest
-    /// that this node or another one has lists it.
+    /// The size of the blob according to a manifest of the repository. None if no manifest on any node lists
+    /// it.
     ///
     /// # Errors
     /// The state cannot be read.

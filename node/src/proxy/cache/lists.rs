@@ -1,7 +1,7 @@
 //! Lists of tags and of referrers of an upstream's repository, through this node.
 //!
-//! The repository's fetcher asks the upstream, once for all who want the same list meanwhile ([`fetcher`]).
-//! Lists are not kept.
+//! The repository's [`fetcher`] asks the upstream, and concurrent callers share that request. Lists are not
+//! cached.
 
 mod fetcher;
 mod index;
@@ -32,13 +32,13 @@ pub struct Lists {
     registries: Registries,
     ring: FetcherRing,
     peers: PeerBlobs,
-    /// This node's part when it is the fetcher.
+    /// Used when this node is the fetcher.
     fetcher: Arc<ListFetcher>,
     under_way: SingleFlight<(RepoName, List), Result<Relayed, PullError>>,
 }
 
 impl Lists {
-    /// Of the upstreams, and of what is cached when they do not answer.
+    /// Lists from `registries`, with the cached manifests as a fallback.
     pub fn new(
         registries: Registries,
         ring: FetcherRing,
@@ -63,8 +63,8 @@ impl Lists {
         self.list(name, List::Tags { n, last: last.map(str::to_owned) }).await
     }
 
-    /// The referrers of `subject`, as the upstream lists them, by the tag that stands for such a list where
-    /// it has no API for them; those that are cached when it does not answer.
+    /// The referrers of `subject`, as the upstream lists them. Uses the referrers tag if the upstream has no
+    /// API for them, and the cache if it does not answer.
     ///
     /// # Errors
     /// As [`PullError`] says.
@@ -78,7 +78,7 @@ impl Lists {
         self.list(name, List::Referrers { subject: *subject, artifact_type }).await
     }
 
-    /// The referrers of `subject` from where an earlier answer said that they go on.
+    /// The next page of the referrers of `subject`.
     ///
     /// # Errors
     /// As [`PullError`] says.
@@ -93,7 +93,7 @@ impl Lists {
         self.list(name, List::ReferrersFrom { subject: *subject, artifact_type, last }).await
     }
 
-    /// Asks the fetcher, the next one when it does not answer, and in the end does it itself.
+    /// Asks the fetcher, and the next one if it does not answer. As a last resort this node does the work.
     async fn list(&self, name: &UpstreamName, list: List) -> Result<Relayed, PullError> {
         if RepoRules::of(&self.registries, name)?.offline {
             // Every node can list what is cached.
@@ -123,7 +123,7 @@ impl Lists {
         self.list_here(name, question.list).await
     }
 
-    /// What comes of the request to the upstream that is under way, or of a new one.
+    /// Joins the running request to the upstream, or starts one.
     async fn list_here(&self, name: &UpstreamName, list: List) -> Result<Relayed, PullError> {
         let (fetcher, key) = (Arc::clone(&self.fetcher), (name.as_stored().clone(), list.clone()));
         let of = name.clone();
@@ -134,7 +134,7 @@ impl Lists {
         })
     }
 
-    /// The answer to another node, which takes this one for the fetcher. It is not passed on to a third one.
+    /// Answers a node that takes this one for the fetcher. The request is never forwarded.
     pub async fn for_peer(&self, question: AskList) -> Result<Vec<u8>, Fault> {
         let AskList { repo, list, for_user } = question;
         let name = UpstreamName::of_stored(&repo).ok_or(Fault::Unknown)?;

@@ -1,5 +1,4 @@
-//! The blobs of other registries that are on this node, as far as they may be given under the name that is
-//! asked for.
+//! Reads cached blobs on this node, if they may be served under the requested repository's name.
 
 use std::ops::Range;
 
@@ -67,11 +66,11 @@ impl LocalBlobs {
         }
     }
 
-    /// Keeps a small blob in memory that another node gave under this name. `origin` is the name by which
-    /// that node says that it came.
+    /// Caches in memory a small blob that another node sent. `origin` is the repository that node fetched it
+    /// from.
     pub fn keep_small(&self, request: &BlobRequest, origin: Option<RepoName>, blob: bytes::Bytes) {
         let BlobRequest { name, digest, .. } = request;
-        // If the other node does not say, it is the name that was asked for: the blob was given under that.
+        // Without an origin, use the requested repository: the other node served the blob under that name.
         let origin = origin.unwrap_or_else(|| name.as_stored().clone());
         if let Some(origin) = self.origins.better(digest, Some(origin)) {
             self.origins.heard_of(digest, origin);

@@ -1,7 +1,6 @@
 //! The manifests of other registries that this node has and can give without asking anybody.
 //!
-//! Most are in the agreed state. Those that came lately and are not recorded there are in memory
-//! ([`recent`]).
+//! Most are in the agreed state. Recent ones that are not recorded there yet are in memory ([`recent`]).
 
 pub mod recent;
 
@@ -45,7 +44,7 @@ pub struct RecordedTag {
 }
 
 impl LocalManifest {
-    /// The answer to somebody who asked for it by digest; without its bytes when `head`.
+    /// The answer to a request by digest. For a HEAD it has no bytes.
     pub fn into_answer(self, head: bool) -> Pulled {
         Pulled {
             digest: self.digest,
@@ -59,7 +58,7 @@ impl LocalManifest {
 }
 
 impl LocalManifests {
-    /// Those in the agreed state; none in memory yet.
+    /// Begins with nothing in memory.
     pub fn new(agreed: AgreedState) -> LocalManifests {
         LocalManifests { agreed, recent: Recent::new(RECENT_BYTES) }
     }
@@ -79,7 +78,7 @@ impl LocalManifests {
         let state = self.state()?;
         let recorded = recorded(&state, repo, digest).map_err(errors::from_state)?;
         if recorded.is_some() {
-            // From now on the state alone says whether it is here: it may be purged there.
+            // Drop the copy in memory, so that a purge from the state takes effect.
             self.recent.forget(repo, digest);
             return Ok(recorded);
         }
@@ -113,13 +112,13 @@ impl LocalManifests {
         Ok(row.map(|row| RecordedTag { digest: row.digest, revision: row.revision }))
     }
 
-    /// The size that a manifest of the repository gives for a blob that it lists.
+    /// The size of a blob, according to a manifest of the repository that lists it.
     pub fn size_of_blob(&self, repo: &RepoName, blob: &Digest) -> Result<Option<u64>, PullError> {
         let recorded = listed_size(&self.state()?, repo, blob).map_err(errors::from_state)?;
         Ok(recorded.or_else(|| self.recent_size_of_blob(repo, blob)))
     }
 
-    /// The same by manifests that are in memory, which other nodes do not know of.
+    /// The same, but only by the manifests in memory, which other nodes do not know of.
     pub fn recent_size_of_blob(&self, repo: &RepoName, blob: &Digest) -> Option<u64> {
         self.recent.size_of(repo, blob)
     }

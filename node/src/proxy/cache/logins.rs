@@ -1,8 +1,7 @@
-//! Nodes tell each other for which repositories there are or were credentials, since what is fetched with
-//! them is for known users only.
+//! Shares between nodes which repositories have or had credentials, since their content is private.
 //!
-//! Always holds: a node that does not know takes everything for private, and asks until one that knows
-//! answered, or all others did. One that knows asks now and then, so that all hear what one learned.
+//! A node with an incomplete history treats everything as private. It keeps asking until a node with the
+//! whole history has answered, or all nodes have. After that it asks now and then, to learn of changes.
 
 use std::time::Duration;
 
@@ -19,7 +18,7 @@ use crate::proxy::upstream::{KnownLogins, Registries};
 
 /// How often the others are asked.
 const EVERY: Duration = Duration::from_secs(10);
-/// How often while this node does not know.
+/// How often to ask while the history is incomplete.
 const SOON: Duration = Duration::from_millis(100);
 
 /// Asks the other members.
@@ -52,7 +51,7 @@ impl SharedLogins {
         for answer in answers {
             match answer {
                 Ok(places) => said.push(places),
-                // An older build does not know the question, and knows nothing.
+                // An older version does not have this request, and has no history.
                 Err(PeerError::Fault(Fault::Unknown)) => {
                     said.push(KnownLogins { is_known: false, places: Default::default() })
                 }
@@ -73,14 +72,14 @@ impl SharedLogins {
     }
 }
 
-/// Whether another node may be told of what is behind the name. `for_user`: it knows that this is for known
-/// users only, and so has asked who the user is.
+/// Checks that content of this repository may be sent to another node. `for_user` means that the other node
+/// knows that the repository is private, and has authenticated its client.
 pub fn may_tell(registries: &Registries, name: &UpstreamName, for_user: bool) -> Result<(), Fault> {
     if for_user || !registries.needs_user(name) {
         return Ok(());
     }
     if !registries.login_history().is_complete() {
-        // This node takes everything for private so far; another one knows better.
+        // This node still treats everything as private. The caller should ask another one.
         return Err(Fault::unavailable("the node does not know yet what is for users alone"));
     }
     Err(errors::to_peer(PullError::LoginNeeded))

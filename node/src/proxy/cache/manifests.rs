@@ -1,9 +1,11 @@
-//! Pulling a manifest of another registry through this node.
+//! Serves manifests of other registries.
 //!
-//! By digest, what is here is served at once. Everything else is answered by the repository's fetcher, which
-//! may be this node: only there is it decided whether the upstream is asked ([`fetcher`]), so that it is
-//! asked once for all nodes. Always holds: what comes from another node has the digest that it goes by; an
-//! answer about a tag that may be too old is marked. Who may have a manifest is not judged here.
+//! A manifest that is here is served at once by digest. All other requests go to the repository's
+//! [`fetcher`], which may be this node. Only the fetcher decides whether to ask the upstream, so the whole
+//! cluster asks once.
+//!
+//! Manifests from other nodes are checked against their digest. An answer about a tag that may be too old is
+//! marked as stale. Callers are authorized by the API, not here.
 
 mod fetcher;
 #[cfg(test)]
@@ -44,7 +46,7 @@ pub struct Manifests {
     ring: FetcherRing,
     peers: PeerBlobs,
     local: Arc<LocalManifests>,
-    /// This node's part when it is the fetcher.
+    /// Used when this node is the fetcher.
     fetcher: ManifestFetcher,
     usage: UsageRecorder,
     meter: Meter,
@@ -67,7 +69,7 @@ pub struct Parts {
 }
 
 impl Manifests {
-    /// Over its parts. Needs a Tokio runtime.
+    /// Needs a Tokio runtime.
     pub fn new(parts: Parts) -> Manifests {
         let Parts { registries, ring, peers, agreed, local, clock } = parts;
         let meter = Meter::default();
@@ -91,7 +93,7 @@ impl Manifests {
         Manifests { registries, ring, peers, local, fetcher, usage: UsageRecorder::new(agreed), meter }
     }
 
-    /// Shows at each scrape what is counted about manifests.
+    /// Registers the metrics of manifests.
     pub fn register(&self, registry: &mut Registry) {
         self.meter.register(registry);
     }
@@ -122,7 +124,7 @@ impl Manifests {
         pulled
     }
 
-    /// Asks the fetcher, the next one when it does not answer, and in the end does it itself.
+    /// Asks the fetcher, and the next one if it does not answer. As a last resort this node does the work.
     async fn through_fetcher(
         &self,
         name: &UpstreamName,
@@ -157,7 +159,7 @@ impl Manifests {
         self.fetcher.manifest(name, reference, head).await
     }
 
-    /// The manifest that the tag pointed to here the last time, whose bytes need not travel.
+    /// The manifest that the tag last pointed to on this node. The fetcher need not send its bytes again.
     fn has_already(
         &self,
         repo: &RepoName,
@@ -172,8 +174,8 @@ impl Manifests {
         Ok(self.local.get(repo, &recorded.digest)?.map(|here| here.digest))
     }
 
-    /// Takes over a fetcher's answer, whose bytes were found to have the digest. `None` when it left the
-    /// bytes out because they were here, and they have gone since.
+    /// Accepts a fetcher's answer, whose digest has been verified. `None` if the fetcher left out the bytes
+    /// because this node had them, and they are gone now.
     fn accept(
         &self,
         name: &UpstreamName,
@@ -185,7 +187,7 @@ impl Manifests {
         let bytes = match (head, follows) {
             (true, _) => None,
             (false, true) => {
-                // It may be in memory only, there and here, when this node is asked for its blobs next.
+                // Keep it: the client asks for its blobs next, and it may not be in the state yet.
                 let manifest = UpstreamManifest::read(name, digest, &media_type, bytes.clone());
                 media_type.clone_from(&manifest.media_type);
                 self.local.keep(name.as_stored(), manifest);
@@ -199,7 +201,7 @@ impl Manifests {
         Ok(Some(Pulled { digest, media_type, size, bytes, index, stale }))
     }
 
-    /// The answer to another node, which takes this one for the fetcher. It is not passed on to a third one.
+    /// Answers a node that takes this one for the fetcher. The request is never forwarded.
     pub async fn for_peer(&self, question: AskManifest) -> Result<Vec<u8>, Fault> {
         let AskManifest { repo, reference, head, have, for_user } = question;
         let name = UpstreamName::of_stored(&repo).ok_or(Fault::Unknown)?;

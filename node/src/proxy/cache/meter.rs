@@ -6,12 +6,12 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 use trow_api::proxy::{PullError, Pulled};
 
-/// What an upstream said when it was asked what a tag is.
+/// The result of refreshing a tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Checked {
     /// The same manifest as before.
     Same,
-    /// Another one, or the tag is new here.
+    /// The tag points to another manifest, or is new here.
     Moved,
     /// There is no such tag.
     Gone,
@@ -19,7 +19,7 @@ pub enum Checked {
     Failed,
 }
 
-/// What came of recording what was cached.
+/// The result of recording a cached manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recorded {
     /// The state has it.
@@ -71,7 +71,7 @@ impl Meter {
         registry.register("trow_cache_records", help, self.records.clone());
     }
 
-    /// An upstream was asked what a tag is.
+    /// Counts a refresh of a tag.
     pub fn checked(&self, what: Checked) {
         let result = match what {
             Checked::Same => "same",

@@ -1,14 +1,15 @@
-//! Under which names a blob that is here may be given, by where its bytes came from.
+//! Keeps private blobs from being served under public names.
 //!
-//! Some repositories are fetched with credentials, and are for known users only. Others are for everybody. A
-//! manifest that lists a blob proves nothing: anybody can push one to a registry of their own, and would so
-//! get what others fetched with credentials, if they know its digest and size. So such bytes are given under
-//! a name for everybody only after that name's own upstream has sent all of them itself. That it says it has
-//! them is not enough. The same goes for blobs that were pushed here rather than fetched.
+//! A repository is *private* if it is fetched with credentials, and only logged-in users may pull from it. An
+//! attacker who knows the digest and size of a private blob could list it in a manifest on a public registry,
+//! and pull it under that name.
 //!
-//! Always holds: a file remembers the name by which its bytes came; of several, one that is for everybody.
-//! When it is not known, they count as fetched with credentials. Where there never were credentials for any
-//! upstream, nothing is kept apart. Who asks is judged by the API.
+//! So each cached blob has an *origin*: the repository that it was fetched from, a public one if there are
+//! several. A blob is served under a public name only if its origin is public. For that, a public upstream
+//! must have sent every byte; its claim to have the blob is not enough.
+//!
+//! Blobs that were pushed here count as private. So do cached blobs of unknown origin, unless no upstream
+//! ever had credentials. Callers are authenticated by the API, not here.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -27,8 +28,7 @@ const HEARD_MAX: usize = 16 << 10;
 pub(super) struct Origins {
     store: Store,
     registries: Registries,
-    /// Of small blobs that other nodes gave, which are in memory alone. It stays true when they are
-    /// forgotten.
+    /// The origins of small blobs from other nodes, which are only in memory. An entry may outlive its blob.
     heard: Arc<Mutex<HashMap<Digest, RepoName>>>,
 }
 
@@ -38,29 +38,28 @@ impl Origins {
         Origins { store, registries, heard: Arc::default() }
     }
 
-    /// Whether the copy that is here may be given under the name. That the blob belongs to the name is found
-    /// out before.
+    /// Whether the local copy may be served under this name. The caller has checked that the repository has
+    /// the blob.
     pub(super) fn may_give(&self, name: &UpstreamName, digest: &Digest) -> bool {
         let is_for_everybody = || match self.of(digest) {
             Some(origin) => self.is_public(Some(&origin)),
-            // What is not cached was pushed here, into a repository that may be gone.
+            // A blob that is not cached was pushed here, to a repository that may have been deleted since.
             None => self.is_public(None) && self.store.cached().contains(digest),
         };
         self.registries.needs_user(name) || is_for_everybody()
     }
 
-    /// The name by which the bytes that are here came, if that is known.
+    /// The origin of the local copy, if it is known.
     pub(super) fn of(&self, digest: &Digest) -> Option<RepoName> {
         self.store.cached().origin(digest).or_else(|| self.heard().get(digest).cloned())
     }
 
-    /// Which name to remember for bytes that came by `new`: the one that is remembered already, if that is
-    /// for everybody.
+    /// The origin to store for bytes fetched from `new`. An existing public origin is kept.
     pub(super) fn better(&self, digest: &Digest, new: Option<RepoName>) -> Option<RepoName> {
         self.of(digest).filter(|old| self.is_public(Some(old))).or(new)
     }
 
-    /// Another node that gave the whole blob says by which name it came.
+    /// Remembers the origin reported by a node that sent the whole blob.
     pub(super) fn heard_of(&self, digest: &Digest, origin: RepoName) {
         let mut heard = self.heard();
         if heard.len() >= HEARD_MAX && !heard.contains_key(digest) {
@@ -70,12 +69,12 @@ impl Origins {
         heard.insert(*digest, origin);
     }
 
-    /// Whether the name by which bytes came needs a user.
+    /// Whether the origin is known to be private.
     pub(super) fn needs_user(&self, origin: Option<&RepoName>) -> bool {
         origin.and_then(UpstreamName::of_stored).is_some_and(|name| self.registries.needs_user(&name))
     }
 
-    /// Whether bytes that came by this name are for everybody.
+    /// Whether bytes of this origin may be served to everybody.
     fn is_public(&self, origin: Option<&RepoName>) -> bool {
         match origin.and_then(UpstreamName::of_stored) {
             Some(name) => !self.registries.needs_user(&name),

@@ -1,8 +1,8 @@
-//! Asking upstream registries what a tag is now, and for manifests that are not here.
+//! Refreshes tags, and downloads manifests that are not cached.
 //!
-//! [`freshness`] says when a tag is refreshed, [`tag`] refreshes it, and [`download`] fetches the manifest
-//! that it points to. Always holds: whoever asks for the same thing at the same time shares one request;
-//! nobody who pulls waits until the answer is recorded in the agreed state ([`record`]).
+//! [`freshness`] decides when a tag is refreshed, [`tag`] refreshes it, and [`download`] fetches its
+//! manifest. Concurrent callers share one request. The answer is written to the agreed state in the
+//! background ([`record`]), so pulls do not wait for that.
 
 pub mod download;
 pub mod freshness;
@@ -15,5 +15,5 @@ use std::time::Duration;
 /// How long a client waits for an upstream when nothing is cached: clients give up after 30 s without a
 /// reply.
 pub const WAIT: Duration = Duration::from_secs(25);
-/// When a client should come back after it waited in vain.
+/// The `Retry-After` for a client whose wait timed out.
 pub const RETRY: Duration = Duration::from_secs(5);

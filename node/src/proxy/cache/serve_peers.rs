@@ -1,8 +1,7 @@
-//! What this node answers other nodes about upstream registries.
+//! The cache's endpoints for other nodes.
 //!
-//! Always holds: only peers get here, and what they ask is done by this node itself: nothing is passed on to
-//! a third node that would ask an upstream. Whether a client may have it was judged by the node that the
-//! client asked. What is fetched here with credentials is therefore told only to nodes that know of them.
+//! Only peers can call them, and their requests are never forwarded to another fetcher. The calling node has
+//! authorized its client. So private content is sent only to nodes that know that it is private.
 
 pub mod blobs;
 pub mod manifests;

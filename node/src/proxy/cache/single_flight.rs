@@ -1,8 +1,7 @@
-//! Single flight: of those who want the same thing at the same time one does the work, and all share the
-//! outcome.
+//! Single flight: concurrent callers with the same key share one piece of work and its result.
 //!
-//! Always holds: the work goes on when those who wait for it leave, and what it leaves behind is there before
-//! the next one for the same thing can begin. So whoever begins looks first whether the work is still needed.
+//! The work continues if its callers leave. Its effects are visible before the next flight for that key can
+//! start, so new work should first check whether it is still needed.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -16,7 +15,7 @@ use tokio::time::Instant;
 
 type Outcome<T> = Shared<BoxFuture<'static, Option<T>>>;
 
-/// The work that is under way, by what it is for.
+/// The running work, by key.
 pub struct SingleFlight<K, T> {
     open: Arc<Mutex<HashMap<K, Flight<T>>>>,
 }
@@ -39,7 +38,7 @@ where
     K: Clone + Eq + Hash + Send + 'static,
     T: Clone + Send + Sync + 'static,
 {
-    /// The work for `key` that is under way; without any, `begin` begins it. Needs a Tokio runtime.
+    /// Joins the running work for `key`, or starts it with `begin`. Needs a Tokio runtime.
     pub fn join<F>(&self, key: K, begin: impl FnOnce() -> F) -> Flight<T>
     where
         F: Future<Output = T> + Send + 'static,
@@ -69,12 +68,13 @@ where
 }
 
 impl<T: Clone> Flight<T> {
-    /// What came of it; `None` when this node is about to end.
+    /// The result. `None` if this node is shutting down.
     pub async fn outcome(self) -> Option<T> {
         self.outcome.await
     }
 
-    /// What came of it within `limit` of its beginning, however late one joined; else `None`.
+    /// The result, or `None` if it takes longer than `limit`. That counts from the start of the work, not of
+    /// this call.
     pub async fn within(self, limit: Duration) -> Option<T> {
         tokio::time::timeout_at(self.begun + limit, self.outcome).await.ok().flatten()
     }

@@ -43,7 +43,8 @@ pub(super) async fn complete_list(store: &Store, state: &AgreedState) {
     }
 }
 
-/// Adds blobs to the list that a cached manifest names and the state does not know, if some may be missing; how many were.
+/// Adds the blobs that a cached manifest names and that are not durable, if the list may be incomplete.
+/// Returns how many were added.
 fn recover(store: &Store, state: &AgreedState) -> Result<u64, EvictError> {
     let mut found = 0;
     if !store.cached().is_complete() {
@@ -70,8 +71,8 @@ fn recover(store: &Store, state: &AgreedState) -> Result<u64, EvictError> {
     Ok(found)
 }
 
-/// Removes blobs from the list that became durable since `position` in the changes of the state; the position for the next
-/// call.
+/// Removes blobs from the list that became durable since `position` in the state's changes. Returns the next
+/// position.
 pub(super) async fn follow_changes(store: &Store, state: &AgreedState, position: u64) -> u64 {
     let (touched, seen) = state.changes.since(position);
     if touched.is_empty() || store.cached().totals().blobs == 0 {

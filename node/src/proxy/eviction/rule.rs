@@ -22,10 +22,10 @@ pub(super) enum Verdict {
     Pinned,
 }
 
-/// To be asked under the digest's lock, with the state of this moment, and after this process fenced the store.
+/// Call this under the digest's lock, with the current state, and after this process has fenced the store.
 ///
-/// A blob that was acknowledged in the generation before stays too, since whoever got that evidence may be about to ask for
-/// new.
+/// A blob that was acknowledged in the previous generation stays too: the node that got that evidence may be
+/// about to ask for it again.
 pub(super) fn verdict(
     view: &View,
     digest: &Digest,

@@ -47,7 +47,7 @@ impl Unlinker {
         evicted: &mut Evicted,
         stay: &mut HashSet<Digest>,
     ) -> Result<(), EvictError> {
-        // What earlier processes acknowledged is not in the ledger, and void only after a fence.
+        // The ledger lacks what earlier processes acknowledged. Only a fence invalidates that evidence.
         if !self.store.ledger().is_fenced() {
             self.fence.raise().await?;
         }

@@ -77,7 +77,7 @@ impl ActiveConfig {
     pub(super) fn needs_user(&self, name: &UpstreamName) -> bool {
         let has_login = || match self.credentials(name.host()).find(name) {
             Ok(login) => login.is_some(),
-            // As long as the file cannot be read there may be one.
+            // While the file cannot be read, assume that it has a login.
             Err(_) => true,
         };
         !self.settings.of(name.host()).public && (has_login() || self.shared.logins.covers(name))

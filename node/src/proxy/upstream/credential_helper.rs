@@ -20,7 +20,7 @@ use super::credentials::Login;
 const LIMIT: Duration = Duration::from_secs(10);
 /// How many bytes it may print.
 const OUTPUT_MAX: u64 = 64 << 10;
-/// How long its answer is used without asking again, and how long that it failed is.
+/// How long a helper's answer is cached, and how long its failure is.
 const CACHED: Duration = Duration::from_secs(300);
 const CACHED_FAILURE: Duration = Duration::from_secs(10);
 /// What helpers print when they have no login for a server.

@@ -151,7 +151,7 @@ impl Credentials {
                 invalid.push(format!("credHelpers, {key:?}: {why}"));
                 continue;
             };
-            // It is named for this very key, so it counts before what `auths` has.
+            // A helper for this exact key wins over the entry in `auths`.
             entries.retain(|entry| entry.pattern != pattern);
             entries.push(Entry { pattern, source: Source::Helper { helper, server: key } });
         }
@@ -235,7 +235,7 @@ fn entry(key: &str, auth: Value, store: Option<&String>) -> Result<Option<Entry>
     Ok(login.map(Source::File).or_else(stored).map(|source| Entry { pattern, source }))
 }
 
-/// Whether it can be the end of a program's name, and so no path.
+/// Whether it is safe as the end of a program's name, and not a path.
 fn is_program(helper: &str) -> bool {
     let plain = |b: u8| b.is_ascii_alphanumeric() || b"._-".contains(&b);
     !helper.is_empty() && helper.bytes().all(plain)

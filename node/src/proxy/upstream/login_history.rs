@@ -1,8 +1,8 @@
 //! For which repositories there ever were credentials.
 //!
-//! What was fetched with credentials is private: callers without a name do not get it, also after the credentials are
-//! taken away, unless the settings say `public = true`. So this history is kept in a file, and a node that joins
-//! learns it from the others. As long as a node does not know the whole history, it takes everything for private.
+//! Content that was fetched with credentials is private, unless the settings say `public = true`. It stays
+//! private after the credentials are removed. So this history is kept in a file, and a new node learns it
+//! from the others. Until a node has the whole history, it treats everything as private.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -30,7 +30,7 @@ struct Inner {
     dir: Option<PathBuf>,
     /// Each a registry or a path below one, with or without wildcards.
     patterns: BTreeSet<String>,
-    /// Why there may be more than that.
+    /// Why the history may be incomplete.
     gap: Option<Gap>,
 }
 
@@ -154,7 +154,7 @@ impl Inner {
     }
 
     fn write(&self) {
-        // A file means that the history is complete, so there is none before it is.
+        // The file marks the history as complete, so it is not written before that.
         let Some(dir) = self.dir.as_ref().filter(|_| self.gap.is_none()) else { return };
         let text = serde_json::to_vec(&self.patterns).unwrap_or_default();
         if let Err(error) = trow_raft::disk::atomic_file::write(dir, FILE, &text) {

@@ -223,8 +223,8 @@ impl Registry {
 
 /// Whether an answer to a HEAD does not say what a GET would get, so that a GET must be tried.
 ///
-/// Some registries and caches do not know HEAD, and URLs of storage services are often signed for GET only. That
-/// something is not there, or that a limit is reached, they say to both.
+/// Some registries and caches do not support HEAD, and storage URLs are often signed for GET only. "Not
+/// found" and rate limits are reported for both methods.
 pub(super) fn needs_get(response: &Response) -> bool {
     match response.status().as_u16() {
         200 | 206 | 404 | 408 | 429 | 503 | 508 => false,

@@ -50,7 +50,7 @@ pub struct HostSettings {
     pub auth_file: Option<PathBuf>,
     /// Further token services that may have the credentials, as `host` or `host:port`.
     pub realms: Vec<String>,
-    /// Whether callers without a name may pull what is fetched with the credentials.
+    /// Whether anonymous callers may pull what is fetched with the credentials.
     pub public: bool,
     /// Which of its repositories may be asked for.
     pub repositories: Repositories,

@@ -33,7 +33,7 @@ const VALID_MAX: Duration = Duration::from_secs(3600);
 /// The largest answer of a token service, in bytes.
 const ANSWER_MAX: usize = 256 << 10;
 
-/// A token, as the header that shows it.
+/// A token, as the value of `Authorization`.
 pub(super) struct Token {
     pub(super) header: HeaderValue,
     pub(super) until: Instant,
@@ -149,7 +149,7 @@ fn request(realm: &Url, service: Option<&str>, scope: &str, login: Option<&Login
     Request { method, url, headers: HeaderMap::new(), authorization: login.and_then(basic), form }
 }
 
-/// The header that shows a user and a password; none for a refresh token.
+/// The `Authorization` header for a user and password. None for a refresh token.
 pub(super) fn basic(login: &Login) -> Option<HeaderValue> {
     let Login::Password { user, password } = login else { return None };
     let text = format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));

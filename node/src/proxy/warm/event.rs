@@ -21,7 +21,7 @@ pub struct Request {
 #[serde(tag = "event", rename_all = "snake_case")]
 #[allow(missing_docs, reason = "the fields are the nouns of the variant's sentence")]
 pub enum Event {
-    /// The manifests of an image are here. It has so many blobs, with so many bytes in all.
+    /// The manifests of an image are here. These are the number and total size of its blobs.
     Found { image: String, digest: String, blobs: u64, bytes: u64 },
     /// So many bytes of the image have arrived.
     Progress { image: String, bytes: u64 },

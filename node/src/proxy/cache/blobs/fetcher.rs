@@ -1,8 +1,6 @@
-//! What the fetcher of a blob does for all nodes: it reads its own store, or what is on its way there from
-//! the upstream.
+//! The fetcher's side of a blob read: it serves the blob from its store, or from a fill (a running download).
 //!
-//! Always holds: it asks no other node to ask the upstream, so that requests end also where nodes disagree
-//! about who is the fetcher.
+//! It never forwards to another fetcher, so requests cannot loop when nodes disagree about who that is.
 
 use std::io;
 
@@ -18,11 +16,10 @@ use super::upstream::Upstream;
 use crate::blobs::read::resuming::Source;
 use crate::proxy::cache::local_blobs::{BlobRequest, LocalBlobs};
 
-/// How often a reader begins again under its own name, after it shared the fill of another name whose
-/// upstream failed.
+/// The most attempts of a reader that keeps joining failing fills of other repositories.
 const SHARED: u32 = 3;
 
-/// Gives blobs on behalf of all nodes. Cheap to clone.
+/// Serves blobs to all nodes. Cheap to clone.
 #[derive(Clone)]
 pub struct BlobFetcher {
     pub me: NodeId,
@@ -32,15 +29,15 @@ pub struct BlobFetcher {
     pub reads: ReadCounts,
 }
 
-/// Bytes that begin where they were asked for.
+/// A stream that begins at the requested byte.
 pub struct Opened {
     pub source: Source,
-    /// The name by which they came, if they were here and that is known.
+    /// The repository that the bytes were fetched from, if known.
     pub origin: Option<RepoName>,
 }
 
 impl BlobFetcher {
-    /// The bytes from this node's store, on their way here, or fetched now.
+    /// Reads the blob from the store, joins its fill, or starts one.
     pub async fn open(&self, request: &BlobRequest) -> Result<Opened, PullError> {
         let mut attempts = 0;
         loop {
@@ -57,16 +54,16 @@ impl BlobFetcher {
                     self.reads.count(ReadFrom::Fill);
                     reader
                 }
-                // It was stored after the look above. If it cannot be read then either, its file is damaged
-                // and soon gone.
+                // It was stored after the check above. If it still cannot be read, the file is damaged and
+                // will soon be removed.
                 Joined::Here if attempts > SHARED => return Err(PullError::Failed),
                 Joined::Here => continue,
             };
             match reader.opened().await {
                 Ok(is_kept) => {
                     let body = self.follow(reader, request.clone());
-                    // The end of a file is withheld until all of it has the digest. After an error its
-                    // beginning may be wrong.
+                    // The last bytes are withheld until the digest is verified. After an error, earlier bytes
+                    // may be wrong, so the read must not be resumed.
                     let source = Source { node: self.me, body, is_checked: is_kept, may_resume: !is_kept };
                     return Ok(Opened { source, origin: None });
                 }
@@ -76,27 +73,27 @@ impl BlobFetcher {
                     let source = Source { node: self.me, body, is_checked: false, may_resume: true };
                     return Ok(Opened { source, origin: None });
                 }
-                // Another name's upstream failed, and not this one's.
+                // The shared fill failed for another repository. Try again for this one.
                 Err(Stopped::Failed(_)) if *reader.name() != request.name && attempts < SHARED => {}
                 Err(Stopped::Failed(error)) => return Err(error),
             }
         }
     }
 
-    /// The bytes that this node has, or that arrive here from the upstream; nobody is asked.
+    /// Reads the blob from the store or from a running fill. Never starts a fill.
     pub async fn open_present(&self, request: &BlobRequest) -> Result<Option<Opened>, PullError> {
         if let Some(opened) = self.in_store(request).await? {
             return Ok(Some(opened));
         }
         Ok(self.fills.arriving(request).map(|reader| {
-            // What arrives here comes by this name, or by one that is for the same readers.
+            // The fill is for this repository, or for one that is equally public or private.
             let origin = Some(reader.name().as_stored().clone());
             let body = self.follow(reader, request.clone());
             Opened { source: Source { node: self.me, body, is_checked: true, may_resume: true }, origin }
         }))
     }
 
-    /// The bytes in this node's store, for a reader that is counted.
+    /// Reads the blob from the store, and counts the read.
     pub async fn open_local(&self, request: &BlobRequest) -> Result<Option<Opened>, PullError> {
         let opened = self.in_store(request).await?;
         if opened.is_some() {
@@ -111,8 +108,8 @@ impl BlobFetcher {
         Ok(Some(Opened { source, origin: self.local.origins.of(&request.digest) }))
     }
 
-    /// What a reader of a fill reads. One whose bytes have passed goes on with a request of its own to the
-    /// upstream.
+    /// Streams from a fill. A reader that falls behind the memory window continues with its own request to
+    /// the upstream.
     fn follow(&self, reader: Reader, request: BlobRequest) -> ByteStream {
         enum Reading {
             Fill(Reader, Upstream, BlobRequest),

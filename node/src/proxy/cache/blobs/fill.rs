@@ -1,10 +1,10 @@
-//! One blob on its way from its upstream to this node, and reading what has come of it.
+//! A *fill*: the download of one blob to this node, which clients can read while it runs.
 //!
-//! A task of its own ([`run`]) writes the bytes to a staged file, and any number of readers follow in that
-//! file, so that none of them holds up the task or another reader. Without room for the file the bytes pass
-//! through a [`window`] in memory. Always holds: what is read is what came, in order. The last [`WITHHELD`]
-//! bytes are read only once all bytes are found to have the digest; if they do not, every reader ends in an
-//! error.
+//! A task ([`run`]) writes the bytes to a staged file. Readers follow in that file, so they hold up neither
+//! the task nor each other. If there is no room for the file, the bytes pass through a [`window`] in memory.
+//!
+//! Readers get the bytes in order, and the last [`WITHHELD`] only after the digest is verified. If it is
+//! wrong, every reader gets an error.
 
 mod positions;
 pub mod run;
@@ -32,7 +32,7 @@ const READ: u64 = 256 << 10;
 
 /// A blob that is being fetched, or was a moment ago.
 pub struct Fill {
-    /// Under which name it is asked for.
+    /// The repository that it is fetched from.
     pub name: UpstreamName,
     /// The digest that its bytes must have.
     pub digest: Digest,
@@ -42,7 +42,7 @@ pub struct Fill {
     positions: Positions,
 }
 
-/// How far it is. Bytes below `in_file` are in the file, those from there on in the window.
+/// How far the fill is. Bytes below `in_file` are in the file, and later ones in the window.
 #[derive(Clone, Default)]
 struct Progress {
     /// Bytes below may be read.
@@ -60,7 +60,7 @@ struct Progress {
 pub enum Stopped {
     /// The fill failed.
     Failed(PullError),
-    /// Nothing is kept, and what this reader wants is not among the bytes that pass now.
+    /// The blob is not being stored, and the wanted bytes are outside of the memory window.
     Passed,
 }
 
@@ -88,7 +88,7 @@ impl Fill {
         self.progress.borrow().end.is_some()
     }
 
-    /// Whether its bytes come from the upstream now, so that another node may read them here.
+    /// Whether the bytes come from the upstream. Only then may other nodes read from this fill.
     pub fn is_source(&self) -> bool {
         let progress = self.progress.borrow();
         progress.from_upstream && progress.readable > 0 && !matches!(progress.end, Some(Err(_)))
@@ -99,7 +99,7 @@ impl Fill {
         self.progress.receiver_count() > 0
     }
 
-    /// From now on the upstream itself sends the bytes, or another node does.
+    /// Records whether the bytes now come from the upstream or from another node.
     fn comes_from_upstream(&self, is_so: bool) {
         self.progress.send_modify(|progress| progress.from_upstream = is_so);
     }
@@ -126,7 +126,7 @@ impl Fill {
         });
     }
 
-    /// Bytes below `len` have come, of which the last are withheld.
+    /// Records that `len` bytes have arrived. The last of them are withheld from readers.
     fn advance(&self, len: u64) {
         let open = len.min(self.size.saturating_sub(WITHHELD));
         self.progress.send_if_modified(|progress| {
@@ -136,7 +136,7 @@ impl Fill {
         });
     }
 
-    /// All bytes have come and have the digest.
+    /// Records that the blob is complete and its digest is right.
     pub fn verified(&self) {
         self.progress.send_modify(|progress| {
             progress.readable = self.size;
@@ -155,13 +155,13 @@ impl Fill {
         });
     }
 
-    /// The error for an upstream that sends something else than the blob.
+    /// The error for an upstream that sends the wrong bytes.
     fn bad(&self, why: &str) -> PullError {
         PullError::Bad(format!("upstream {}: {why} {}", self.name.host(), self.digest))
     }
 }
 
-/// Follows a fill through a range of it.
+/// Reads a range of a fill as it arrives.
 pub struct Reader {
     fill: Arc<Fill>,
     progress: watch::Receiver<Progress>,
@@ -172,7 +172,7 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Under which name the bytes are fetched.
+    /// The repository that the bytes are fetched from.
     pub fn name(&self) -> &UpstreamName {
         &self.fill.name
     }
@@ -182,8 +182,8 @@ impl Reader {
         self.at
     }
 
-    /// Waits until the first bytes of the blob came, wherever this reader's range lies; `true` when they are
-    /// kept. A small blob is waited for as a whole.
+    /// Waits for the first bytes of the blob, whatever this reader's range is; for a small blob, for all of
+    /// them. Returns `true` if the blob is being stored.
     pub async fn opened(&mut self) -> Result<bool, Stopped> {
         let come = |progress: &Progress| progress.end.is_some() || progress.readable > 0;
         let progress = self.progress.wait_for(come).await.map(|progress| progress.clone());

@@ -1,9 +1,8 @@
-//! The fills of this node: for each blob of an upstream one at a time, whoever asks.
+//! The running fills of this node. Concurrent readers of a blob share one fill.
 //!
-//! Always holds: all who read a blob share its fill, also those who ask under another name of the same
-//! registry. They do not share a fill from another registry, which could send them anything until the digest
-//! is checked. What is fetched under a name for known users is not shared with those who ask under a name for
-//! everybody. A fill goes on when its readers leave.
+//! Readers share it across the repositories of one registry, but not across registries: another registry
+//! could send anything until the digest is checked. Private and public repositories never share a fill. A
+//! fill continues when its readers leave.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,10 +22,9 @@ use crate::proxy::cache::local_blobs::{BlobRequest, LocalBlobs};
 
 /// Fills at once on this node. Each takes about two batches of the store in memory, and a connection.
 const AT_ONCE: usize = 48;
-/// Of them for one registry: one that is slow leaves others their turn.
+/// The limit for one registry, so that a slow one does not block the others.
 const PER_HOST: usize = 16;
-/// A failure is given to all who ask within this time, so that a crowd that comes back asks the upstream
-/// once.
+/// How long a failure is remembered, so that many retrying clients cause only one upstream request.
 const REMEMBERED: Duration = Duration::from_secs(3);
 
 /// The fills. Cheap to clone.
@@ -46,7 +44,7 @@ struct Inner {
     ended: EndedFills,
 }
 
-/// A registry, whether what it gives is for known users only, the blob, and its size.
+/// The registry, whether the repository is private, the blob, and its size.
 type Key = (Host, bool, Digest, u64);
 
 /// How many fills ended in which way.
@@ -68,7 +66,7 @@ pub enum Joined {
 }
 
 impl Fills {
-    /// Of the node `me`, which keeps what comes in `local`. Needs a runtime.
+    /// The fills of node `me`, which stores blobs in `local`. Needs a Tokio runtime.
     pub fn new(me: NodeId, local: LocalBlobs, sources: Sources) -> Fills {
         let (ring, peers) = (sources.ring.clone(), sources.peers.clone());
         let second_copies = SecondCopies::start(me, ring, peers, local.origins.clone());
@@ -84,7 +82,7 @@ impl Fills {
         Fills { inner: Arc::new(inner) }
     }
 
-    /// Reads a range of the blob, which is fetched under this name unless it is on its way already.
+    /// Reads a range of the blob. Joins its fill, or starts one if there is none.
     pub fn join(&self, request: &BlobRequest) -> Joined {
         let BlobRequest { name, digest, size, range } = request;
         let key = self.key(name, digest, *size);
@@ -103,19 +101,20 @@ impl Fills {
         running.insert(key.clone(), Arc::clone(&fill));
         drop(running);
         let fills = self.clone();
-        // It goes on when whoever asked is gone.
+        // The fill continues if the caller goes away.
         task::spawn(async move { fills.run(key, fill).await });
         Joined::Started(reader)
     }
 
-    /// Reads a range of a blob that is on its way here from the upstream itself.
+    /// Joins a running fill, but only one that reads from the upstream itself.
     pub fn arriving(&self, request: &BlobRequest) -> Option<Reader> {
         let key = self.key(&request.name, &request.digest, request.size);
         let running = self.running();
         running.get(&key).filter(|fill| fill.is_source()).map(|fill| fill.reader(request.range.clone()))
     }
 
-    /// The size of a blob that is on its way here from the upstream itself, for readers under this name.
+    /// The size of a blob that is arriving from the upstream, if readers of this repository may join its
+    /// fill.
     pub fn size_of_arriving(&self, name: &UpstreamName, digest: &Digest) -> Option<u64> {
         let (host, for_users, digest, _) = self.key(name, digest, 0);
         let running = self.running();
@@ -133,7 +132,7 @@ impl Fills {
         self.running().values().filter(|fill| !fill.has_ended()).count() as u64
     }
 
-    /// How many ended in which way, with the labels of the metric.
+    /// The number of ended fills by outcome, with their metric labels.
     pub fn ended(&self) -> [(&'static str, u64); 3] {
         let EndedFills { kept, passed, failed } = &self.inner.ended;
         let counts = [("kept", kept), ("passed", passed), ("failed", failed)];
@@ -153,7 +152,7 @@ impl Fills {
             tokio::time::sleep(REMEMBERED).await;
         }
         let mut running = self.running();
-        // The fill of another name may have taken its place since.
+        // A fill for another repository may have replaced this one.
         if running.get(&key).is_some_and(|there| Arc::ptr_eq(there, &fill)) {
             running.remove(&key);
         }
@@ -169,7 +168,7 @@ impl Fills {
         let host = fill.name.host();
         let new = || Arc::new(Semaphore::new(PER_HOST));
         let turn = self.turns().entry(host.clone()).or_insert_with(new).clone();
-        // The registry's turn comes first: whoever waits for that does not hold up other registries.
+        // Take the registry's permit first, so that waiting for it does not block other registries.
         let permit = async { (turn.acquire().await, permits.acquire().await) };
         let ended = match permit.await {
             (Ok(_turn), Ok(_permit)) if fill.is_wanted() => run(fill, sources, local).await,

@@ -1,5 +1,5 @@
-//! Keeping a copy of a cached blob because another node asks for it, so that the cache outlives the loss of
-//! that node.
+//! Stores a copy of a cached blob at another node's request, so that the cache survives the loss of that
+//! node.
 
 use std::error::Error;
 
@@ -37,7 +37,8 @@ impl CopyKeeper {
         let KeepFrom { sources, origin, for_user } = from;
         let name = origin.as_ref().and_then(UpstreamName::of_stored);
         if for_user && !name.is_some_and(|name| self.registries.needs_user(&name)) {
-            // This node does not know of the credentials yet, and would give the blob to everybody.
+            // This node does not know yet that the repository is private, and would serve the blob to
+            // everybody.
             return Err(Fault::unavailable("the node does not know yet that it is for users alone"));
         }
         let _permit = self.at_once.acquire().await.map_err(Fault::unavailable)?;

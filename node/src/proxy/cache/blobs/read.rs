@@ -1,7 +1,6 @@
-//! Reading a blob of an upstream through this node: from its own store, else from the blob's fetcher.
+//! Reads a blob of an upstream: from this node's store, or else from the blob's fetcher.
 //!
-//! Always holds: when the fetcher dies the next one goes on at the byte reached. What other nodes send is not
-//! kept on this disk.
+//! If the fetcher dies, the next one resumes at the same byte. Bytes from other nodes are not stored on disk.
 
 use std::io;
 use std::ops::Range;
@@ -29,10 +28,10 @@ const RETRY: Duration = Duration::from_secs(5);
 /// How often a body may break off before the client is told.
 const RESUMES: u32 = 20;
 
-/// Opens the bytes.
+/// Opens a stream of the requested bytes.
 ///
 /// # Errors
-/// As the upstream, or whoever asks it, says before the first byte.
+/// The error of the upstream or the fetcher, if it comes before the first byte.
 pub async fn open(
     fetcher: BlobFetcher,
     ring: FetcherRing,
@@ -50,9 +49,9 @@ pub async fn open(
     Ok(ResumingReader::new(fetchers, digest, size, range).starting_with(first.source).into_stream())
 }
 
-/// The nodes that give a blob, one after the other.
+/// Tries the fetchers of a blob, one after another.
 struct Fetchers {
-    /// This node's part when it is the fetcher.
+    /// Used when this node is the fetcher.
     fetcher: BlobFetcher,
     ring: FetcherRing,
     peers: PeerBlobs,
@@ -60,7 +59,7 @@ struct Fetchers {
     /// Nodes that are asked no more.
     failed: Vec<NodeId>,
     resumes: u32,
-    /// The name by which the bytes came, if all sources so far say the same.
+    /// The repository that the bytes were fetched from, if all sources so far agree.
     origin: Option<RepoName>,
 }
 
@@ -108,7 +107,7 @@ impl Sources for Fetchers {
 
     fn broke_off(&mut self, Broken { node, at, gave_bytes, why }: Broken) -> io::Result<()> {
         tracing::debug!(%node, digest = %self.request.digest, at, why, "a pull goes on elsewhere");
-        // A node that gave something is asked again first: if it lives it knows why the body broke off.
+        // Retry a node that sent something. If it is still alive, it knows why the body broke off.
         if !gave_bytes && node != self.fetcher.me {
             self.failed.push(node);
         }

@@ -1,7 +1,7 @@
 //! A second copy of each blob that was fetched, so that the cache outlives the loss of one node.
 //!
-//! After a fill another node is asked to keep a copy, too. Nobody waits for it and nothing is promised: what
-//! is cached may be fetched again.
+//! After a fill, another node is asked to store a copy. This is best effort, since the blob can be fetched
+//! again.
 
 use futures::StreamExt as _;
 use tokio::sync::mpsc;

@@ -1,4 +1,4 @@
-//! What is counted about blobs of upstreams: where reads found their bytes, and what became of fills.
+//! Metrics of upstream blobs: where reads were served from, and how fills ended.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,13 +19,13 @@ pub enum ReadFrom {
     Here,
     /// On their way here already.
     Shared,
-    /// Nowhere yet: a fill was started for it.
+    /// From a fill that this read started.
     Fill,
-    /// At the upstream: they had passed here without being kept, and were fetched again for this read alone.
+    /// Directly from the upstream, because the bytes were outside of the memory window.
     Straight,
-    /// Among the blobs that the cluster keeps.
+    /// From the cluster's durable blobs.
     Durable,
-    /// At the fetcher, on behalf of a client of this node.
+    /// From the fetcher, which is another node.
     Peer,
 }
 
@@ -39,7 +39,7 @@ impl ReadCounts {
         self.0[from as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How many so far, with the labels of the metric.
+    /// The counts, with their metric labels.
     fn all(&self) -> [(&'static str, u64); 6] {
         let of = |from: ReadFrom| self.0[from as usize].load(Ordering::Relaxed);
         [
@@ -53,7 +53,7 @@ impl ReadCounts {
     }
 }
 
-/// What came of reads and fills so far, and how many fills are under way.
+/// Counts of reads and ended fills, and the number of running fills.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlobStats {
     /// Fills under way.

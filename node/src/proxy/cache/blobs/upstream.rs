@@ -15,11 +15,11 @@ use crate::proxy::cache::errors;
 use crate::proxy::cache::local_blobs::BlobRequest;
 use crate::proxy::upstream::{Registries, UpstreamError};
 
-/// How long an upstream may send nothing before it is left.
+/// How long an upstream may send nothing before the transfer is given up.
 pub const STALL: Duration = Duration::from_secs(60);
-/// Readers at once for whom a blob is fetched without being kept.
+/// The most concurrent readers that stream directly from an upstream.
 const STRAIGHT: usize = 16;
-/// When to come back when there are too many of those.
+/// The `Retry-After` for readers beyond that limit.
 const RETRY: Duration = Duration::from_secs(2);
 
 /// Asks upstreams for blobs. Cheap to clone.
@@ -32,7 +32,7 @@ pub struct Upstream {
 /// Bytes on their way, from the byte that was asked for.
 pub struct UpstreamBody {
     pub bytes: ByteStream,
-    /// The upstream said the length, so that the end of the body is the end of the blob.
+    /// The upstream sent a length, so the end of the body is the end of the blob.
     pub has_length: bool,
 }
 
@@ -46,7 +46,7 @@ pub enum Refused {
 }
 
 impl Upstream {
-    /// Any of these, as their settings say.
+    /// Fetches from `registries`, each by its settings.
     pub fn new(registries: Registries) -> Upstream {
         Upstream { registries, straight: Arc::new(Semaphore::new(STRAIGHT)) }
     }
@@ -79,11 +79,10 @@ impl Upstream {
         Ok(UpstreamBody { bytes: skipping(arriving.body, skip), has_length })
     }
 
-    /// Bytes straight from the upstream for one reader, who came too late for those that passed without being
-    /// kept.
+    /// Streams directly from the upstream, for a reader that missed the memory window of a fill.
     ///
     /// # Errors
-    /// As the upstream says, or that too many are read so at once.
+    /// The upstream's error, or there are too many such readers.
     pub async fn straight(&self, request: &BlobRequest) -> Result<ByteStream, PullError> {
         let BlobRequest { name, digest, size, range } = request;
         let busy = || PullError::Unavailable {
@@ -105,7 +104,7 @@ impl Upstream {
             }
             let next = tokio::time::timeout(STALL, body.next()).await.ok().flatten().transpose()?;
             let Some(mut bytes) = next else { return Err(io::Error::other("the upstream broke off")) };
-            // The upstream was asked for all that follows.
+            // The request had no end of range, so drop what is too much.
             bytes.truncate(usize::try_from(left).unwrap_or(usize::MAX));
             let left = left - bytes.len() as u64;
             Ok(Some((bytes, (body, left, permit))))
@@ -113,8 +112,8 @@ impl Upstream {
     }
 }
 
-/// `body` without its first `skip` bytes, for an upstream that knows no ranges. Skipped pieces come through
-/// as empty ones, so that whoever waits sees that something comes.
+/// Drops the first `skip` bytes of `body`, for an upstream that ignores ranges. Skipped pieces are passed on
+/// empty, so that the caller does not take the skipping for a stall.
 fn skipping(body: ByteStream, skip: u64) -> ByteStream {
     if skip == 0 {
         return body;

@@ -1,7 +1,7 @@
-//! What the fetcher of a repository does about lists for all nodes: it relays the upstream's, and lists what
-//! is cached when the upstream does not answer.
+//! The fetcher's side of a list: it relays the upstream's list, or lists the cache if the upstream does not
+//! answer.
 //!
-//! Always holds: a list of what is cached says that it may be old or not whole.
+//! A list from the cache is always marked as possibly old or incomplete.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::proxy::cache::refresh::RETRY;
 use crate::proxy::cache::refresh::freshness::RepoRules;
 use crate::proxy::upstream::{ListPage, Registries, UpstreamError, last_entry};
 
-/// How long an upstream has for a list, before that of what is cached is given.
+/// How long to wait for the upstream before the cache is listed instead.
 const WAIT: Duration = Duration::from_secs(10);
 /// The most that one list has.
 const PAGE_MAX: usize = 10_000;
@@ -37,7 +37,7 @@ pub struct ListFetcher {
 }
 
 impl ListFetcher {
-    /// A list, as the upstream gives it; of what is cached when it does not answer.
+    /// The upstream's list, or the cached one if the upstream does not answer.
     pub async fn list(&self, name: &UpstreamName, list: &List) -> Result<Relayed, PullError> {
         match list {
             List::Tags { n, last } => self.tags(name, *n, last.as_deref()).await,
@@ -100,7 +100,7 @@ impl ListFetcher {
         Ok(Relayed { json: index(cached), next: None, filtered, stale: Some(none.stale) })
     }
 
-    /// What comes of asking the upstream, if it may be asked.
+    /// Asks the upstream, if that is allowed.
     async fn ask(
         &self,
         name: &UpstreamName,
@@ -124,7 +124,7 @@ impl ListFetcher {
 struct NoList {
     /// For the client, when nothing is cached.
     error: PullError,
-    /// The mark of the list of what is cached, which is given instead.
+    /// The warning for the cached list that is served instead.
     stale: String,
 }
 

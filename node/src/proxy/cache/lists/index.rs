@@ -1,4 +1,4 @@
-//! Image indexes, which lists of referrers are: reading their descriptors, and making one.
+//! Reads and writes lists of referrers, which are image indexes.
 
 use bytes::Bytes;
 use serde_json::Value;
@@ -13,7 +13,8 @@ pub fn index(descriptors: Vec<String>) -> Bytes {
     format!("{{\"schemaVersion\":2,\"mediaType\":\"{INDEX}\",\"manifests\":[{list}]}}").into()
 }
 
-/// What an index lists. None when it is the subject itself, and so not the list of what refers to it.
+/// The descriptors of an index. None if it is no index, or is the subject itself and not a list of its
+/// referrers.
 pub fn descriptors(bytes: &[u8], subject: &Digest) -> Option<Vec<Value>> {
     if Digest::of(subject.algorithm(), bytes) == *subject {
         return None;

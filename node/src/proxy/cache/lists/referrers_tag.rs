@@ -1,9 +1,9 @@
-//! Referrers of an upstream that has no API for them: by the tag under which clients leave such a list, which
-//! the distribution-spec calls the "Referrers Tag Schema".
+//! Lists referrers by the distribution-spec's "Referrers Tag Schema", for upstreams without the referrers
+//! API.
 //!
-//! Images have such tags, too: `sha256-<digest>` is what some tools call the copy of an image that they know
-//! by its digest, and some registries take that name for the digest itself. So what is known to refer to
-//! nothing, or to something else, is not listed.
+//! A tag `sha256-<digest>` is not always such a list. Some tools use it for a copy of the image, and some
+//! registries read it as the digest itself. So entries that are known not to refer to the subject are left
+//! out.
 
 use futures::{StreamExt as _, stream};
 use serde::Deserialize;
@@ -15,8 +15,7 @@ use trow_raft::{Digest, StateError, Tag, View};
 use super::index::{descriptors, index};
 use crate::proxy::cache::manifests::Manifests;
 
-/// How many of the listed manifests are looked at, and how many at once. Those beyond are taken as they are
-/// listed.
+/// How many of the listed manifests are checked, and how many at once. The rest are trusted.
 const LOOKED_AT: usize = 100;
 const AT_ONCE: usize = 8;
 
@@ -41,7 +40,7 @@ pub async fn referrers(
     let pulled = match manifests.manifest(name, &Reference::Tag(tag), false).await {
         Ok(pulled) => pulled,
         Err(PullError::NotFound) => return Ok(list(Vec::new(), None)),
-        // Some registries say of a tag that is not there that nobody may have it.
+        // Some registries answer "denied" for a tag that does not exist.
         Err(PullError::Denied(_)) if gives(manifests, name, subject).await => {
             return Ok(list(Vec::new(), None));
         }
@@ -65,7 +64,7 @@ async fn gives(manifests: &Manifests, name: &UpstreamName, digest: &Digest) -> b
     manifests.manifest(name, &Reference::Digest(*digest), true).await.is_ok()
 }
 
-/// Whether the manifest that is listed names the subject. One that cannot be fetched is taken for a referrer.
+/// Whether the listed manifest has this subject. One that cannot be fetched counts as a referrer.
 async fn names(manifests: &Manifests, name: &UpstreamName, one: &Value, subject: &Digest) -> bool {
     let Some(digest) = one["digest"].as_str().and_then(|text| text.parse().ok()) else { return false };
     match manifests.manifest(name, &Reference::Digest(digest), false).await {

@@ -1,8 +1,7 @@
-//! The manifests that came to this node lately, in memory, because they are not in the agreed state yet or
-//! cannot be.
+//! Keeps recently fetched manifests in memory until they are recorded in the agreed state. Some never can be.
 //!
-//! Always holds: together they weigh no more than the limit, and what was used last goes last; a blob counts
-//! as listed under a name only while a manifest of that name that lists it is kept.
+//! The total size is limited, and the least recently used go first. A blob counts as listed in a repository
+//! only while a manifest that lists it is kept here.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -15,8 +14,8 @@ use trow_api::registry::manifest::kind;
 use trow_api::registry::manifest::parse::{self, Parsed};
 use trow_raft::{Digest, RepoName};
 
-/// Nothing is kept for longer. By then it is in the state or was purged from it, and what could not be
-/// recorded is fetched again.
+/// How long a manifest is kept. By then it is recorded or purged; if it could not be recorded, it is fetched
+/// again.
 const KEPT_FOR: Duration = Duration::from_secs(300);
 /// What an entry takes in memory besides its bytes, and what each digest that it lists does.
 const OVERHEAD: usize = 512;
@@ -31,14 +30,14 @@ pub struct UpstreamManifest {
     pub media_type: String,
     /// All of it.
     pub bytes: Bytes,
-    /// What it says, if it follows the rules for pushed manifests.
+    /// The parsed manifest, if it would be valid as a push.
     pub parsed: Option<Arc<Parsed>>,
 }
 
 impl UpstreamManifest {
-    /// Reads what an upstream sent under this type. What cannot be read is served nevertheless.
+    /// Parses what an upstream sent. A manifest that cannot be parsed is still served.
     pub fn read(name: &UpstreamName, digest: Digest, media_type: &str, bytes: Bytes) -> UpstreamManifest {
-        // An older node passes on what the upstream called it.
+        // Nodes of older versions forward the upstream's media type unchecked.
         let media_type = kind::of(&bytes, Some(media_type)).unwrap_or_else(|| media_type.to_owned());
         let parsed = match parse::parse(digest, Some(&media_type), bytes.clone()) {
             Ok(parsed) => Some(Arc::new(parsed)),

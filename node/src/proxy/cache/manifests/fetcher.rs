@@ -1,5 +1,4 @@
-//! The fetcher is the one node that asks the upstream for a repository, on behalf of all. It answers with what is cached,
-//! or asks.
+//! The fetcher's side of a manifest request: it answers from the cache, or asks the upstream for all nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +17,7 @@ use crate::proxy::cache::refresh::tag::TagRefresh;
 use crate::proxy::cache::refresh::{RETRY, WAIT};
 use crate::proxy::upstream::Registries;
 
-/// How long somebody waits for an upstream who can be given what is cached.
+/// How long to wait for the upstream when there is a cached answer to fall back on.
 const REFRESH_WAIT: Duration = Duration::from_secs(2);
 
 /// Answers requests for manifests on behalf of all nodes.
@@ -57,8 +56,8 @@ impl ManifestFetcher {
         }
     }
 
-    /// A manifest that is here, by digest. What was purged, or came when it could not be recorded, is
-    /// recorded now that somebody asks for it.
+    /// A manifest that is here, by digest. If it is not in the state (purged, or recording failed), it is
+    /// recorded now.
     pub fn local(
         &self,
         name: &UpstreamName,
@@ -126,7 +125,7 @@ impl ManifestFetcher {
         match (self.serve(request, cached, Some(Stale::Failed(why))).await, error) {
             (Ok(pulled), _) => Ok(pulled),
             (Err(_), Some(error)) => Err(error),
-            // There is nothing to serve but what the upstream may say yet.
+            // Nothing cached can be served, so keep waiting for the upstream.
             (Err(_), None) => self.refreshed(request).await,
         }
     }
@@ -138,7 +137,7 @@ impl ManifestFetcher {
         self.answered(request).await
     }
 
-    /// Answers as the upstream did just now, unless somebody recorded something later meanwhile.
+    /// Serves the upstream's last answer, unless something newer has been recorded since.
     async fn answered(&self, request: Request<'_>) -> Result<Pulled, PullError> {
         let Request { name, reference, head, rules } = request;
         let recorded = match reference {
@@ -150,8 +149,8 @@ impl ManifestFetcher {
             (Some(Answer::Is { digest, media_type, size }), _)
                 if head && !self.local.has(name.as_stored(), digest) =>
             {
-                // Registries may limit GETs and not HEADs. A client that could not get the manifest is
-                // refused at once, so that it goes elsewhere.
+                // Registries may limit GETs but not HEADs. If the GET would fail, fail now, so that the
+                // client tries another mirror.
                 self.registries.may_fetch(name).map_err(errors::from_upstream)?;
                 let (digest, media_type, size) = (*digest, media_type.clone(), *size);
                 let index = self.local.applied()?;

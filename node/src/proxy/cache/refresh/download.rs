@@ -15,7 +15,7 @@ use crate::proxy::cache::local_manifests::recent::UpstreamManifest;
 use crate::proxy::cache::single_flight::{Flight, SingleFlight};
 use crate::proxy::upstream::{Manifest, Registries, UpstreamError};
 
-/// Downloads manifests, each once at a time.
+/// Downloads manifests. Concurrent callers share a download.
 pub struct ManifestDownloads {
     registries: Registries,
     local: Arc<LocalManifests>,
@@ -25,7 +25,7 @@ pub struct ManifestDownloads {
 }
 
 impl ManifestDownloads {
-    /// From the upstreams; what comes is kept in `local`.
+    /// Downloads from `registries`, and keeps the manifests in `local`.
     pub fn new(
         registries: Registries,
         local: Arc<LocalManifests>,
@@ -35,8 +35,8 @@ impl ManifestDownloads {
         ManifestDownloads { registries, local, answers, recorder, under_way: SingleFlight::default() }
     }
 
-    /// The request that is under way, or a new one. If `record`, what comes of a new one is recorded, with
-    /// the tags that are known to point to it.
+    /// Joins the running download, or starts one. With `record`, a new download is recorded in the state,
+    /// together with the tags that are known to point to it.
     pub fn fetch(
         self: &Arc<Self>,
         name: &UpstreamName,
@@ -55,7 +55,7 @@ impl ManifestDownloads {
     }
 
     async fn fetch_now(&self, name: &UpstreamName, digest: &Digest) -> Result<UpstreamManifest, PullError> {
-        // Another request may have ended since somebody found that one is needed.
+        // Another download may have finished since the caller checked.
         if let Some(here) = self.local.get(name.as_stored(), digest)? {
             return Ok(UpstreamManifest {
                 digest: here.digest,

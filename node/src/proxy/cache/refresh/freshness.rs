@@ -1,8 +1,7 @@
-//! How old an answer about a tag may be.
+//! Decides when a tag must be refreshed.
 //!
-//! [`decide`] takes what the state has, what the upstream answered last, the settings and the time, and says
-//! what to do. Always holds: an answer that is not marked as stale is at most twice the freshness old, and
-//! nobody is asked while `offline` is set.
+//! [`decide`] uses the recorded tag, the upstream's last answer, the settings and the time. An answer that is
+//! not marked as stale is at most twice `freshness` old. No upstream is asked while `offline` is set.
 
 #[cfg(test)]
 mod tests;
@@ -15,10 +14,10 @@ use trow_raft::Digest;
 use crate::proxy::cache::local_manifests::RecordedTag;
 use crate::proxy::upstream::{Registries, Rules};
 
-/// How long it is believed that something is not there, when nothing of it is cached.
+/// How long a "not found" is trusted when nothing is cached.
 pub const NEGATIVE: Duration = Duration::from_secs(5);
 
-/// What the settings say of an upstream's repository that may be asked for.
+/// The settings for an allowed repository of an upstream.
 #[derive(Clone, Copy, Debug)]
 pub struct RepoRules {
     /// Nobody is asked.
@@ -30,10 +29,10 @@ pub struct RepoRules {
 }
 
 impl RepoRules {
-    /// As they are now.
+    /// The current settings.
     ///
     /// # Errors
-    /// The repository may not be asked for.
+    /// The repository is not allowed.
     pub fn of(registries: &Registries, name: &UpstreamName) -> Result<RepoRules, PullError> {
         let Rules { allowed, offline, freshness, follow_deletes, .. } = registries.rules(name);
         allowed.map_err(PullError::Denied)?;
@@ -72,12 +71,11 @@ pub struct LastAnswer {
     pub answer: Answer,
     /// When it was asked.
     pub asked_at: Instant,
-    /// The revision that the tag had in the state before the upstream was asked, 0 when there was none; once
-    /// the answer is recorded, the revision that this made. If the state has a later one, somebody else
-    /// changed the tag since.
+    /// The tag's revision in the state before the upstream was asked, or 0 if it had none. Updated when this
+    /// answer is recorded. A later revision in the state means that somebody else has changed the tag.
     pub revision: u64,
-    /// For this percentage of the freshness the answer is believed without asking again. It is drawn for
-    /// each, so that tags that were asked about together are not all asked about again at the same moment.
+    /// The percentage of `freshness` for which this answer is trusted. It is random, so that tags that were
+    /// refreshed together do not all expire together.
     pub percent: u8,
 }
 
@@ -86,14 +84,14 @@ pub struct LastAnswer {
 pub enum FailureKind {
     /// It cannot be asked now.
     Unavailable,
-    /// It does not give it to us.
+    /// The upstream denies access.
     Denied,
     /// It gave something else.
     Bad,
 }
 
 impl FailureKind {
-    /// The error for somebody who comes before the upstream is asked again: the same as for whoever did ask.
+    /// The error for requests during the pause after a failure. It is the same that the failed request got.
     pub fn error(self, why: String, retry: Duration) -> PullError {
         match self {
             FailureKind::Unavailable => PullError::Unavailable { why, retry },
@@ -110,7 +108,7 @@ pub struct Failure {
     pub kind: FailureKind,
     /// For clients.
     pub why: String,
-    /// The upstream is not asked again before.
+    /// The upstream is not asked again before this time.
     pub until: Instant,
 }
 
@@ -146,7 +144,7 @@ pub enum Verdict {
         /// Ask the upstream meanwhile.
         refresh: bool,
     },
-    /// Ask the upstream and wait, but not for long when there is something to serve.
+    /// Ask the upstream and wait. If something is cached, wait only briefly.
     Ask {
         /// What to serve when it takes too long or fails.
         instead: Option<Digest>,
@@ -155,7 +153,7 @@ pub enum Verdict {
     Missing,
     /// It is not cached, and nobody may be asked.
     Offline,
-    /// It is not cached, and the upstream failed too short a time ago to be asked again.
+    /// It is not cached, and the upstream failed too recently to be asked again.
     Down {
         /// In what way it failed.
         kind: FailureKind,
@@ -231,7 +229,7 @@ pub fn decide(tag: Option<RecordedTag>, memory: &Memory, rules: &RepoRules, now:
     }
 }
 
-/// The upstream said that there is none; `kept` is what is cached of it nevertheless.
+/// Decides after the upstream answered "not found". `kept` is the manifest that is still cached, if any.
 fn gone(
     last: &LastAnswer,
     kept: Option<Digest>,
@@ -247,7 +245,7 @@ fn gone(
             None => Verdict::Ask { instead: None },
         };
     };
-    // It is marked in any case, so there is nothing to wait for.
+    // The answer is marked as stale either way, so do not wait for the upstream.
     let refresh = failure.is_none() && !last.is_fresh(rules, now);
     Verdict::Serve { digest, stale: Some(Stale::Deleted), refresh }
 }

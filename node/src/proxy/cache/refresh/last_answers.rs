@@ -42,7 +42,7 @@ impl LastAnswers {
         LastAnswers { limit, clock, all: Mutex::default() }
     }
 
-    /// The time by which answers get old.
+    /// The clock that measures the age of answers.
     pub fn now(&self) -> Instant {
         (self.clock)()
     }
@@ -80,8 +80,8 @@ impl LastAnswers {
         errors::from_upstream(error.clone())
     }
 
-    /// The answer that the tag is this manifest was recorded at `revision`. Without one somebody else moved
-    /// the tag since the upstream was asked, and the answer counts no more.
+    /// Notes that the tag was recorded at `revision`. `None` means that somebody else moved the tag first, so
+    /// this answer is no longer valid.
     pub fn recorded(&self, repo: &RepoName, tag: &Tag, manifest: &Digest, revision: Option<u64>) {
         self.update(repo, &Reference::Tag(tag.clone()), |memory| {
             let is_about =
@@ -107,8 +107,8 @@ impl LastAnswers {
         }
     }
 
-    /// The tags of the repository that point to this manifest, as the upstream said, with the revisions that
-    /// they had in the state before it was asked.
+    /// The tags that point to this manifest according to the upstream, each with its revision in the state
+    /// before the upstream was asked.
     pub fn tags_of(&self, repo: &RepoName, manifest: &Digest) -> Vec<(Tag, u64)> {
         let all = self.lock();
         let found = all.repos.get(repo).into_iter().flatten().filter_map(|(reference, memory)| {

@@ -1,7 +1,7 @@
-//! Recording cached manifests and their tags in the agreed state, behind the pull that brought them.
+//! Records cached manifests and their tags in the agreed state, in the background.
 //!
-//! Always holds: nobody waits for it; how much is attempted, and how often, is bounded. What is not recorded
-//! is served from memory, and recorded when it is asked for again.
+//! The number and rate of attempts are limited. A manifest that is not recorded is served from memory, and
+//! the next request for it tries again.
 
 mod attempt;
 
@@ -21,10 +21,10 @@ use crate::proxy::cache::local_manifests::LocalManifests;
 use crate::proxy::cache::meter::{Meter, Recorded};
 use attempt::{Attempt, Proposer};
 
-/// How many are on their way to the log at a time: pushes share it.
+/// The most concurrent proposals. They share the log with pushes.
 const AT_ONCE: usize = 32;
-/// The largest manifest that is recorded, in bytes; those of images have a hundredth of it. Large ones would
-/// be a way to fill the logs and states of all nodes.
+/// The largest manifest that is recorded, in bytes: a hundred times the usual size. Larger ones could be used
+/// to fill the log and state of every node.
 const RECORDED_MAX: usize = 1 << 20;
 /// Bytes of manifests that wait to be recorded at once.
 const ROOM: usize = 32 << 20;
@@ -62,12 +62,12 @@ pub struct Recorder {
     meter: Meter,
     at_once: Semaphore,
     room: Arc<Semaphore>,
-    /// What is being recorded, and since when other things could not be.
+    /// Records in progress (`None`), and failed ones with the time of their failure.
     known: Mutex<HashMap<Key, Option<Instant>>>,
 }
 
 impl Recorder {
-    /// In the agreed state; `local` has the manifests, and `answers` hears of the tags.
+    /// Reads manifests from `local`, and tells `answers` when a tag is recorded.
     pub fn new(
         agreed: AgreedState,
         local: Arc<LocalManifests>,
@@ -92,13 +92,13 @@ impl Recorder {
     /// Begins to record a manifest that is here, unless that is under way or failed a moment ago.
     pub fn record(self: &Arc<Self>, name: &UpstreamName, record: NewRecord) {
         let Some(manifest) = self.local.to_record(name, &record.digest) else { return };
-        // Only what follows the rules for pushed manifests has a place in the state.
+        // Only manifests that would be valid as a push are recorded.
         let Some(parsed) = manifest.parsed else { return };
         let bytes = parsed.manifest.bytes.len();
         if bytes > RECORDED_MAX {
             return;
         }
-        // Without room it is tried again the next time that somebody asks for it.
+        // If too much is waiting, the next request for the manifest tries again.
         let Ok(room) = Arc::clone(&self.room).try_acquire_many_owned(bytes as u32) else { return };
         let (key, now) = ((name.as_stored().clone(), record), self.answers.now());
         {

@@ -1,7 +1,7 @@
-//! Refreshing a tag: asking its upstream what it is now, one request at a time whoever wants to know.
+//! Refreshes a tag: asks the upstream which manifest it points to. Concurrent callers share one request.
 //!
-//! The upstream gets a HEAD. When the tag moved, the new manifest is fetched before the answer counts, so
-//! that there is always something to serve. A digest of which nothing is here is asked about in the same way.
+//! The upstream gets a HEAD. If the tag has moved, the new manifest is downloaded before the answer is used,
+//! so that there is always something to serve. A digest that is not cached is looked up in the same way.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ pub struct TagRefresh {
 
 /// What was known of the reference before its upstream was asked.
 struct Before {
-    /// The tag in the state. It is read first, so that a change of it meanwhile is noticed.
+    /// The tag in the state. It is read first, so that a concurrent change is noticed.
     tag: Option<RecordedTag>,
     memory: Memory,
     asked_at: Instant,
@@ -56,7 +56,7 @@ impl Before {
 }
 
 impl TagRefresh {
-    /// Asks the upstreams, and `downloads` for what tags point to.
+    /// Asks `registries` about tags, and gets their manifests from `downloads`.
     pub fn new(
         registries: Registries,
         local: Arc<LocalManifests>,
@@ -69,7 +69,7 @@ impl TagRefresh {
         TagRefresh { registries, local, answers, recorder, downloads, meter, under_way }
     }
 
-    /// The request that is under way, or a new one. When it is over its answer is among the last answers.
+    /// Joins the running refresh, or starts one. Its result is stored in the last answers.
     pub fn refresh(
         self: &Arc<Self>,
         name: &UpstreamName,
@@ -130,7 +130,7 @@ impl TagRefresh {
             Some(Answer::Is { digest, .. }) => Some(*digest),
             _ => before.tag.map(|tag| tag.digest),
         };
-        // If an older manifest of the tag is cached, the new one is cached, too, before the answer counts.
+        // If the tag's old manifest is cached, download the new one before the answer is used.
         let cached = was.filter(|was| self.local.has(name.as_stored(), was));
         let moved = cached.is_some_and(|cached| cached != digest);
         if moved && !self.local.has(name.as_stored(), &digest) && self.fetched(name, &digest).await?.is_none()
@@ -138,7 +138,8 @@ impl TagRefresh {
             return Ok(());
         }
         if !kind::is_manifest_type(&media_type) {
-            // Only the manifest itself says what it is, and clients go by the type that a HEAD has.
+            // The upstream's type is no manifest type, but clients rely on it in a HEAD. Read it from the
+            // manifest.
             media_type = match self.local.get(name.as_stored(), &digest) {
                 Ok(Some(here)) => here.media_type,
                 _ => match self.fetched(name, &digest).await? {
@@ -159,7 +160,7 @@ impl TagRefresh {
         Ok(())
     }
 
-    /// The manifest that the upstream named; `None` when this node is about to end.
+    /// Downloads the manifest that the upstream named. `None` if this node is shutting down.
     async fn fetched(
         &self,
         name: &UpstreamName,
@@ -184,8 +185,7 @@ impl TagRefresh {
     }
 }
 
-/// Whether the upstream is still to be asked: another request may have ended since somebody found that one is
-/// needed.
+/// Whether the upstream still has to be asked. Another refresh may have finished since the caller checked.
 fn is_needed(before: &Before, rules: &RepoRules) -> Result<bool, PullError> {
     match decide(before.tag, &before.memory, rules, before.asked_at) {
         Verdict::Serve { refresh: true, .. } | Verdict::Ask { .. } => Ok(true),
@@ -203,7 +203,7 @@ fn is_needed(before: &Before, rules: &RepoRules) -> Result<bool, PullError> {
     }
 }
 
-/// The upstream named a manifest that it does not give.
+/// The upstream named a manifest and then failed to serve it.
 fn contradicted(name: &UpstreamName, error: PullError) -> UpstreamError {
     match error {
         PullError::Unavailable { why, retry } => UpstreamError::Unavailable { why, retry },

@@ -1,4 +1,4 @@
-//! Another node reads a blob of an upstream here, looks whether it is here, or makes this node keep a copy.
+//! Endpoints with which another node reads a cached blob, checks for it, or asks this node to store a copy.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::proxy::cache::logins::may_tell;
 
 const OCTETS: &str = "application/octet-stream";
 
-/// The routes, without what all of the peer listener's have in common.
+/// The routes, without the peer listener's middleware.
 pub fn routes(blobs: Arc<UpstreamBlobs>) -> Router {
     Router::new()
         .route("/cache/blob/{digest}", get(blob))
@@ -29,7 +29,7 @@ pub fn routes(blobs: Arc<UpstreamBlobs>) -> Router {
         .with_state(blobs)
 }
 
-/// `GET`: the bytes, as they are here, arrive here, or are fetched now. `HEAD`: what is here.
+/// `GET` streams the blob from the store or a fill, and may start one. `HEAD` only reports what is here.
 async fn blob(
     State(blobs): State<Arc<UpstreamBlobs>>,
     Path(digest): Path<Digest>,
@@ -37,7 +37,7 @@ async fn blob(
     headers: HeaderMap,
 ) -> Result<Response, Refused> {
     let fetcher = &blobs.fetcher;
-    // Until then this node would take what it has cached for blobs that were pushed.
+    // Before the index is loaded, cached blobs would look like pushed ones.
     fetcher.local.store.indexed().await;
     let mut reply = Response::builder().header(header::CONTENT_TYPE, OCTETS);
     let failed = |error: http::Error| Refused(Fault::unavailable(error));

@@ -1,4 +1,4 @@
-//! Other nodes ask for the manifests and lists of which this node is the fetcher, and what this node has.
+//! Endpoints with which other nodes ask this fetcher for manifests and lists.
 
 use std::sync::Arc;
 
@@ -32,13 +32,13 @@ pub struct Answers {
 }
 
 impl Answers {
-    /// The upstream's name of a repository of which the other node may be told.
+    /// The repository's upstream name, if its content may be sent to the calling node.
     fn may_tell(&self, repo: &RepoName, for_user: bool) -> Option<UpstreamName> {
         UpstreamName::of_stored(repo).filter(|name| may_tell(&self.registries, name, for_user).is_ok())
     }
 }
 
-/// The routes, without what all of the peer listener's have in common.
+/// The routes, without the peer listener's middleware.
 pub fn routes(answers: Answers) -> Router {
     Router::new()
         .route("/cache/manifest", post(manifest))
@@ -62,7 +62,7 @@ async fn list(State(answers): State<Answers>, Json(question): Json<AskList>) -> 
     Ok(Response::new(Body::from(told)))
 }
 
-/// Whether a manifest that came to this node lately lists a blob; in the state the other node looks itself.
+/// Whether a manifest in this node's memory lists the blob. The caller checks the agreed state itself.
 async fn lists(
     State(answers): State<Answers>,
     Json(question): Json<AskListedSize>,

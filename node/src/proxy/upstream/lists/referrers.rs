@@ -74,7 +74,7 @@ pub(in super::super) async fn list(
 
 async fn read_page(list: &List<'_>, page: &Page) -> Result<ReadPage, UpstreamError> {
     let answer = match list.ask(page).await {
-        // A registry that refuses everything of the repository also refuses the manifest, which is asked for next.
+        // If the whole repository is denied, the request for the manifest, which comes next, reports that.
         Err(UpstreamError::Denied(_) | UpstreamError::Bad(_)) => return Err(UpstreamError::NotFound),
         answer => answer?,
     };
@@ -117,7 +117,7 @@ impl<'de> Deserialize<'de> for Text {
     }
 }
 
-/// Whether the entries of an index are valid descriptors, and there is one. None if it is no index.
+/// Whether an index is not empty and has only valid descriptors. None if it is no index.
 fn is_clean(json: &[u8]) -> Option<bool> {
     let valid = serde_json::from_slice::<Index<Descriptor>>(json).ok();
     let is_clean = valid.map(|index| index.manifests.is_some_and(|list| !list.is_empty()));

@@ -1,7 +1,7 @@
 //! The tags of an upstream's repository.
 //!
-//! A client that goes on as it is told gets every tag once, and as many at a time as it asks for. That is so also with
-//! registries that give fewer at a time, that refuse large numbers, or that ignore `last`.
+//! A client that follows the links gets every tag once, in pages of the size that it asks for. This also
+//! works with registries that send smaller pages, refuse a large `n`, or ignore `last`.
 
 use bytes::Bytes;
 use serde::Deserialize;
@@ -42,8 +42,8 @@ pub(in super::super) async fn list(
     let list = List { registry, name, kind: RequestKind::Tags, accept: "application/json", path };
     let start = Start::of(last);
     let (mut page, mut read) = read_first(&list, n, start).await?;
-    // A registry that got no `last`, or whose pages are opaque, began with the first tag. Then the client's last tag is
-    // looked for in its pages, and what comes before it is left out.
+    // If the registry got no `last`, or has opaque pages, it starts at the first tag. Then search its pages
+    // for the client's last tag, and skip everything before it.
     let knows_last = !page.query.is_empty() && read.next.as_ref().is_none_or(|next| !next.is_opaque);
     let mut sought = start.after.filter(|_| start.page.is_none() && !knows_last);
     let (mut tags, mut verbatim, mut more) = (Vec::new(), None, None);

@@ -1,4 +1,4 @@
-//! How far each reader of a fill is, so that bytes that pass through memory can wait for the slow ones.
+//! The position of each reader of a fill, so that the memory window can wait for slow readers.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,7 +17,7 @@ pub struct Positions {
 }
 
 impl Positions {
-    /// Adds a reader that begins at this byte; its id.
+    /// Adds a reader at this byte, and returns its id.
     pub fn add(&self, at: u64) -> u64 {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         self.lock().insert(id, at);

@@ -1,9 +1,8 @@
-//! Running a fill: from its sources into the sink, to the end.
+//! Runs a fill: copies bytes from its sources into the sink.
 //!
-//! Always holds: what came is in the file within [`FLUSH`] of a pause, so that readers have it while the
-//! source waits. When a body breaks off, the next one continues at the byte reached; without progress the
-//! fill is given up after a few tries. It goes on when nobody reads any more, unless the source has stopped
-//! or the blob cannot be kept.
+//! If the source pauses, buffered bytes are written within [`FLUSH`], so that readers get them. If a body
+//! breaks off, the next one resumes at that byte; after a few tries without progress the fill fails. A fill
+//! continues without readers, unless the source has stalled or the blob cannot be stored.
 
 use std::collections::VecDeque;
 use std::io;
@@ -23,20 +22,18 @@ use super::sources::{Opened, SentBy, Sources};
 use crate::proxy::cache::blobs::upstream::{Refused, STALL};
 use crate::proxy::cache::local_blobs::LocalBlobs;
 
-/// How long bytes that came may wait to be written.
+/// How long received bytes may stay in the buffer.
 const FLUSH: Duration = Duration::from_millis(20);
-/// How often in a row the upstream is asked to go on without giving [`PROGRESS`] bytes.
+/// The most attempts in a row that yield less than [`PROGRESS`] bytes.
 const TRIES: u32 = 5;
 const PROGRESS: u64 = 64 << 10;
-/// When nobody reads, at least [`PROGRESS`] bytes must come in this time: a place among the fills is not held
-/// for a trickle.
+/// A fill without readers must get [`PROGRESS`] bytes in this time, or it gives up its slot.
 const TRICKLE: Duration = Duration::from_secs(60);
 /// The wait before the first of the [`TRIES`], doubled for each of the next.
 const PAUSE: Duration = Duration::from_millis(100);
-/// An upstream may ask to be tried again later. It is waited for no longer than this, since readers wait,
-/// too.
+/// The longest `Retry-After` that a fill waits for, since its readers wait too.
 const RETRY: Duration = Duration::from_secs(5);
-/// How long an upstream that said no length may take to say that it has no more.
+/// How long to wait for the end of a body that had no `Content-Length`.
 const END: Duration = Duration::from_millis(200);
 
 /// Fetches the blob for all readers, and keeps it in `local`.
@@ -72,11 +69,11 @@ struct Transfer<'a> {
 
 /// Why a body is left.
 enum Left {
-    /// The source can go on where it is, or another one.
+    /// The transfer broke off, and can be resumed from this or another source.
     Broke(String),
     /// There is no room for more in the file.
     Full,
-    /// It makes no sense to go on.
+    /// The fill has failed for good.
     Failed(PullError),
 }
 
@@ -90,7 +87,7 @@ impl From<SinkError> for Left {
 }
 
 impl Transfer<'_> {
-    /// Takes all bytes, from as many bodies as it needs.
+    /// Copies all bytes, and opens another source whenever one breaks off.
     async fn all(&mut self) -> Result<(), PullError> {
         let (mut tries, mut progress) = (0, 0);
         loop {
@@ -101,7 +98,7 @@ impl Transfer<'_> {
                     match self.body(opened).await {
                         Ok(()) => return Ok(()),
                         Err(Left::Failed(error)) => return Err(error),
-                        // A node that failed is not asked again, so that this ends.
+                        // A node that failed is not asked again, so this loop ends.
                         Err(Left::Broke(why)) if is_node => {
                             tracing::debug!(digest = %self.fill.digest, at = self.sink.at(), why, "a node failed in the middle of a blob");
                             continue;
@@ -168,7 +165,7 @@ impl Transfer<'_> {
         Ok(())
     }
 
-    /// The next bytes. While there are none, those that came are written, and readers have them.
+    /// The next bytes. While it waits, it flushes the buffer so that readers can go on.
     async fn piece(
         &mut self,
         bytes: &mut ByteStream,

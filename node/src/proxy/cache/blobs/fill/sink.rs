@@ -1,6 +1,6 @@
 //! Where the bytes of a fill go: to a staged file, or without room for one through a window in memory.
 //!
-//! Always holds: the blob is kept only when all of its bytes have the digest.
+//! The blob is stored only if its digest is right.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub struct Sink<'a> {
     target: Option<Target>,
     /// Another node sent some of them.
     from_node: bool,
-    /// The name by which these came, as the first of such nodes said that knew it.
+    /// The repository that they were fetched from, according to the first node that knew it.
     origin: Option<RepoName>,
 }
 
@@ -44,16 +44,16 @@ pub enum SinkError {
 /// What became of a fill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// The blob is kept here; some of it came from another node if so.
+    /// The blob is stored. `from_node` is set if some of its bytes came from another node.
     Kept { from_node: bool },
-    /// All bytes passed, and none are kept.
+    /// All bytes were forwarded, and the blob is not stored.
     Passed,
     /// The readers were told why.
     Failed,
 }
 
 impl<'a> Sink<'a> {
-    /// For the bytes of `fill`; the file is kept in `local`.
+    /// A sink that stores the blob of `fill` in `local`.
     pub fn new(fill: &'a Fill, local: &'a LocalBlobs) -> Sink<'a> {
         Sink { fill, local, at: 0, target: None, from_node: false, origin: None }
     }
@@ -129,8 +129,8 @@ impl<'a> Sink<'a> {
         }
     }
 
-    /// Goes on without the file, which is full: what is in it stays for its readers, and the rest passes.
-    /// Bytes that were taken and not written must be sent again.
+    /// Switches to the memory window, because the file is full. Readers can still read what is in the file.
+    /// Buffered bytes that were not written must be sent again.
     pub async fn go_on_in_window(&mut self) -> Result<(), PullError> {
         let Some(Target::File(staged)) = self.target.take() else { return Err(PullError::Failed) };
         let (file, written) = (staged.reader(), staged.written());
@@ -175,7 +175,7 @@ impl<'a> Sink<'a> {
         };
         fill.show_written(staged.written());
         fill.verified();
-        // Bytes count as come by this name only if its upstream sent all of them.
+        // This repository counts as the origin only if its upstream sent every byte.
         let origin = match self.from_node {
             true => self.origin.take(),
             false => Some(fill.name.as_stored().clone()),

@@ -1,8 +1,7 @@
 //! Where a fill gets its bytes: from other nodes that have them, else from the upstream.
 //!
-//! Always holds: every other node is asked once whether it has the blob, all at the same time, before the
-//! upstream is asked; a node that failed is not asked again. What is opened begins at the byte reached.
-//! Nothing is verified here.
+//! Before the upstream is asked, all other nodes are asked once, in parallel, whether they have the blob. A
+//! node that failed is not asked again. Nothing is verified here.
 
 use std::collections::VecDeque;
 
@@ -22,11 +21,11 @@ pub struct Sources {
     pub upstream: Upstream,
 }
 
-/// Bytes on their way, from the byte that was asked for.
+/// A stream that begins at the requested byte.
 pub struct Opened {
     pub bytes: ByteStream,
     pub sent_by: SentBy,
-    /// The end of the body is the end of the blob, as its length said before.
+    /// The body has a known length, so its end is the end of the blob.
     pub has_length: bool,
 }
 
@@ -36,13 +35,14 @@ pub enum SentBy {
     Upstream,
     /// Another node.
     Node {
-        /// The name by which it says that they came.
+        /// The repository that the node says it fetched the bytes from.
         origin: Option<RepoName>,
     },
 }
 
 impl Sources {
-    /// The other nodes that have the blob. Those that hold it come before one where it arrives.
+    /// The other nodes that have the blob. Those with a complete copy come before those that are still
+    /// fetching it.
     pub async fn nodes_with(&self, fill: &Fill) -> VecDeque<NodeId> {
         let for_user = self.upstream.registries.needs_user(&fill.name);
         let asked = self.ring.others().into_iter().map(|node| async move {

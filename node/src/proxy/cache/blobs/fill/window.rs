@@ -1,7 +1,7 @@
-//! The bytes of a fill that pass through memory when there is no room to keep them.
+//! A sliding window in memory, for a fill that has no room on disk.
 //!
-//! Always holds: at most [`ROOM`] bytes (and one piece) are in memory, in one unbroken stretch. The slowest
-//! reader of them holds the others back for at most [`PATIENCE`] in all; then the bytes go on without it.
+//! It holds at most [`ROOM`] contiguous bytes, plus one piece. A slow reader delays the others for at most
+//! [`PATIENCE`] in total; then the window moves on without it.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -15,7 +15,7 @@ use super::positions::Positions;
 
 /// The most that is kept.
 const ROOM: usize = 4 << 20;
-/// How long the bytes wait for a reader that takes none.
+/// How long the window waits for a reader that makes no progress.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// A stretch of the blob.
@@ -27,7 +27,7 @@ struct Stretch {
     start: u64,
     len: usize,
     pieces: VecDeque<Bytes>,
-    /// How long others have waited for the readers that hold them back now.
+    /// How long the present slow readers have delayed the others.
     waited: Duration,
 }
 
@@ -37,13 +37,13 @@ impl Window {
         Window(Mutex::new(Stretch { start: at, ..Stretch::default() }))
     }
 
-    /// Whether a reader at byte `at` finds it here, or soon.
+    /// Whether byte `at` is in the window, or soon will be.
     pub fn passes(&self, at: u64) -> bool {
         let stretch = self.lock();
         (stretch.start..=stretch.start + (stretch.len + ROOM) as u64).contains(&at)
     }
 
-    /// At most `most` bytes from `at` on; `None` when they have passed.
+    /// Up to `most` bytes from `at` on. `None` if they are not in the window.
     pub fn read(&self, at: u64, most: u64) -> Option<Bytes> {
         let stretch = self.lock();
         let mut skip = usize::try_from(at.checked_sub(stretch.start)?).ok()?;
@@ -63,11 +63,11 @@ impl Window {
         (!found.is_empty()).then(|| found.freeze())
     }
 
-    /// Takes a piece in once there is room for it. Room comes when all readers are past the oldest piece, or
-    /// were waited for long enough.
+    /// Adds a piece as soon as there is room. The oldest piece is dropped when all readers are past it, or
+    /// when the wait for them times out.
     pub async fn push(&self, readers: &Positions, piece: Bytes) {
         while let Some((oldest, end)) = self.in_the_way(piece.len()) {
-            // Readers that are behind already, or want what is yet to come, are not waited for.
+            // Only wait for readers of the oldest piece, not for those behind or ahead of it.
             if readers.any_in(&oldest) && self.wait(readers, end).await {
                 continue;
             }
@@ -78,16 +78,15 @@ impl Window {
         stretch.pieces.push_back(piece);
     }
 
-    /// The bytes of the oldest piece and the end of all, if there is no room for `len` more.
+    /// If `len` more bytes do not fit: the range of the oldest piece, and the end of the window.
     fn in_the_way(&self, len: usize) -> Option<(Range<u64>, u64)> {
         let stretch = self.lock();
         let oldest = stretch.pieces.front().filter(|_| stretch.len + len > ROOM)?;
         Some((stretch.start..stretch.start + oldest.len() as u64, stretch.start + stretch.len as u64))
     }
 
-    /// Waits until a reader went on; `false` when the time for that is up. While others wait for what comes
-    /// from `end` on, the slow ones share one budget of time. A reader that is alone only needs to take
-    /// something now and then.
+    /// Waits until a reader advances; `false` on timeout. While other readers wait for bytes from `end` on,
+    /// the slow ones share one time budget. Otherwise the timeout restarts whenever a reader advances.
     async fn wait(&self, readers: &Positions, end: u64) -> bool {
         let others = readers.any_from(end);
         let begun = Instant::now();

@@ -60,7 +60,7 @@ impl Proposer {
                 debug!(%repo, digest = %record.digest, %error, "a cached manifest is not recorded, and served from memory alone");
                 Attempt::Never
             }
-            // Also where a node joins just now, or the cluster's level is about to rise.
+            // This also happens while a node joins, or just before the feature level rises.
             Err(_) => Attempt::Later,
         }
     }
@@ -71,9 +71,9 @@ impl Proposer {
                 self.meter.recorded(Recorded::Dropped);
                 Attempt::Moved
             }
-            // The manifest was purged just now, and is put as a whole the next time.
+            // The manifest was just purged. The next attempt sends its bytes again.
             Refusal::NotFound => Attempt::Later,
-            // The leader makes room and says so (`proxy/expiry.rs`).
+            // The leader makes room and logs that (`proxy/expiry.rs`).
             Refusal::TooMany { .. } => {
                 self.meter.recorded(Recorded::Failed);
                 debug!(%repo, digest = %record.digest, %refusal, "a cached manifest is served from memory alone: the state takes no more of them");
@@ -106,8 +106,8 @@ impl Proposer {
         })
     }
 
-    /// What to propose. `None` when the state has no room for it: an entry that is refused takes space in all
-    /// logs as well.
+    /// The command to propose. `None` if the state has no room, since even a refused entry takes space in
+    /// every log.
     fn command(
         &self,
         repo: &RepoName,
