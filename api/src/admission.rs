@@ -1,12 +1,17 @@
-//! Whether Kubernetes may run the images of a Pod: the admission webhooks that API servers ask.
+//! The admission webhooks, which tell Kubernetes whether the images of a Pod may run.
 //!
-//! A review goes through these files: `webhook` receives it, `review` reads it, `images` finds the images in the
-//! object, `image_names` what their names mean, `current_policy` the policy and whether this node may still rely on it,
-//! `judge_image` allows or denies each image with the `facts` that the rules require, and `judge_review` denies the
-//! whole object if one of its images is denied. `mutate` rewrites images. The labels of `namespaces` come through a port.
+//! A review goes through these files, in order:
 //!
-//! Whatever goes wrong, the answer is a denial with the reason. But a request that changes no image is always allowed,
-//! even without a quorum.
+//! - `webhook` receives it, and `review` parses it.
+//! - `images` finds the images in the object, and `image_names` resolves their names.
+//! - `current_policy` gives the policy, if this node may still rely on it.
+//! - `judge_image` allows or denies each image. It looks up the `facts` that the rules require.
+//! - `judge_review` denies the Pod if one of its images is denied.
+//!
+//! `mutate` rewrites images, and `namespaces` is the trait that gives the labels of a namespace.
+//!
+//! Whatever goes wrong, the answer is a denial with the reason. But a request that changes no image is always
+//! allowed, even without a quorum.
 
 mod copies;
 mod current_policy;

@@ -12,8 +12,8 @@
 //! | `signature` | whether an image is signed |
 //! | `http` | reading requests and writing replies |
 //!
-//! This crate knows no files, no other nodes and no consensus. The bytes of blobs come through the port [`Blobs`],
-//! other registries through [`proxy::Upstreams`], and the cluster's metadata through [`trow_raft::Metadata`].
+//! This crate does not touch files or talk to other nodes. It gets blobs through the trait [`Blobs`], other
+//! registries through [`proxy::Upstreams`], and the cluster's metadata through [`trow_raft::Metadata`].
 
 pub mod admission;
 pub mod auth;

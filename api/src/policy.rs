@@ -51,7 +51,7 @@ pub struct Policy {
     set: bool,
     top: NamespacePolicy,
     overrides: Vec<NamespacePolicy>,
-    /// Which of them is for a namespace.
+    /// Finds the override that applies to a namespace.
     selectors: Selectors,
     /// The feature level from which on every node can read it.
     level: u32,
@@ -130,7 +130,7 @@ impl Policy {
         self.keys.iter().map(|(name, key)| (name.as_str(), key))
     }
 
-    /// Whether images that it denies are kept from running in any namespace.
+    /// Whether it enforces denials in at least one namespace.
     pub fn denies(&self) -> bool {
         self.set
             && std::iter::once(&self.top).chain(&self.overrides).any(|policy| policy.mode == Mode::Enforce)

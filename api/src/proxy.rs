@@ -1,7 +1,7 @@
 //! Repositories of other registries ("upstreams"), which clients read through this one.
 //!
-//! Here are the names of upstream registries, repositories and images, the endpoints that answer for them, and the port
-//! [`Upstreams`] behind which a node fetches and caches their content. Upstream repositories are read only.
+//! This module has the names of upstream registries, repositories and images, and their endpoints. The node
+//! fetches and caches their content behind the trait [`Upstreams`]. Upstream repositories are read only.
 //!
 //! A name is only ever a key: the node looks up which address belongs to it, and never connects to the name itself.
 

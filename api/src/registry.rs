@@ -1,7 +1,7 @@
 //! This registry's own content: manifests, blobs, uploads, tags and referrers.
 //!
-//! `endpoints` says what answers a request. `metadata_reader` reads what the cluster has agreed on, `propose` changes
-//! it, and the bytes of blobs come and go through the port in [`storage`].
+//! `endpoints` routes a request. `metadata_reader` reads the cluster's metadata and `propose` changes it.
+//! Blob bytes go through the trait in [`storage`].
 
 pub(crate) mod blob;
 pub(crate) mod endpoints;

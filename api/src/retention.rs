@@ -1,7 +1,7 @@
 //! Retention and quotas: which old tags and manifests go, and how much repositories may hold.
 //!
-//! The rules are one YAML document, see `docs/retention.md`. Always holds: nothing goes that no rule of `delete` names, and
-//! nothing that `keep` names, that runs, or that something which stays refers to.
+//! The rules are one YAML document, see `docs/retention.md`. Only what a `delete` rule names is deleted. An
+//! image stays if `keep` names it, if it runs, or if something that stays refers to it.
 
 pub mod contents;
 pub mod plan;
@@ -21,7 +21,7 @@ use crate::proxy::pattern::{Pattern, within};
 /// The rules. By default there are none.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Rules {
-    /// False if they only say what would go.
+    /// False if the rules only report what they would delete.
     pub deletes: bool,
     delete: Vec<DeleteRule>,
     keep: Vec<KeepRule>,

@@ -11,8 +11,8 @@ use crate::registry::storage::{Blobs, Held};
 
 /// How many blobs are looked for at the same time.
 const BLOBS_AT_ONCE: usize = 16;
-/// Most manifests that are read of an index and those that it lists. Who pushes decides how many there are, and who
-/// makes Pods how often they are read, so there must be a limit.
+/// The most manifests that are read for one index. Users control how many there are and how often they are
+/// read, so there must be a limit.
 const MANIFESTS_MAX: usize = 1000;
 /// Most blobs of an image whose copies are looked for.
 const BLOBS_MAX: usize = 10_000;
@@ -111,7 +111,7 @@ enum BlobsUnknown {
     State(#[from] StateError),
 }
 
-/// The blobs of a manifest and of those that it lists, as far as they are here. None without the manifest itself.
+/// The blobs of a manifest and of its children that are stored here. None if the manifest itself is missing.
 fn blobs_of(
     view: &View,
     repo: &RepoName,
@@ -121,7 +121,7 @@ fn blobs_of(
     let (mut seen, mut blobs) = (BTreeSet::from([root]), BTreeSet::new());
     let mut ahead = vec![root];
     while let Some(digest) = ahead.pop() {
-        // What an index lists but is not here cannot be pulled and needs no copies.
+        // A child manifest that is not here cannot be pulled, so it needs no copies.
         let Some(row) = view.manifest(repo, &digest)? else { continue };
         blobs.extend(row.blobs);
         if blobs.len() > BLOBS_MAX {

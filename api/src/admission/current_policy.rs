@@ -22,9 +22,9 @@ use crate::policy::Policy;
 
 /// How long a review waits for a quorum.
 const CONFIRM_WAIT: Duration = Duration::from_millis(200);
-/// How long a review waits for one after a pause of this process. If the quorum does not answer then, it is more
-/// likely due to the pause, in which other nodes closed their connections, than that there is no quorum; and the
-/// policy may have been changed meanwhile. Longer than an election takes, shorter than API servers wait.
+/// How long a review waits for a quorum after this process was paused. Other nodes may have closed their
+/// connections and changed the policy meanwhile, so it is worth waiting. This is longer than an election and
+/// shorter than the API server's timeout.
 const AFTER_PAUSE_WAIT: Duration = Duration::from_secs(3);
 /// How often a node without reviews asks for a confirmation: the longest and the shortest interval.
 const IDLE_INTERVALS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_millis(500));
@@ -38,7 +38,7 @@ pub(super) struct CurrentPolicy {
     pauses: Arc<PauseDetector>,
     /// How long after a pause a review waits for a quorum.
     after_pause_wait: Duration,
-    /// When the last question was asked that a quorum confirmed.
+    /// When this node sent the last request that a quorum confirmed.
     confirmed: Mutex<Option<Moment>>,
     parsed: tokio::sync::Mutex<Option<Parsed>>,
 }
@@ -47,7 +47,8 @@ pub(super) struct CurrentPolicy {
 #[derive(Clone)]
 struct Parsed {
     revision: u64,
-    /// How often the state had been replaced. The one before may have had a damaged policy of the same revision.
+    /// How often the state had been replaced when this was parsed. An earlier state may have had a damaged
+    /// policy with the same revision.
     installs: u64,
     policy: Result<Arc<Policy>, String>,
 }
@@ -111,7 +112,7 @@ impl CurrentPolicy {
     pub(super) async fn snapshot(&self, until: Instant) -> Result<PolicySnapshot, NoPolicy> {
         let mut asked_at = self.pauses.now();
         let mut confirmed = self.confirm(self.confirm_wait(until)).await;
-        // If a pause interrupted the question, nobody was there for the answer; ask again.
+        // If the process was paused while it waited, it may have missed the answer. Ask again.
         if !confirmed && self.pauses.paused_since(asked_at) {
             asked_at = self.pauses.now();
             confirmed = self.confirm(self.confirm_wait(until)).await;
@@ -151,7 +152,7 @@ impl CurrentPolicy {
     }
 
     async fn confirm(&self, wait: Duration) -> bool {
-        // Taken before the question, since the answer is only about the time before it was asked.
+        // Take the time first: the answer only vouches for what happened before the request.
         let asked = self.pauses.now();
         let confirmed = self.metadata.confirm(wait).await.is_ok();
         if confirmed {
@@ -218,7 +219,7 @@ impl CurrentPolicy {
     }
 }
 
-/// Asks the quorum regularly, so that a node without reviews that loses it still has a recent confirmation.
+/// Asks the quorum regularly, so that an idle node has a recent confirmation if the quorum is lost.
 async fn confirm_regularly(current: Weak<CurrentPolicy>, every: Duration) {
     while let Some(alive) = current.upgrade() {
         alive.confirm(IDLE_CONFIRM_WAIT).await;

@@ -1,4 +1,4 @@
-//! What a policy would decide about images, for whoever asks over HTTP.
+//! Explains what a policy would decide about images, for the administration API.
 //!
 //! The decisions are made like those of a dry run, facts included, by the policy that is given. They are not counted
 //! and not logged.
@@ -30,7 +30,7 @@ pub struct Explained {
     pub labels: Option<Labels>,
 }
 
-/// Decides about images that nobody runs yet. Cheap to clone.
+/// Decides about images outside of a review. Cheap to clone.
 #[derive(Clone)]
 pub struct Explainer(Arc<ImageJudge>);
 

@@ -1,7 +1,7 @@
-//! Finds out what a rule requires of an image besides its name, from the same sources as a pull.
+//! Looks up the facts that a rule requires of an image, in the same places as a pull would.
 //!
-//! What cannot be found out in time is unknown, and an image of which something required is unknown is denied. Blobs
-//! are not fetched, and nothing is looked up that no rule requires.
+//! A fact that is not found in time is unknown, and the image is denied. Blobs are not fetched, and only
+//! required facts are looked up.
 
 use std::sync::Arc;
 use std::time::Duration;

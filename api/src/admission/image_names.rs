@@ -16,7 +16,7 @@ use crate::http::error::Error;
 use crate::proxy::repository_resolver::{Namespace, RepositoryResolver};
 use crate::proxy::{Host, ImageName, InvalidImage, Prefixes, Repository, UpstreamName};
 
-/// How many names of this registry may stand one within the other.
+/// How many names of this registry may be nested in one image name.
 const NESTED_MAX: usize = 8;
 /// The port of a host that names none.
 const DEFAULT_PORT: &str = ":443";
@@ -35,8 +35,8 @@ pub(super) struct ResolvedImage {
     pub(super) name: ImageName,
     /// Other ways to write the name. A rule that denies one of them denies the image.
     pub(super) spellings: Vec<ImageName>,
-    /// The names that an upstream's image has in this registry, though nobody wrote them. A rule that denies one of
-    /// them denies the image if the rule is about that upstream.
+    /// The names under which an upstream's image could be pulled through this registry. A rule that denies
+    /// one of them denies the image, if the rule names that upstream.
     pub(super) local_names: Vec<LocalName>,
     /// The repository that it is pulled from. None if the name is too long to be pulled through this registry.
     pub(super) repository: Option<Repository>,
@@ -131,8 +131,8 @@ impl ImageNames {
             && self.hosts(other_hosts).any(|ours| ours.rsplit_once(':').map(|(_, port)| port) == port)
     }
 
-    /// Checks that `name` is the same repository whether its registry is asked directly or through us. They can differ
-    /// because with `ns=` a name below `f/` or a prefix of that registry means what is below it.
+    /// Checks that `name` means the same repository at its registry and through this one. The two can differ:
+    /// with `ns=`, a leading `f/<registry>` or prefix of that registry is removed from the name.
     fn check_mirrored_name(&self, name: &ImageName) -> Result<(), String> {
         let Some(direct) = UpstreamName::new(name.host.clone(), &name.path) else { return Ok(()) };
         match self.resolver.resolve(&name.path, &Namespace::Other(name.host.clone())).map_err(message)? {

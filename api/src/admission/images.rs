@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::review::{AdmissionRequest, Operation};
 use crate::http::text::excerpt;
 
-/// Most images in an object. Who may make a Pod causes a review of it, so its work must have a limit.
+/// The most images in an object. Anybody who may create a Pod can cause a review, so its work is limited.
 pub(super) const IMAGES_MAX: usize = 1000;
 
 /// An image in the spec of a Pod.
@@ -70,7 +70,7 @@ impl PodPart {
     }
 }
 
-/// What of an object is to be judged.
+/// The part of an object that is to be judged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ToJudge {
     /// Nothing: the object is allowed.

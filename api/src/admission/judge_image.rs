@@ -97,12 +97,12 @@ impl ImageJudge {
     }
 }
 
-/// What the names of an image decide without any facts, and what must be looked up, by the name whose rule requires it.
+/// Decides as far as the names of an image allow. Also returns which facts must be looked up for which name.
 ///
-/// - A rule that denies any of the names denies the image. A name that the upstream's image has here, but that nobody
-///   wrote, counts only if the rule is about that upstream.
-/// - For one of our images, what the rules for all its names require is required. But a name that no rule allows does
-///   not deny the image.
+/// - A rule that denies any of the names denies the image. A local name of an upstream's image, which the Pod
+///   does not use, counts only if the rule names that upstream.
+/// - One of our own images must meet the requirements for all its names. A name that no rule allows does not
+///   deny the image.
 pub(super) fn decide_by_names<'i>(
     policy: InNamespace<'_>,
     image: &'i ResolvedImage,
@@ -114,8 +114,9 @@ pub(super) fn decide_by_names<'i>(
         match decision.rule {
             DecidedBy::Deny(_) => return (decision, Vec::new()),
             _ if !matches!(image.repository, Some(Repository::Own(_))) => {}
-            // If all images need a digest, the rule for the name by which the image is judged may make an exception. It
-            // makes none from what the rule for another name requires, which was not looked at for lack of a digest.
+            // The rule for the image's main name may exempt it from a general `requireDigest`. It cannot
+            // exempt it from the requirements of another name's rule, which cannot be checked without a
+            // digest.
             DecidedBy::RequireDigest(_) if policy.rule_requires(name) => {
                 without_digest.get_or_insert(decision);
             }

@@ -1,4 +1,4 @@
-//! Decides about a whole review by the decisions about its images, and puts them into the log and the metrics.
+//! Denies a Pod or other object if one of its images is denied. Logs and counts the decisions.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ pub(super) struct ReviewToJudge<'a> {
     pub(super) patience: Duration,
 }
 
-/// What an image gets in the end, since denials are not always enforced.
+/// What finally happens to an image. A denial is not enforced in every mode.
 #[derive(Clone, Copy)]
 enum Effect {
     Allow,
@@ -126,7 +126,7 @@ pub(super) fn record(
     }
 }
 
-/// The beginning of a text that somebody else wrote.
+/// Shortens a text from a review for the log.
 pub(super) fn brief(text: &str) -> &str {
     text.char_indices().nth(LOGGED_MAX).map_or(text, |(end, _)| &text[..end])
 }

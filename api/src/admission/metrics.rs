@@ -70,7 +70,7 @@ impl AdmissionMetrics {
     }
 }
 
-/// Rules from this place in a list on share one label, so that a large policy does not make too many series.
+/// Rules from this position on share one label, so that a large policy does not create too many series.
 const PLACES: usize = 1000;
 
 /// A rule as a label: `allow[3]`, `default`, `forbidTags`.

@@ -37,7 +37,7 @@ pub(super) async fn patch(
     if is_mirror_pod || *mutate == Mutate::default() {
         return Vec::new();
     }
-    // By its place, as decisions are made.
+    // Iterate by index: the compiler does not accept a closure over the references here.
     let rewritings = (0..images.len()).map(|at| rewrite(judge, context, mutate, &images[at].image));
     let rewritten: Vec<Option<String>> = stream::iter(rewritings).buffered(IMAGES_AT_ONCE).collect().await;
     let rewritten = images.iter().zip(rewritten).filter_map(|(named, image)| Some((named, image?)));
@@ -119,8 +119,8 @@ fn annotate<'n>(
     }
 }
 
-/// Whether `image` can be what we made of `original`: the same image, with a digest added or under its name in this
-/// registry.
+/// Whether `image` could be our rewrite of `original`: the same image with a digest added, or under its name
+/// in this registry.
 fn may_have_been(judge: &ImageJudge, context: ReviewContext<'_>, original: &str, image: &str) -> bool {
     let parse = |text| judge.names.parse(text, context.other_hosts);
     let (Ok((_, before)), Ok((written, now))) = (parse(original), parse(image)) else { return false };

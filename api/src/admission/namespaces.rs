@@ -1,10 +1,10 @@
-//! The port to the namespaces of Kubernetes.
+//! The trait through which admission looks up Kubernetes namespaces.
 
 use async_trait::async_trait;
 
 use crate::policy::Labels;
 
-/// What is known of namespaces besides their names, which is all that a review says of one.
+/// Looks up the labels of a namespace, since a review has only its name.
 #[async_trait]
 pub trait Namespaces: Send + Sync + 'static {
     /// The labels that a namespace has now.

@@ -8,8 +8,8 @@
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-/// A gap of this length between two looks at the clock counts as a pause. A change of the policy waits a second for
-/// each reachable member, so a member that stood still for less has as long again to hear of the change.
+/// A gap this long between two readings of the clock counts as a pause. A policy change waits one second for
+/// each reachable member, so after a shorter pause half of that is left to receive it.
 pub(super) const PAUSE: Duration = Duration::from_millis(500);
 /// How often the clock is looked at.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);

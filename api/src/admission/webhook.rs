@@ -39,9 +39,9 @@ use crate::signature::{Purpose, Verifier};
 const REVIEW_MAX: usize = 4 << 20;
 /// Memory for the bodies of reviews.
 const BODY_MEMORY: usize = 64 << 20;
-/// Memory for parsed reviews. A body that is made for it takes two hundred times its size.
+/// Memory for parsed reviews. A crafted body can take two hundred times its size.
 const PARSED_MEMORY: usize = 128 << 20;
-/// A longer review is parsed on a thread where it holds up nothing else, in bytes.
+/// A review with more bytes than this is parsed on a blocking thread.
 const SHORT: usize = 256 << 10;
 /// How long a review waits for memory.
 const MEMORY_WAIT: Duration = Duration::from_secs(2);
@@ -72,7 +72,7 @@ pub struct Admission {
     pub requests: HttpMetrics,
     /// Counts decisions.
     pub metrics: AdmissionMetrics,
-    /// Makes a request's span a part of the trace that its headers name.
+    /// Joins a request's span to the trace in its headers.
     pub adopt: fn(&Span, &HeaderMap),
 }
 
@@ -195,9 +195,8 @@ impl Webhooks {
         }
     }
 
-    /// Judges the images by the current policy. Looking up facts takes time, so if the policy has changed when that
-    /// is done the images are judged again. After the last attempt the answer is by a policy that was in force after
-    /// the review came.
+    /// Judges the images by the current policy. If the policy changes while facts are looked up, they are
+    /// judged again. Even the last attempt uses a policy that was in force after the review arrived.
     async fn judge_by_current_policy(
         &self,
         webhook: Webhook,

@@ -1,7 +1,7 @@
-//! Lets clients of `/v2` in, by a password, by a token, or without either, and asks them to log in where they must.
+//! Authenticates clients of `/v2` by password or token, and asks them to log in where they must.
 //!
-//! What a caller may do is looked up at each request, whatever its token was made for. A token opens nothing that it
-//! was not asked for, except what is open to everybody.
+//! Rights are checked at each request. A token grants nothing beyond its scopes, except what anonymous
+//! callers may do anyway.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -37,8 +37,8 @@ pub(crate) struct Authenticator {
 /// The scope that a token needs for a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RequiredScope {
-    /// None: `GET /v2/`. By the answer clients decide whether they ever log in. When this registry is asked as a mirror
-    /// of another one it does not ask for a login, or Docker would send it the password for the other registry.
+    /// No scope: `GET /v2/`. Clients decide by its answer whether to log in at all. As a mirror we do not ask
+    /// for a login, because Docker would send us the other registry's password.
     VersionCheck { as_mirror: bool },
     /// None: the request is malformed, or is not about anything that has a scope.
     None,
@@ -55,7 +55,7 @@ pub(crate) struct AccessRequest {
 
 /// Who sends a request.
 pub(crate) struct Sender {
-    /// Anonymous if the token was not asked for this.
+    /// Anonymous if the token's scopes do not cover the request.
     pub(crate) caller: Caller,
     pub(crate) proof: Proof,
     /// The scopes of the token.
@@ -84,7 +84,7 @@ impl Sender {
 }
 
 impl Proof {
-    /// What to say about it when it is not enough.
+    /// The error to report if this proof is not enough.
     fn error(self) -> Option<TokenError> {
         (self == Proof::Token).then_some(TokenError::InsufficientScope)
     }

@@ -1,6 +1,6 @@
-//! Fingerprints of credentials. A token contains that of the credentials it was given for, and ends when they change.
+//! Fingerprints of credentials. A token contains one, so it becomes invalid when the credentials change.
 //!
-//! Credentials cannot be found out from their fingerprint.
+//! A fingerprint does not reveal the credentials.
 
 use std::collections::VecDeque;
 

@@ -110,7 +110,7 @@ impl Htpasswd {
         if same && known && !password.is_empty() {
             return (true, work);
         }
-        // What is missing to the work of the highest cost: 2^c + (2^c + 2^(c+1) + … + 2^(max-1)) = 2^max for every c.
+        // Pad the work up to that of the highest cost: 2^c + (2^c + 2^(c+1) + … + 2^(max-1)) = 2^max.
         for cost in hash.cost..self.cost {
             Hash::decoy(cost).verify(password, &mut work);
         }

@@ -10,8 +10,8 @@ use sha2::{Digest, Sha256};
 
 /// Most results of each kind.
 const RESULTS_MAX: usize = 4096;
-/// A result that nobody asked for during this time is dropped. One that is used may stay, since all results are dropped
-/// when the file of users changes.
+/// A result that is unused for this long is dropped. Results in use need not expire, because a change of the
+/// users file drops them all.
 const IDLE: Duration = Duration::from_secs(15 * 60);
 
 /// A hash of a name and a password.

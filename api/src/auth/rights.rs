@@ -78,8 +78,7 @@ impl Caller {
     /// The user name that goes with the admin token as a password.
     pub const ADMIN: &str = "admin";
     const ANONYMOUS: &str = "anonymous";
-    /// Names that no user may have, since the log has changes by the administrator, by anonymous callers and by nodes
-    /// under them.
+    /// Names that no user may have. The log uses them for the administrator, anonymous callers and nodes.
     pub const RESERVED: [&str; 3] = [Caller::ADMIN, Caller::ANONYMOUS, SYSTEM];
 
     /// The name under which requests and changes are logged.

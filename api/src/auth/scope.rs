@@ -79,7 +79,7 @@ impl Scope {
         self.on == *on && self.verbs.iter().any(|verb| verb.opens(action))
     }
 
-    /// What is left of it for a caller who `may` do some things and not others. None if nothing is.
+    /// The part of this scope that the caller `may` use. None if nothing is left.
     pub(crate) fn granted(&self, may: impl Fn(Action) -> bool) -> Option<Scope> {
         if self.on == Resource::Catalog {
             return may(Action::Pull).then(|| self.clone());

@@ -25,7 +25,7 @@ pub(crate) struct IssuedToken {
     pub(crate) token: String,
     /// How long it is valid, in seconds.
     pub(crate) life: u64,
-    /// What its holder may do now, of what it was asked for.
+    /// The requested scopes, reduced to what the holder may do now.
     pub(crate) scopes: Vec<Scope>,
 }
 

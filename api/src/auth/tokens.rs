@@ -17,7 +17,7 @@ use trow_raft::{ClusterId, Metadata};
 use super::fingerprint::Fingerprint;
 use super::scope::Scope;
 
-/// Derives the key that a cluster's tokens are signed with. The number is how often all tokens were revoked.
+/// Derives the key that signs a cluster's tokens. The number counts how often all tokens were revoked.
 pub type TokenKey = Arc<dyn Fn(ClusterId, u64) -> [u8; 32] + Send + Sync>;
 
 /// The feature level from which on every node knows tokens.
@@ -26,7 +26,7 @@ const LEVEL: u32 = 4;
 const REVOCATIONS: u64 = 0;
 /// How long a token is accepted after its end, since the clocks of nodes differ.
 const SKEW: Duration = Duration::from_secs(5 * 60);
-/// How long after a token was made this node may still lack a change of the users that its maker knew.
+/// For this long after a token was issued, its issuer may have a newer users file than this node.
 const FRESH: Duration = Duration::from_secs(5 * 60);
 /// Most bytes for the scopes in a token: proxies refuse headers of more than 8 KiB.
 const SCOPES_MAX: usize = 4 << 10;
@@ -128,15 +128,15 @@ impl Tokens {
 }
 
 impl Token {
-    /// Whether the node that made it may have known a change of the users that this one does not have yet.
+    /// Whether the token is so new that its issuer may have a newer users file than this node.
     pub(super) fn is_fresh(&self, now: SystemTime) -> bool {
         seconds(now) < self.made.saturating_add(FRESH.as_secs())
     }
 }
 
-/// The scopes that fit into a token. A push needs one repository to write to and may name many to mount from, so
-/// those to write to come first. Clients that add scope after scope have the one they need now at the end or at the
-/// beginning, so scopes are taken from both ends.
+/// The scopes that fit into a token. Scopes for writing come first: a push writes to one repository, but may
+/// name many to mount from. Clients that accumulate scopes put the current one first or last, so scopes are
+/// taken from both ends.
 fn fitting(scopes: &[Scope]) -> Vec<Scope> {
     let (writes, reads): (Vec<&Scope>, Vec<&Scope>) = scopes.iter().partition(|scope| scope.writes());
     let from_both_ends = |all: Vec<&Scope>| -> Vec<Scope> {

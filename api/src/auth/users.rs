@@ -116,9 +116,9 @@ impl Users {
         self.0.lock().file.fingerprint(name)
     }
 
-    /// Whether a token for `name` with this fingerprint is still valid. Nodes get a new file of users one after
-    /// another, so for a token that was made lately (`fresh`) the fingerprint may be that of a line that this node
-    /// does not have yet.
+    /// Whether a token for `name` with this fingerprint is still valid. Nodes get a new users file at
+    /// different times, so a `fresh` token may have the fingerprint of a line that this node does not have
+    /// yet.
     pub(super) fn accepts(&self, name: &str, fingerprint: Fingerprint, fresh: bool) -> bool {
         let state = self.0.lock();
         state.file.fingerprint(name) == Some(fingerprint) || fresh && !state.removed.contains(fingerprint)

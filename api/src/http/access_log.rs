@@ -37,8 +37,7 @@ pub(crate) struct AccessLine {
 /// Longest part of a path that is logged, in bytes.
 const PATH_MAX: usize = 512;
 
-/// `path` as it may stand in a log. A client can put up to 64 KiB into it, with line ends and with control characters
-/// that terminals obey.
+/// Makes `path` safe to log. A client can send up to 64 KiB, with line ends and terminal control characters.
 pub(crate) fn printable(path: &str) -> String {
     let mut shown = String::new();
     for byte in path.bytes().take(PATH_MAX) {

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 macro_rules! problems {
     ($($(#[$doc:meta])* $name:ident = $status:literal $code:literal;)*) => {
-        /// What can be wrong, as a client can tell it apart.
+        /// The errors that a client can tell apart.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Problem { $($(#[$doc])* $name,)* }
 
@@ -55,7 +55,7 @@ problems! {
     ManifestTooLarge = 413 "SIZE_INVALID";
     /// More tags in one request than the limit.
     TooManyTags = 414 "MANIFEST_INVALID";
-    /// The tag is not where the condition says.
+    /// The tag does not point to the digest that the condition names.
     ConditionFailed = 412 "PRECONDITION_FAILED";
     /// Not a review, or none that could be answered.
     ReviewInvalid = 400 "UNSUPPORTED";
@@ -93,7 +93,7 @@ problems! {
     TooManyRequests = 429 "TOOMANYREQUESTS";
     /// No leader, no quorum, or no node that has the blob; try again.
     Unavailable = 503 "UNAVAILABLE";
-    /// An upstream registry gave something else than it was asked for.
+    /// An upstream registry sent something other than what was requested.
     BadUpstream = 502 "UPSTREAM_INVALID";
     /// The disk is full.
     NoSpace = 507 "NO_SPACE";

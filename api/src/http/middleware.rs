@@ -28,7 +28,7 @@ pub(crate) struct Common {
 }
 
 impl Common {
-    /// `node` is the name of this node. `adopt` makes a request's span a part of the trace that its headers name.
+    /// `node` is the name of this node. `adopt` joins a request's span to the trace in its headers.
     pub(crate) fn new(node: &str, metrics: HttpMetrics, adopt: fn(&Span, &HeaderMap)) -> Common {
         let node = HeaderValue::from_str(node).unwrap_or(HeaderValue::from_static("unnamed"));
         Common { node, metrics, adopt }
@@ -41,7 +41,7 @@ impl Common {
     }
 }
 
-/// An extension of requests that the listener could not read: the error that they get, whatever their path.
+/// Marks a request that the listener could not read. It gets this error, whatever its path.
 #[derive(Clone, Copy, Debug)]
 pub struct Refused(pub Problem, pub &'static str);
 

@@ -1,8 +1,7 @@
-//! Work that goes on when the request that began it is gone.
+//! Runs work that must outlive its request.
 //!
-//! When a client breaks off, the handler of its request is dropped, at whichever `await` it is. What must not stop half
-//! way, such as a change, and what runs beside the handler is a task of its own therefore. It keeps the request's id and
-//! span.
+//! When a client disconnects, its handler is dropped at any `await`. So work that must not stop halfway, or
+//! that runs beside the handler, gets its own task. The task keeps the request's id and span.
 
 use tokio::task::{JoinError, JoinHandle};
 use tracing::Instrument as _;

@@ -1,4 +1,4 @@
-//! The policy for a namespace: what an override states for it, and for the rest what is stated for all namespaces.
+//! The policy for one namespace: the settings of its override, and the top-level settings for the rest.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use super::pattern::Glob;
 use super::rules::{Rule, Rules};
 use crate::proxy::ImageName;
 
-/// What can be stated for all namespaces and in an override.
+/// The settings that can appear at the top level and in an override.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PolicySettings {
     pub(super) mode: Option<Mode>,
@@ -67,7 +67,7 @@ impl NamespacePolicy {
         }
     }
 
-    /// This policy with what `settings` state in place of its own. `stated_by` is their override, if they are of one.
+    /// This policy, overridden by `settings`. `stated_by` is the position of their override, if any.
     pub(super) fn with(&self, settings: &PolicySettings, stated_by: Option<usize>) -> NamespacePolicy {
         let rules = |stated: &Option<Vec<Rule>>, own: &Arc<Rules>| match stated {
             Some(rules) => Arc::new(Rules::new(rules.clone())),
@@ -100,8 +100,8 @@ impl NamespacePolicy {
         }
     }
 
-    /// Whether a `deny` rule applies to the image and has the first component of its path without a star. Images are
-    /// checked under many names and few rules have such a component, so that is looked at first.
+    /// Whether a `deny` rule matches the image and spells out the first component of its path, without a
+    /// star. That component is checked first, since images have many names and few rules spell it out.
     pub(super) fn denies_local_name(&self, image: &ImageName) -> bool {
         let first = image.path.as_str().split('/').next().unwrap_or_default();
         self.deny.has_first_component(first)

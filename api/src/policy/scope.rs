@@ -1,4 +1,4 @@
-//! The policy as it holds in one namespace, and what may hold there while its labels are not known.
+//! The policy that applies in one namespace, or the policies that may apply while its labels are unknown.
 
 use super::decide;
 use super::decision::{DecidedBy, Decision, Mode, Verdict};
@@ -8,41 +8,41 @@ use super::namespace::NamespacePolicy;
 use super::{NOT_SET, Policy};
 use crate::proxy::{ImageName, InvalidImage};
 
-/// What a policy says of one namespace.
+/// The policy as it applies to one namespace.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct InNamespace<'p> {
     policy: &'p Policy,
     there: &'p NamespacePolicy,
 }
 
-/// What holds in a namespace, as far as that is known.
+/// The policies that may apply in a namespace.
 #[derive(Clone, Debug)]
 pub(crate) struct Scope<'p> {
-    /// What holds there, or does if the namespace has no labels.
+    /// The one that applies. If the labels are unknown, the one for a namespace without labels.
     pub(crate) plain: InNamespace<'p>,
-    /// What else may hold, if the policy asks for labels that are not known.
+    /// Others that may apply, if the policy depends on labels that are unknown.
     pub(crate) others: Vec<InNamespace<'p>>,
     /// Why they are not known.
     unknown: String,
 }
 
 impl Policy {
-    /// Whether what holds in a namespace of this name depends on its labels.
+    /// Whether the policy for this namespace depends on its labels.
     pub fn needs_labels(&self, namespace: &str) -> bool {
         self.selectors.need_labels(namespace)
     }
 
-    /// What holds in a namespace with these labels.
+    /// The policy for a namespace with these labels.
     pub(crate) fn in_namespace(&self, name: &str, labels: &Labels) -> InNamespace<'_> {
         self.there(self.selectors.find(name, labels))
     }
 
-    /// What holds in a namespace whose labels were looked up, if the policy needs them.
+    /// The policies that may apply in a namespace, given the result of looking up its labels.
     pub(crate) fn scope(&self, name: &str, labels: &Fact<Labels>) -> Scope<'_> {
         let certain = |plain| Scope { plain, others: Vec::new(), unknown: String::new() };
         let why = match labels.known() {
             Ok(labels) => return certain(self.in_namespace(name, labels)),
-            // What belongs to no namespace has none of its labels.
+            // An object without a namespace has no namespace labels.
             Err(_) if name.is_empty() => return certain(self.in_namespace(name, &Labels::new())),
             Err(why) => why,
         };
@@ -61,12 +61,12 @@ impl Policy {
 }
 
 impl Scope<'_> {
-    /// All that may hold in the namespace.
+    /// All policies that may apply in the namespace.
     pub(crate) fn possible(&self) -> impl Iterator<Item = InNamespace<'_>> {
         std::iter::once(self.plain).chain(self.others.iter().copied())
     }
 
-    /// The decision about an image while it is not known which of two holds: the one by which less may run.
+    /// The stricter of two decisions, for when it is unknown which of them applies.
     pub(crate) fn stricter(&self, one: Decision, other: Decision) -> Decision {
         let strict = match strictness(&one).cmp(&strictness(&other)) {
             // The labels do not matter.
@@ -93,20 +93,20 @@ impl InNamespace<'_> {
         self.with_reason(decide::decide(self.there, image, facts))
     }
 
-    /// The decision as far as the name tells, and what must be looked up if that is to allow the image.
+    /// The decision by name alone, and the facts that must be looked up to allow the image.
     pub(crate) fn decide_by_name(self, image: &ImageName) -> (Decision, Needs) {
         let (decision, needs) = decide::decide_by_name(self.there, image);
         (self.with_reason(decision), needs)
     }
 
-    /// The decision about a name that nobody wrote. None unless a `deny` rule denies it; only rules that have the first
-    /// component of the path without a star are considered.
+    /// The decision about a local name of an upstream's image. None unless a `deny` rule denies it. Only
+    /// rules that spell out the first component of the path count.
     pub(crate) fn denial_of_local_name(self, image: &ImageName) -> Option<Decision> {
         let denied = self.there.denies_local_name(image);
         denied.then(|| self.with_reason(decide::decide_by_name(self.there, image).0))
     }
 
-    /// Whether the rule for the image requires something by itself. A digest that all images need does not count.
+    /// Whether the image's rule has requirements of its own. A general `requireDigest` does not count.
     pub(crate) fn rule_requires(self, image: &ImageName) -> bool {
         self.there.rule_for(image).is_some_and(|rule| rule.required.anything())
     }

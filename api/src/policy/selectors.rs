@@ -1,4 +1,4 @@
-//! Which override is for a namespace: the first that matches its name and, where it asks for any, its labels.
+//! Finds the override for a namespace: the first one that matches its name and labels.
 
 use super::index::GlobMap;
 use super::labels::{Labels, has_all};
@@ -14,9 +14,9 @@ pub(super) struct Selectors {
 
 /// The overrides that match a name, as far as they matter.
 struct Named {
-    /// Those that ask for labels, in order.
+    /// Those that also require labels, in order.
     asking: Vec<usize>,
-    /// The first that does not. It comes after all of them, since nothing after it is ever used.
+    /// The first one that requires no labels. It always applies, so later ones do not matter.
     last: Option<usize>,
 }
 
@@ -56,12 +56,13 @@ impl Selectors {
         asking.into_iter().find(|at| has_all(labels, &self.labels[*at])).or(last)
     }
 
-    /// What [`Selectors::find`] finds for a namespace of this name without labels, and what else it can find if there are some.
+    /// What [`Selectors::find`] returns for this namespace without labels, and what it could return with
+    /// labels.
     pub(super) fn possible(&self, name: &str) -> (Option<usize>, Vec<usize>) {
         let Named { asking, last } = self.named(name);
         let mut possible: Vec<usize> = Vec::new();
         for at in asking {
-            // A namespace that has what this one asks for may be an earlier one's already.
+            // An earlier override may already catch every namespace that has these labels.
             let is_taken = possible.iter().any(|earlier| has_all(&self.labels[at], &self.labels[*earlier]));
             if !is_taken {
                 possible.push(at);

@@ -16,8 +16,8 @@ use super::rules::Rule;
 use super::selector::Selector;
 use crate::proxy::Host;
 
-/// Most rules, tags and names that are compared, counted for each namespace again, and most warnings. They limit the
-/// work for a document that is made to cause much of it.
+/// The most comparisons of rules, tags and names, summed over all namespaces, and the most warnings. They
+/// limit the work that a crafted document can cause.
 const STEPS_MAX: usize = 500_000;
 const WARNINGS_MAX: usize = 1_000;
 
@@ -43,7 +43,7 @@ struct Search {
 }
 
 impl Search {
-    /// Takes this many steps, if as many are left.
+    /// Spends `steps` of the budget. False if it is used up.
     fn may(&mut self, steps: usize) -> bool {
         let may = self.steps.saturating_add(steps) <= STEPS_MAX && self.warnings.len() < WARNINGS_MAX;
         if may {
@@ -144,7 +144,7 @@ impl Search {
         }
     }
 
-    /// Rules with the same pattern as one that wins over them. One of the two must be `asked` for.
+    /// Warns of rules that lose to another one with the same pattern, if `asked` selects one of the two.
     fn alike(&mut self, allow: &[Rule], deny: &[Rule], asked: impl Fn(&ListedRule) -> bool) {
         if !self.may(allow.len() + deny.len()) {
             return;
@@ -193,7 +193,7 @@ fn unmatched(rule: &Rule) -> Option<String> {
     })
 }
 
-/// The overrides before this one that match all that it does: the last of them. None if a name is not matched.
+/// If earlier overrides catch every namespace of this selector, the position of the last of them.
 fn covered(selector: &Selector, earlier: &[Override]) -> Option<usize> {
     let covers = |earlier: &Selector, name: &Glob| {
         earlier.names.iter().any(|glob| glob.covers(name)) && has_all(&selector.labels, &earlier.labels)

@@ -1,7 +1,7 @@
 //! Blobs of upstreams (end-2): GET with ranges, and HEAD.
 //!
-//! Bytes are sent on as they arrive, before it is known that their digest is right. So when a blob turns out to be
-//! wrong, too short or too long, the connection is broken off and never ended as if all were well.
+//! Bytes are forwarded as they arrive, before the digest is verified. If a blob turns out to be wrong, too
+//! short or too long, the connection is aborted, so that the client cannot take it for complete.
 
 use std::io;
 use std::ops::Range;

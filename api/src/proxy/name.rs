@@ -103,7 +103,7 @@ impl FromStr for Host {
     }
 }
 
-/// Whether a label is one that only an address ends with.
+/// Whether a label is numeric, which makes the host an IP address and not a name.
 fn is_number(label: &str) -> bool {
     let hex = label.strip_prefix("0x").is_some_and(|digits| digits.bytes().all(|b| b.is_ascii_hexdigit()));
     hex || label.bytes().all(|b| b.is_ascii_digit())

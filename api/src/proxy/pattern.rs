@@ -1,9 +1,11 @@
 //! Patterns of repositories that respect the boundaries of segments.
 //!
-//! A pattern is segments between slashes, the first of them a host where hosts are matched. `*` stands for any
-//! part of one segment, and `**` as a whole segment for any number of them: one or more at the end, none or
-//! more elsewhere. Always holds: what has no `*` matches itself alone, so that `docker.io` never matches
-//! `docker.io.example.com`, nor `acme` what begins with it. Matching takes time of the lengths' product.
+//! A pattern consists of segments between slashes; the first is the host where hosts are matched. `*` matches
+//! any part of one segment. `**` as a whole segment matches one or more segments at the end, and zero or more
+//! elsewhere.
+//!
+//! Text without `*` matches only itself: `docker.io` does not match `docker.io.example.com`. The time to
+//! match is proportional to the product of the two lengths.
 
 use std::fmt;
 use std::str::FromStr;
@@ -52,7 +54,7 @@ impl Pattern {
         Pattern("**".into())
     }
 
-    /// Whether it stands for `name`, segments between slashes.
+    /// Whether the pattern matches `name`.
     pub fn matches(&self, name: &str) -> bool {
         let pattern: Vec<&str> = self.0.split('/').collect();
         let name: Vec<&str> = name.split('/').collect();
@@ -73,13 +75,13 @@ impl Pattern {
     }
 }
 
-/// Whether `*` in `pattern` can stand for parts of `text` so that they are the same.
+/// Whether `pattern`, in which `*` is a wildcard, matches all of `text`.
 pub(crate) fn within(pattern: &str, text: &str) -> bool {
     let mut parts = pattern.split('*');
     let Some(mut rest) = parts.next().and_then(|first| text.strip_prefix(first)) else { return false };
     let parts: Vec<&str> = parts.collect();
     let Some((last, middle)) = parts.split_last() else { return rest.is_empty() };
-    // The first place for each part leaves the most to the others.
+    // Take the earliest match of each part, which leaves the most text for the others.
     for part in middle {
         let Some(at) = rest.find(part) else { return false };
         rest = &rest[at + part.len()..];

@@ -17,7 +17,7 @@ use super::prefixes::Prefixes;
 use crate::http::error::{Error, Problem};
 use crate::http::text::excerpt;
 
-/// The settings that decide whose a repository is.
+/// The settings that decide whether a repository is ours or an upstream's.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RepositoryResolver {
     hostnames: Vec<String>,
@@ -93,9 +93,9 @@ impl RepositoryResolver {
         self.prefixes.of(host).iter().map(ToString::to_string).collect()
     }
 
-    /// The path that is meant by one with a registry before `/v2`: clients send `/hub/v2/library/nginx/…` or
-    /// `/f/docker.io/v2/…` to a mirror whose URL has a path. In the result the registry has its own name and not the
-    /// prefix, which could also be the name of an organisation.
+    /// Rewrites a path that names a registry before `/v2`. Clients send `/hub/v2/library/nginx/…` or
+    /// `/f/docker.io/v2/…` to a mirror whose URL has a path. The result uses the registry's own name, since a
+    /// prefix could also be the name of an organisation.
     pub(crate) fn without_path_prefix(&self, path: &str) -> Option<String> {
         let (name, rest) = match path.split_once("/v2/") {
             Some((name, rest)) => (name, rest),

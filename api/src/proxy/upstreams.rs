@@ -1,4 +1,4 @@
-//! The port through which the API gets the content of upstream registries.
+//! The trait through which the API gets the content of upstream registries.
 //!
 //! A node implements it with its cache, its peers and the upstreams. The API decides whether a caller may have the
 //! content, and asks [`Upstreams::needs_user`] before. An implementation:
@@ -73,9 +73,9 @@ pub trait Upstreams: Send + Sync + 'static {
         Err(PullError::NotFound)
     }
 
-    /// Makes a write quorum hold a blob that is cached and that a manifest of `name` lists. Returns its size and the
-    /// word of those members, for a `CommitBlob`. None if it is not cached, or too few members can hold it now: then
-    /// the client must send it.
+    /// Stores a cached blob durably on a write quorum, if a manifest of `name` lists it. Returns its size and
+    /// the members' evidence, for a `CommitBlob`. None if it is not cached or too few members can store it;
+    /// the client must then upload it.
     async fn hold(&self, name: &UpstreamName, digest: &Digest) -> Option<(u64, Vec<Evidence>)>;
 }
 
@@ -131,7 +131,7 @@ pub enum PullError {
     /// The settings do not allow this repository.
     #[error("{0}")]
     Denied(String),
-    /// It is for users only: another node fetches it with credentials that this node does not know yet.
+    /// It needs a login: another node fetches it with credentials that this node does not know of yet.
     #[error("this comes from a registry that asks for a login: send a user's name and password")]
     LoginNeeded,
     /// The range lies outside the blob.
@@ -148,7 +148,7 @@ pub enum PullError {
         /// When to try again.
         retry: Duration,
     },
-    /// The upstream gave something else than it was asked for, or redirected to where it must not.
+    /// The upstream sent something other than what was requested, or redirected to a forbidden address.
     #[error("{0}")]
     Bad(String),
     /// This node failed; its log has the cause.

@@ -1,12 +1,11 @@
-//! Keeps the link of a blob after a client was told that the blob is there.
+//! Keeps a blob in its repository after a client was told that it is there.
 //!
-//! A link that no manifest uses is removed after `gc.grace`. But a client that asks for a blob with HEAD and gets 200
-//! does not push it, and names it in a manifest a little later; if the link were removed in between, that push would
-//! fail. So when such a link is past half of its grace, HEAD has the grace begin again before it answers.
+//! A link that no manifest uses is removed after `gc.grace`. A client that gets 200 for a HEAD skips the
+//! upload and names the blob in a manifest later. If the link were removed in between, that push would fail.
+//! So HEAD restarts the grace period before it answers, if more than half of it has passed.
 //!
-//! Without a leader nothing is removed, so the answer does not wait, and the link is renewed once there is a leader.
-//! When there is a leader that is slow or busy, the client is told to try again. Renewals that are asked for at the
-//! same time share one log entry.
+//! Without a leader nothing is removed, so HEAD answers at once and the link is renewed later. If the leader
+//! is slow or busy, the client is told to try again. Concurrent renewals share one log entry.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -60,8 +59,9 @@ impl LinkGrace {
         LinkGrace { grace, requests }
     }
 
-    /// Whether the link is unused and past half of its grace in state time, or is only kept for undo, which
-    /// `trow gc run --now` may give up at any moment.
+    /// Whether the link could be removed soon. That is so if it is unused and past half of its grace, by the
+    /// cluster's clock. It is also so if it is only kept for undo, which `trow gc run --now` can end at any
+    /// time.
     pub(crate) fn needs_renewal(
         &self,
         view: &View,

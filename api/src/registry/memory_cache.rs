@@ -1,7 +1,7 @@
 //! A bounded cache in memory that counts its hits.
 //!
-//! It does not know when a value is out of date: whoever reads says which values are still good, and the others count
-//! as missing. What is asked for once does not push out what is asked for often.
+//! The caller decides whether a value is still valid, and invalid ones count as misses. Entries that are read
+//! once do not push out those that are read often.
 
 use std::hash::Hash;
 use std::sync::Arc;

@@ -88,8 +88,8 @@ impl Mount<'_> {
         self.sources.resolver.resolve(&name, &Namespace::Own).ok()
     }
 
-    /// Mounts a blob that is cached of an upstream. First it is made as durable as an upload: nodes of a write quorum
-    /// give their word that they hold it.
+    /// Mounts a blob from the cache of an upstream. It is first made as durable as an upload: a write quorum
+    /// confirms that it has stored the blob.
     async fn mount_cached(&self, name: &UpstreamName, digest: &Digest) -> Option<u64> {
         if self.sender.caller == Caller::Anonymous && self.sources.upstreams.needs_user(name) {
             return None;

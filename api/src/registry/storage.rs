@@ -1,7 +1,7 @@
-//! The port through which the API reads and writes the bytes of blobs.
+//! The trait through which the API reads and writes the bytes of blobs.
 //!
-//! A node implements it with its store and its peers, tests use [`fake`]. Whether a repository has a blob is not
-//! checked here: the caller has looked up the link. An implementation never has a whole blob in memory.
+//! A node implements it with its store and its peers; tests use [`fake`]. The caller has already checked that
+//! the repository has the blob. An implementation never has a whole blob in memory.
 
 pub mod fake;
 

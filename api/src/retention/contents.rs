@@ -1,4 +1,4 @@
-//! The tags and manifests of one repository, and what leads to what.
+//! The tags and manifests of one repository, and the references between them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use trow_raft::{Digest, ManifestRow, RepoName, StateError, Tag, View};
 /// The media type of the configuration of a cache of BuildKit.
 const BUILD_CACHE: &str = "application/vnd.buildkit.cacheconfig.v0";
 
-/// A repository as one view has it.
+/// A snapshot of a repository.
 pub struct Contents {
     /// Its manifests.
     pub manifests: BTreeMap<Digest, Manifest>,
@@ -55,14 +55,14 @@ impl Contents {
         Ok(Contents { manifests, tags: tags.collect::<Result<_, _>>()? })
     }
 
-    /// The manifests to which a tag leads, through indexes and subjects too.
+    /// The manifests that can be reached from a tag, also through indexes and subjects.
     pub fn tagged(&self) -> BTreeSet<Digest> {
         let mut tagged = BTreeSet::new();
         self.walk(self.tags.iter().map(|(_, digest, _)| *digest), true, &mut tagged);
         tagged
     }
 
-    /// The manifests to which no tag, no index and no subject leads.
+    /// The manifests that no tag, index or subject refers to.
     pub(super) fn untagged(&self) -> Vec<(Digest, Pushed)> {
         let named = self.manifests.values().flat_map(|one| one.children.iter().chain(&one.referrers));
         let named: BTreeSet<&Digest> = named.chain(self.tags.iter().map(|(_, digest, _)| digest)).collect();
@@ -75,7 +75,7 @@ impl Contents {
         self.walk([digest], false, &mut BTreeSet::new())
     }
 
-    /// The manifests to which `from` leads and that were not `seen` yet, each after one that leads to it.
+    /// The manifests that can be reached from `from` and were not `seen` yet, parents first.
     pub(super) fn walk(
         &self,
         from: impl IntoIterator<Item = Digest>,

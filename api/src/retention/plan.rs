@@ -1,7 +1,7 @@
 //! What the rules would delete in one repository, and when. Nothing is changed here.
 //!
-//! Only the times of pushes go by the machines' clocks. Pulls and the notice are in state time, so a clock that jumps lists
-//! images too early, and deletes none before its notice is over.
+//! Push times come from the machines' clocks. Pulls and notice periods use the cluster's clock. So a clock
+//! that jumps can list an image too early, but cannot delete it before its notice is over.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ pub struct Due {
     pub reference: Reference,
     /// The position of the rule in `delete`.
     pub rule: usize,
-    /// Whether the state has it under notice already.
+    /// Whether its notice period has already begun.
     pub is_noticed: bool,
     /// How much of its notice is left.
     pub left: Duration,
@@ -28,13 +28,13 @@ pub struct Due {
 /// The plan for one repository.
 #[derive(Debug, Default)]
 pub struct Plan {
-    /// What is due, each after what leads to it.
+    /// What is due for deletion, parents first.
     pub due: Vec<Due>,
-    /// What is under notice and not due any more.
+    /// What has been given notice, but is no longer due.
     pub saved: Vec<Reference>,
 }
 
-/// What the plan goes by besides the state.
+/// What a plan needs besides the state: the time, and the grace period.
 #[derive(Clone, Copy)]
 pub struct Clock {
     /// The time of day.
@@ -81,7 +81,7 @@ pub fn plan(view: &View, rules: &Rules, repo: &RepoName, clock: Clock) -> Result
 }
 
 impl Planner<'_> {
-    /// All that is due, with the image that it is or belongs to, and the first rule that deletes that.
+    /// Everything that is due, each with the image it belongs to and the first rule that deletes that image.
     fn due(&self, rules: &Rules) -> Result<Vec<(Reference, Digest, usize)>, StateError> {
         let untagged = self.contents.untagged();
         let mut images = BTreeMap::new();
@@ -130,7 +130,7 @@ impl Planner<'_> {
         Ok(named)
     }
 
-    /// Those that do not run, and that nothing in `unless` saves.
+    /// The images that do not run and that no `unless` condition protects.
     fn not_saved(&self, rule: &DeleteRule, mut named: Vec<Image>) -> Result<Vec<Image>, StateError> {
         let is_within = |age: Duration, limit: Option<Duration>| limit.is_some_and(|limit| age < limit);
         named.sort_by_key(|image| Reverse(image.pushed.at));
@@ -165,7 +165,7 @@ impl Planner<'_> {
         Ok(due)
     }
 
-    /// The latest state time at which the image or a part of it may have been pulled.
+    /// The latest time, by the cluster's clock, at which the image or a part of it may have been pulled.
     fn last_pull(&self, digest: Digest) -> Result<Option<Duration>, StateError> {
         let pushed = self.contents.manifests.get(&digest).map_or(0, |manifest| manifest.pushed.index);
         let unknown = self.view.pulls_unknown_until()?.filter(|until| pushed <= until.index);

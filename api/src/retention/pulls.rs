@@ -1,4 +1,4 @@
-//! Notes which manifests are pulled, and tells the cluster about once a day for each. No pull waits for that.
+//! Records pulls of manifests in the cluster's metadata, about once a day for each. Pulls do not wait for it.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -11,7 +11,7 @@ use trow_raft::{Command, Digest, Metadata, View};
 
 /// How long pulls are gathered while there are rules, and while there are none.
 const GATHER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
-/// With more manifests than this waiting to be told, all count as pulled.
+/// If this many pulls are waiting to be recorded, all manifests count as pulled.
 const WAITING_MAX: usize = 100_000;
 
 /// How long after a noted pull the next one is noted. `grace` is `gc.grace`.
@@ -19,7 +19,7 @@ pub fn resolution(grace: Duration) -> Duration {
     grace.min(Duration::from_secs(24 * 3600))
 }
 
-/// The manifests that were pulled from this node since it last told.
+/// The manifests that were pulled from this node since its last report.
 #[derive(Default)]
 pub(crate) struct Pulls(Mutex<HashSet<Digest>>);
 
@@ -54,7 +54,7 @@ async fn run(pulls: Weak<Pulls>, metadata: Metadata, resolution: Duration) {
             continue;
         }
         let pulled: Vec<Digest> = std::mem::take(&mut *pulls.waiting()).into_iter().collect();
-        // When the level rises, all count as pulled.
+        // Below this feature level nothing is recorded. When it is reached, all manifests count as pulled.
         if metadata.check_level(RECLAIM_LEVEL).is_ok() && !tell(&metadata, &pulled, resolution).await {
             pulled.into_iter().for_each(|digest| pulls.note(digest));
         }

@@ -1,4 +1,4 @@
-//! Refuses uploads into repositories that hold as much as their limit.
+//! Refuses uploads into repositories that have reached their quota.
 //!
 //! Each node counts for itself, and uploads under way are not counted, so pushes side by side may overshoot. Exact counting
 //! made them fail in Harbor (goharbor/harbor#19902).

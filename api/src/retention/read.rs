@@ -1,4 +1,4 @@
-//! Reads the rules. A field that is written and empty is a mistake, since it looks as if it protected something.
+//! Parses the retention rules. An empty field is an error, since it would look as if it protected something.
 
 use std::time::Duration;
 
@@ -129,7 +129,7 @@ fn patterns<T>(
 }
 
 fn time(r: &mut Reader, fields: &Fields<'_>, key: &str) -> Option<Duration> {
-    // Whoever writes 6m here may well mean months, and would lose all but the last six minutes.
+    // Refuse `6m`: somebody who means months would lose all but the last six minutes.
     value(r, fields, key, "a time such as 14d, 12h or 30min", |value| match value {
         Value::Text(text) if !text.trim_end().ends_with('m') => humantime::parse_duration(text).ok(),
         _ => None,

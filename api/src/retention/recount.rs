@@ -1,6 +1,7 @@
-//! A figure that takes long to count in a large state, and that many may ask for.
+//! Caches a figure that is expensive to count in a large state.
 //!
-//! One count runs at a time, and long ones for at most a tenth of the time. In between, the last result is given.
+//! One count runs at a time, and slow counts take at most a tenth of the time. In between, callers get the
+//! last result.
 
 use std::sync::Arc;
 use std::time::Duration;

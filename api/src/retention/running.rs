@@ -1,4 +1,4 @@
-//! Who runs an image, by the last list that the cluster agreed on. Nothing here waits for Kubernetes.
+//! Which workloads run an image, according to the last list in the metadata. Kubernetes is not asked here.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ pub fn users(view: &View, repo: &RepoName, digest: &Digest) -> Result<Vec<Runnin
     Ok(users)
 }
 
-/// Why the manifest is not deleted by hand, if it has users.
+/// The message with which a manual delete is refused, if workloads use the manifest.
 ///
 /// # Errors
 /// The state cannot be read.

@@ -39,7 +39,7 @@ pub struct Api {
     pub settings: Settings,
     /// The routes of administration, under `/-/`.
     pub admin: Router,
-    /// Makes a request's span a part of the trace that its headers name.
+    /// Joins a request's span to the trace in its headers.
     pub adopt: fn(&Span, &HeaderMap),
 }
 

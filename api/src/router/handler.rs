@@ -1,5 +1,5 @@
-//! What happens to a request for `/v2`: its path is read, it is found out whose content it is about, the caller is
-//! let in, and an endpoint answers.
+//! Handles a request for `/v2`: parses the path, resolves the repository, authorizes the caller, and calls
+//! the endpoint.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -117,7 +117,7 @@ impl Handler {
     ) -> Result<Response, Error> {
         let issuer = &self.authenticator.issuer;
         if !issuer.all_nodes_know_tokens() {
-            // The client may come from a node that has heard of the last upgrade before this one.
+            // Another node may have sent the client here after an upgrade that this node has not applied yet.
             self.endpoints.reader.confirm(LEVEL_WAIT, |_| Ok(Some(()))).await?;
         }
         if !issuer.all_nodes_know_tokens() {

@@ -1,4 +1,4 @@
-//! Whose content a request is about, and what right and which scope of a token it needs.
+//! Which registry a request is for, and which right and token scope it needs.
 
 use http::Method;
 use trow_raft::RepoName;

@@ -101,7 +101,7 @@ impl SignatureReader {
         let ReferrerList { mut manifests, more, stale } = self.list(image, None).await?;
         let mut incomplete = stale.or_else(|| more.then(too_many));
         if more {
-            // The signatures may come after all these, so ask for them by type.
+            // The list was cut off, and signatures may come later in it. Ask for them by type.
             for kind in ARTIFACT_TYPES {
                 match self.list(image, Some(kind)).await {
                     Ok(list) => manifests.extend(list.manifests),

@@ -17,8 +17,8 @@ pub(in crate::admission) struct LocalName {
 }
 
 impl LocalName {
-    /// Whether a pattern is about this upstream in particular, as `trow.example.com/f/docker.io/**` is. The patterns
-    /// `trow.example.com/**` and `trow.example.com/f/**` are about everything that has a name of ours.
+    /// Whether a pattern names this particular upstream, as `trow.example.com/f/docker.io/**` does.
+    /// `trow.example.com/**` and `trow.example.com/f/**` do not.
     pub(in crate::admission) fn is_meant_by(&self, pattern: &str) -> bool {
         let segments: Vec<&str> = pattern.split('/').collect();
         let Some(first) = segments.get(..self.below).filter(|first| first.len() < segments.len()) else {

@@ -16,8 +16,7 @@ use crate::http::error::{Error, Problem};
 use crate::http::metrics::HttpMetrics;
 use crate::http::{etag, headers};
 
-/// The `Range` of a request for the blob. None if `If-Range` names other content, which the blob never had, since
-/// content of a digest does not change.
+/// The `Range` of a request. None if `If-Range` names other content, so that the whole blob is sent.
 pub(crate) fn requested_range<'a>(request: &'a HeaderMap, digest: &Digest) -> Option<&'a str> {
     let text = |name: HeaderName| request.get(name).and_then(|value| value.to_str().ok());
     let applies = text(IF_RANGE).is_none_or(|tag| tag == etag::of(digest));

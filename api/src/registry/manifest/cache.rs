@@ -1,8 +1,8 @@
 //! Keeps manifests in memory, ready to be served.
 //!
-//! A manifest is served from here only while its [`Stamp`] holds, that is while the rows it was read from are
-//! unchanged on this node. Whether this node is up to date is checked before ([`crate::registry::metadata_reader`]).
-//! That a manifest does not exist is never remembered.
+//! A manifest is served from here only while its [`Stamp`] is valid, which means that the rows it was read
+//! from are unchanged. [`crate::registry::metadata_reader`] checks first that this node is up to date. Misses
+//! are not cached.
 
 use std::sync::Arc;
 

@@ -136,7 +136,7 @@ fn invalid(why: impl Into<std::borrow::Cow<'static, str>>) -> Error {
     Error::new(Problem::ManifestInvalid, why)
 }
 
-/// Some readers ignore the case of keys. They would read a second spelling of a key that we read once.
+/// Some parsers ignore the case of keys, so a second spelling of a key could override the value that we read.
 fn check_case(others: &UnknownKeys, known: &[&str]) -> Result<(), Error> {
     match confusable_key(others, known) {
         Some(key) => {

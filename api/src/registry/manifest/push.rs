@@ -1,7 +1,8 @@
 //! PUT of a manifest: reads it, checks what it refers to, and proposes one log entry.
 //!
-//! Whether everything it refers to exists is decided when the entry is applied, so that a delete cannot come in
-//! between. The check before only keeps manifests out of the log that would be refused.
+//! The manifest is durable once that entry is committed. Its references are checked when the entry is
+//! applied, so that no delete can come in between. The earlier check here only keeps hopeless manifests out
+//! of the log.
 
 use std::time::Duration;
 

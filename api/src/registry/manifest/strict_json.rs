@@ -13,8 +13,8 @@ pub(crate) fn check_unambiguous(bytes: &[u8]) -> Result<(), serde_json::Error> {
     serde_json::from_slice::<Unambiguous>(bytes).map(drop)
 }
 
-/// The keys of an object that its type does not name. Their values do not matter. A type that has a field of this kind
-/// is read from objects only; without it serde would accept a list of the values too.
+/// The keys of an object that its type does not know; their values are ignored. A field of this type also
+/// makes serde accept only an object, and not a list of the values.
 pub(crate) type UnknownKeys = BTreeMap<String, de::IgnoredAny>;
 
 /// A key among the `others` that a reader who ignores case would take for one of `known`.
