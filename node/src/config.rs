@@ -1,7 +1,8 @@
 //! The configuration of a node, from flags, variables and a file.
 //!
-//! Flags win over variables, variables over the file, and the file over defaults. A [`Config`] is valid: the values, the rules
-//! between them, and the files that they name. All mistakes are reported together.
+//! Flags win over variables, variables over the file, and the file over defaults. A [`Config`] is always
+//! valid: its values, their combinations and the files that they name were checked. All mistakes are reported
+//! together.
 
 mod address;
 mod check;
@@ -67,7 +68,7 @@ impl fmt::Display for Problems {
 impl std::error::Error for Problems {}
 
 impl Config {
-    /// Whether the cluster directory belongs to this node alone, and is not one that somebody provides.
+    /// Whether the cluster directory is inside the data directory, and so belongs to this node alone.
     pub fn has_own_cluster_dir(&self) -> bool {
         self.cluster.dir.starts_with(&self.data_dir)
     }

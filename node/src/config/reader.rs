@@ -36,8 +36,8 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Whether a variable begins like a section and is still no setting: one of the command line, or one that Kubernetes sets for a
-/// Service named `trow-<section>`.
+/// Whether a variable only looks like a setting: it stands for a flag, or Kubernetes sets it for a Service
+/// named `trow-<section>`.
 fn is_foreign(name: &str) -> bool {
     let service = |name: &str| {
         let rest = name.rsplit_once("_PORT").map(|(_, rest)| rest);

@@ -36,9 +36,9 @@ use connection::Connection;
 pub use limits::Limits;
 pub use tls::{Epoch, Tls};
 
-/// Serves `router` on `listener` until `closing`, and for `limits.notice` more, in which each answer is the last one of its
-/// connection. Then answers what was accepted, for at most `limits.drain`, and returns. The router has to answer requests
-/// that are marked as [`Refused`](trow_api::http::middleware::Refused).
+/// Serves `router` on `listener` until `closing`. It then accepts clients for another `limits.notice`, and
+/// closes each connection after its answer. Finally it waits up to `limits.drain` for running requests. The
+/// router has to answer requests that are marked as [`Refused`](trow_api::http::middleware::Refused).
 pub async fn serve(
     listener: TcpListener,
     router: Router,
@@ -123,7 +123,7 @@ impl Server {
                 None => std::future::pending().await,
             }
             closing.cancel();
-            // The client has as long to let go of the connection as when the whole listener closes.
+            // Give the client as long to finish as when the whole listener closes.
             tokio::time::sleep(drain).await;
         };
         let served = async {

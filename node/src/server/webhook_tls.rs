@@ -130,7 +130,7 @@ fn config(
 }
 
 impl WebhookTls {
-    /// Whether there is a certificate, or it is known that there is none now.
+    /// Whether the first attempt to get a certificate is over, successful or not.
     pub fn has_looked(&self) -> bool {
         match &self.certificate {
             Certificate::Files(_) => true,

@@ -145,8 +145,8 @@ impl Board {
         }
     }
 
-    /// The best new owner: rather a live one; for the last owner rather one in a second zone; rather one
-    /// below its quota. Then the score decides.
+    /// The best new owner. In this order it prefers a live node, one in a second zone (for the last owner),
+    /// and one below its quota. Then the score decides.
     fn candidate(&self, at: usize) -> Option<usize> {
         let owners = &self.partitions[at].owners;
         let last = owners.len() + 1 == self.copies;

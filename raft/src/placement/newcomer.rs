@@ -31,7 +31,7 @@ pub struct Newcomer<'a> {
 /// What a newcomer waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waits {
-    /// To become a full member, and to get partitions from the leader.
+    /// It waits to become a full member, and to get partitions from the leader.
     Share,
     /// For blobs of its own partitions.
     Own {
@@ -49,8 +49,8 @@ pub enum Waits {
 }
 
 impl Newcomer<'_> {
-    /// What it waits for; none when it is complete. Own partitions that are `excused` are ignored: what they
-    /// lack cannot be had from anybody.
+    /// What it waits for, or none if it is complete. Partitions that are `excused` are ignored, because no
+    /// node has the blobs that they lack.
     pub fn waits(&self, excused: impl Fn(PartitionId, &Partition) -> bool) -> Option<Waits> {
         let owners = self.members.iter().filter(|member| member.state.may_own());
         let may_own: BTreeSet<NodeId> = owners.map(|member| member.id).collect();

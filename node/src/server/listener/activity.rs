@@ -1,4 +1,4 @@
-//! What happens on one connection, and when it has to be closed because nothing does.
+//! Tracks the activity of a connection, and decides when to close an idle or stalled one.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -44,9 +44,9 @@ struct State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Due {
     Nothing,
-    /// Nothing is under way: close it in the way that HTTP provides.
+    /// It is idle: close it gracefully.
     Finish,
-    /// The client does not go on: close it at once.
+    /// The client has stalled: close it at once.
     Abort,
 }
 

@@ -1,4 +1,4 @@
-//! The bodies of requests and answers, watched.
+//! Wrappers for bodies: a timeout for requests, and tracking for answers.
 
 use std::io;
 use std::pin::Pin;

@@ -26,8 +26,8 @@ use super::limits::Limits;
 use super::refusal::Refusals;
 use super::stream::ClientStream;
 
-/// While the listener closes, a connection without a request is closed after it was quiet for this long: the client may have
-/// sent another request already. A client that is at work is told with its next answer instead.
+/// During shutdown, an idle connection is closed only after this long, since the client may have sent another
+/// request already. A busy client is told in its next answer instead.
 const QUIET: Duration = Duration::from_millis(500);
 /// For HTTP/2: streams at once, bytes in flight to this node, and bytes buffered for the client.
 const STREAMS: u32 = 200;
@@ -98,8 +98,7 @@ impl Connection {
                     tracing::debug!(%from, "closed a client's connection: nothing more came or went");
                     return;
                 }
-                // The connection was told to finish, and has not for as long as a body may stall: its last answer does not
-                // get through.
+                // The connection was told to finish, but its last answer has stalled for too long.
                 Due::Finish if finishing && (draining.is_none() || activity.stands_still(&limits)) => return,
                 Due::Finish => {
                     finishing = true;
@@ -139,7 +138,7 @@ fn builder(limits: &Limits) -> auto::Builder<TokioExecutor> {
     builder
 }
 
-/// Tells the client in an answer that the connection closes, if the listener does.
+/// During shutdown, tells the client in the answer that the connection closes.
 fn mark_last(
     mut reply: Response<GuardedBody>,
     version: Version,

@@ -1,4 +1,4 @@
-//! TLS on a listener, and for how long a client that was verified by its certificate stays so.
+//! TLS on a listener, and how long the verification of a client's certificate stays valid.
 
 use std::sync::Arc;
 

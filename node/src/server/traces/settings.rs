@@ -121,7 +121,8 @@ impl Reader<'_> {
     fn collector(&mut self, flag: Option<&str>) -> Result<Option<(Url, Vec<Protocol>)>, String> {
         if let Some(flag) = flag {
             let url = parse_endpoint(flag)?;
-            // The variable for the protocol may be about another collector, that of all other programs.
+            // Ignore the protocol variable: it may be meant for another collector, the one that other
+            // programs use.
             let protocols = protocols(&url, None);
             let is_whole = url.path().ends_with(PATH);
             return Ok(Some((if is_whole { url } else { below(&url) }, protocols)));
@@ -251,7 +252,7 @@ fn milliseconds(text: &str) -> Result<Duration, String> {
 fn protocol(text: &str) -> Result<Protocol, String> {
     match text.to_ascii_lowercase().as_str() {
         "grpc" => Ok(Protocol::Grpc),
-        // A collector that takes the one takes the other, by the content type.
+        // Collectors accept both encodings, and tell them apart by the content type.
         "http/protobuf" | "http/json" => Ok(Protocol::Http),
         _ => Err(format!("expected grpc or http/protobuf, not {text:?}")),
     }
@@ -282,7 +283,7 @@ fn endpoint(text: &str, scheme: &str) -> Result<Url, String> {
     })
 }
 
-/// The address for traces, from one that is for all signals.
+/// The URL for traces, given the base URL for all signals.
 fn below(url: &Url) -> Url {
     let mut whole = url.clone();
     whole.set_path(&format!("{}{PATH}", url.path().trim_end_matches('/')));

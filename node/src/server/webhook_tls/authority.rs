@@ -122,8 +122,8 @@ impl Authorities {
         Ok(self)
     }
 
-    /// The authority that signs: of those that do not end soon, the one that was agreed on first, since callers have had it
-    /// for the longest time. (If the one that ends first signed, one made by a node whose clock is behind would sign at once.)
+    /// The authority that signs: the first agreed one that does not expire soon, since callers have had it
+    /// the longest. Choosing by expiry would let an authority from a node with a slow clock sign at once.
     pub(super) fn signing(&self, now: OffsetDateTime) -> Option<&Authority> {
         let valid = || self.0.iter().filter(|one| one.is_valid(now));
         valid().find(|one| one.to - now > RETIREMENT).or_else(|| valid().max_by_key(|one| one.to))

@@ -15,10 +15,10 @@ use super::keyring::{Keyring, NAME, StoredAuthorities, WebhookCaError};
 use super::leaf::{Leaf, Names};
 use super::served::ServedCertificate;
 
-/// How often the state is checked, before there is a certificate and after.
+/// How often the state is checked: before there is a certificate, and after.
 const SOON: std::time::Duration = std::time::Duration::from_millis(100);
 const POLL: std::time::Duration = std::time::Duration::from_secs(1);
-/// So many checks in a row may fail for want of a leader before that is logged.
+/// How many checks in a row may fail for lack of a leader before that is logged.
 const PATIENCE: u32 = 3;
 /// How often it is logged that callers need a new bundle.
 const REMIND: time::Duration = time::Duration::DAY;

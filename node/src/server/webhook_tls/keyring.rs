@@ -35,7 +35,7 @@ pub enum WebhookCaError {
     /// No certificate can be made from it.
     #[error(transparent)]
     Leaf(#[from] LeafError),
-    /// There is nobody to agree with now.
+    /// The change cannot be committed now.
     #[error("the webhook's certificate authority cannot be made: {0}")]
     Propose(#[from] ProposeError),
     /// The state refuses it.

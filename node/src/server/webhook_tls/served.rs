@@ -41,7 +41,7 @@ impl ServedCertificate {
         self.0.leaf.store(Some(Arc::new(leaf)));
     }
 
-    /// Whether there is a certificate, or it is known that there is none now.
+    /// Whether the first attempt to get a certificate is over, successful or not.
     pub(super) fn has_looked(&self) -> bool {
         self.0.looked.load(Ordering::Relaxed)
     }
