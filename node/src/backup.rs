@@ -111,11 +111,12 @@ impl Backups {
         Err(BackupError::Refused(why))
     }
 
-    /// Begins another backup, of a cluster that is or comes from one of `clusters`.
+    /// Begins another backup, of a cluster that is or comes from one of `clusters`. If there are more than `keep`, the
+    /// oldest go first: that is the way out of a full disk.
     ///
     /// # Errors
     /// The directory has something else, which later backups would push out; or it cannot be written.
-    pub fn begin(&self, clusters: &[ClusterId]) -> Result<LayoutWriter, BackupError> {
+    pub fn begin(&self, clusters: &[ClusterId], keep: usize) -> Result<LayoutWriter, BackupError> {
         let (descriptions, dir) = (self.dir.join(DESCRIPTIONS), self.dir.display());
         if !descriptions.exists() && !self.layout().digests()?.is_empty() {
             return Err(BackupError::Refused(format!(
@@ -134,6 +135,10 @@ impl Backups {
         }
         let writer = LayoutWriter::open(&self.dir)?;
         fs::create_dir_all(&descriptions).map_err(LayoutError::disk(&descriptions))?;
+        if earlier.len() > keep {
+            // If it fails, it does so again at the end, and is reported then.
+            let _ = self.prune(&writer, keep);
+        }
         Ok(writer)
     }
 

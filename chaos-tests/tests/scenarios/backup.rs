@@ -9,14 +9,26 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use chaos_tests::cluster::{Cluster, Plan};
+use chaos_tests::kubernetes::until;
 use chaos_tests::link::Link;
 use tokio::process::{Child, Command};
 use trow_raft::Digest;
 
-use crate::reclaim::site::Site;
+use crate::reclaim::site::{SOON, Site};
 
 fn file(dir: &Path, digest: &Digest) -> PathBuf {
     dir.join("blobs/sha256").join(digest.hex())
+}
+
+/// A cluster that has a sealed secret, the CA of its webhook.
+pub async fn with_webhooks(nodes: usize) -> Result<Site> {
+    let mut cluster = Cluster::prepare(Plan::of(nodes)).await?;
+    crate::released::review::listen(&mut cluster)?;
+    cluster.start_all().await?;
+    let site = Site { nodes: cluster.clients(), cluster };
+    until("there is a CA", SOON, async || Ok(site.ends(0, "webhook ca").await.is_ok())).await?;
+    Ok(site)
 }
 
 /// Starts a command, and returns when it has sent `bytes` and the link holds it up.

@@ -32,12 +32,12 @@ async fn one_of_three_goes_on_alone_and_the_lost_join_anew_with_their_blobs() {
 }
 
 async fn one_of_three() -> Result<()> {
-    let mut site = Site::start(Plan::of(3)).await?;
+    let mut site = crate::backup::with_webhooks(3).await?;
     let (kept, elsewhere) = (site.push("shop", "kept").await?, site.push("shop", "elsewhere").await?);
     let deleted = site.push("shop", "deleted").await?;
     site.ends(0, "delete shop:deleted").await?;
     site.cluster.settled(SOON).await?;
-    let before = site.json("cluster status").await?;
+    let (before, ca) = (site.json("cluster status").await?, site.ends(0, "webhook ca").await?);
 
     site.cluster.nodes[2].kill();
     site.says(1, "recover --lost n3", "2 of 3 voters answer, which is a majority").await?;
@@ -55,6 +55,7 @@ async fn one_of_three() -> Result<()> {
     let after = site.json("cluster status").await?;
     ensure!(after["cluster_id"] != before["cluster_id"] && members(&after).len() == 1, "{after}");
     site.pulls("shop", "kept", &kept).await?;
+    ensure!(site.ends(0, "webhook ca").await? == ca, "callers of the webhook do not trust it any more");
     let later = site.push("shop", "later").await?;
     site.says(1, "recover --lost n2 --lost n3", "nothing to recover from").await?;
 

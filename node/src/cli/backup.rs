@@ -110,8 +110,8 @@ impl Backup {
         let begun: BackupDocument = client.ask(Method::POST, "backups").await?;
         let (hold, backups) = (format!("backups/{}", begun.id), Backups::at(&self.dir));
         let copy = async {
-            let (dir, clusters) = (backups.clone(), begun.clusters.clone());
-            let writer = Arc::new(in_background(move || dir.begin(&clusters)).await?);
+            let (dir, clusters, keep) = (backups.clone(), begun.clusters.clone(), self.keep.get());
+            let writer = Arc::new(in_background(move || dir.begin(&clusters, keep)).await?);
             let copier = Copier {
                 client,
                 hold: &hold,

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use clap::Args;
 use reqwest::{Body, Method, RequestBuilder, Response, StatusCode, Url};
+use rustls::pki_types::ServerName;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
@@ -41,6 +42,13 @@ pub struct Server {
     /// Trust this CA, or exactly this certificate, for an https server, PEM [default: the system's CAs]
     #[arg(long, value_name = "FILE", env = "TROW_CA_FILE")]
     ca_file: Option<PathBuf>,
+    /// The name that the certificate of an https server must have [default: the host in --server]
+    #[arg(long, value_name = "NAME", env = "TROW_TLS_SERVER_NAME", value_parser = server_name)]
+    tls_server_name: Option<ServerName<'static>>,
+}
+
+fn server_name(text: &str) -> Result<ServerName<'static>, &'static str> {
+    ServerName::try_from(text.to_owned()).map_err(|_| "expected a host name or an address, without a port")
 }
 
 /// Runs the calls of a command to their end.
@@ -114,10 +122,15 @@ impl Server {
             .timeout(Duration::from_secs(30))
             .redirect(reqwest::redirect::Policy::none())
             .no_proxy();
-        if let Some(file) = &self.ca_file {
+        if self.ca_file.is_some() || self.tls_server_name.is_some() {
             let unusable = |why: &dyn std::fmt::Display| usage(format!("--ca-file: {why}"));
-            let named = trusted_certificates::read(file).map_err(|why| unusable(&why))?;
-            let mut tls = server_certificate::trusting_only(named).map_err(|why| unusable(&why))?;
+            let named = self.ca_file.as_deref().map(trusted_certificates::read).transpose();
+            let named = named.map_err(|why| unusable(&why))?.unwrap_or_default();
+            let tls = match self.tls_server_name.clone() {
+                Some(name) => server_certificate::expecting(name, named),
+                None => server_certificate::trusting_only(named),
+            };
+            let mut tls = tls.map_err(|why| unusable(&why))?;
             tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
             builder = builder.tls_backend_preconfigured(tls);
         }

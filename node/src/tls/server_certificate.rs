@@ -21,6 +21,8 @@ use rustls_platform_verifier::Verifier;
 struct ServerVerifier {
     named: Vec<CertificateDer<'static>>,
     by_ca: Arc<dyn ServerCertVerifier>,
+    /// The name that a certificate must have, in place of the one that was dialled.
+    name: Option<ServerName<'static>>,
 }
 
 /// A client that trusts these certificates and the CAs of this machine.
@@ -28,8 +30,7 @@ struct ServerVerifier {
 /// # Errors
 /// One of them cannot be a CA's.
 pub fn trusting_also(named: Vec<CertificateDer<'static>>) -> Result<ClientConfig, Error> {
-    let by_ca = Verifier::new_with_extra_roots(named.clone(), provider())?;
-    client(named, Arc::new(by_ca))
+    client(named.clone(), with_machine(named)?, None)
 }
 
 /// A client that trusts only these certificates.
@@ -37,10 +38,31 @@ pub fn trusting_also(named: Vec<CertificateDer<'static>>) -> Result<ClientConfig
 /// # Errors
 /// There is none, or one of them cannot be a CA's.
 pub fn trusting_only(named: Vec<CertificateDer<'static>>) -> Result<ClientConfig, Error> {
+    client(named.clone(), only(named)?, None)
+}
+
+/// A client that wants a certificate for `name`, whatever it dials. It trusts only the `named` certificates, or without any the
+/// CAs of this machine.
+///
+/// # Errors
+/// One of them cannot be a CA's.
+pub fn expecting(
+    name: ServerName<'static>,
+    named: Vec<CertificateDer<'static>>,
+) -> Result<ClientConfig, Error> {
+    let by_ca = if named.is_empty() { with_machine(Vec::new()) } else { only(named.clone()) };
+    client(named, by_ca?, Some(name))
+}
+
+fn with_machine(named: Vec<CertificateDer<'static>>) -> Result<Arc<dyn ServerCertVerifier>, Error> {
+    Ok(Arc::new(Verifier::new_with_extra_roots(named, provider())?))
+}
+
+fn only(named: Vec<CertificateDer<'static>>) -> Result<Arc<dyn ServerCertVerifier>, Error> {
     let mut roots = RootCertStore::empty();
-    named.iter().try_for_each(|certificate| roots.add(certificate.clone()))?;
+    named.into_iter().try_for_each(|certificate| roots.add(certificate))?;
     let by_ca = WebPkiServerVerifier::builder_with_provider(roots.into(), provider()).build();
-    client(named, by_ca.map_err(|error| Error::General(error.to_string()))?)
+    Ok(by_ca.map_err(|error| Error::General(error.to_string()))?)
 }
 
 fn provider() -> Arc<CryptoProvider> {
@@ -50,9 +72,10 @@ fn provider() -> Arc<CryptoProvider> {
 fn client(
     named: Vec<CertificateDer<'static>>,
     by_ca: Arc<dyn ServerCertVerifier>,
+    name: Option<ServerName<'static>>,
 ) -> Result<ClientConfig, Error> {
     let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
-    let verifier = Arc::new(ServerVerifier { named, by_ca });
+    let verifier = Arc::new(ServerVerifier { named, by_ca, name });
     Ok(config.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
 }
 
@@ -65,6 +88,7 @@ impl ServerCertVerifier for ServerVerifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        let name = self.name.as_ref().unwrap_or(name);
         if !self.named.iter().any(|named| named == certificate) {
             return self.by_ca.verify_server_cert(certificate, intermediates, name, ocsp, now);
         }

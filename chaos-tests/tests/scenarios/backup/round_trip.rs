@@ -4,13 +4,13 @@ use std::fs;
 
 use anyhow::{Result, ensure};
 use chaos_tests::binary;
-use chaos_tests::cluster::{Cluster, Plan};
+use chaos_tests::cluster::Plan;
 use chaos_tests::kubernetes::until;
 use chaos_tests::report::scenario;
 use chaos_tests::require;
 use serde_json::json;
 
-use super::file;
+use super::{file, with_webhooks};
 use crate::reclaim::site::{LIMIT, SOON, Site};
 
 const POLICY: &str = "version: 1\nmode: enforce\ndefault: deny\nallow:\n  - image: docker.io/library/*\n";
@@ -18,15 +18,6 @@ const POLICY: &str = "version: 1\nmode: enforce\ndefault: deny\nallow:\n  - imag
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_of_another_size_is_restored_with_images_policy_and_undo() {
     scenario("backup-round-trip", LIMIT, round_trip()).await;
-}
-
-async fn with_webhooks(nodes: usize) -> Result<Site> {
-    let mut cluster = Cluster::prepare(Plan::of(nodes)).await?;
-    crate::released::review::listen(&mut cluster)?;
-    cluster.start_all().await?;
-    let site = Site { nodes: cluster.clients(), cluster };
-    until("there is a CA", SOON, async || Ok(site.ends(0, "webhook ca").await.is_ok())).await?;
-    Ok(site)
 }
 
 async fn round_trip() -> Result<()> {

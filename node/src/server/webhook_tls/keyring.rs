@@ -59,7 +59,7 @@ pub(super) struct Keyring {
 
 impl Keyring {
     fn sealer(&self, view: &View) -> Result<Sealer, WebhookCaError> {
-        let id = view.cluster()?.ok_or(WebhookCaError::NoCluster)?;
+        let id = view.first_cluster()?.ok_or(WebhookCaError::NoCluster)?;
         Ok(Sealer::new(&self.cluster, id, NAME))
     }
 

@@ -105,3 +105,11 @@ fn an_authority_vouches_for_servers_and_not_for_other_authorities() {
     assert!(meet(trusting(), &below, "registry.test").is_err());
     meet(trusting_only(vec![below.der.clone()]), &below, "registry.test").unwrap();
 }
+
+#[test]
+fn a_name_that_is_expected_counts_in_place_of_the_one_that_is_dialled() {
+    let server = usual(|_| ());
+    let wanting = |name: &'static str| expecting(name.try_into().unwrap(), vec![server.der.clone()]);
+    meet(wanting("registry.test"), &server, "pod.test").unwrap();
+    meet(wanting("other.test"), &server, "registry.test").unwrap_err();
+}

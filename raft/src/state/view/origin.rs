@@ -20,6 +20,12 @@ impl View {
         self.by_cluster(meta::REPLACED)
     }
 
+    /// The first of the clusters that these nodes' secrets have been through. Unlike the cluster's id, it never changes.
+    pub fn first_cluster(&self) -> Result<Option<ClusterId>, StateError> {
+        let first = self.replaced()?.into_iter().min_by_key(|(_, last_entry)| *last_entry);
+        first.map_or_else(|| self.cluster(), |(cluster, _)| Ok(Some(cluster)))
+    }
+
     /// The cluster whose backup was restored here, and which backup.
     pub fn restored(&self) -> Result<Option<(ClusterId, BackupId)>, StateError> {
         Ok(self.by_cluster(meta::RESTORED)?.pop().map(|(cluster, backup)| (cluster, BackupId(backup))))
