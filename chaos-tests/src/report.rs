@@ -11,9 +11,9 @@ use tokio::sync::Semaphore;
 use crate::check::{Expect, Violation, check};
 use crate::history::{History, Kind, Op};
 
-/// How many scenarios run at once in a process. They wait for most of their time; three on two cores would wait for
+/// How many scenarios run at once in a process. They wait for most of their time; more on two cores would wait for
 /// each other.
-const AT_ONCE: u32 = 2;
+const AT_ONCE: u32 = 3;
 static PLACES: Semaphore = Semaphore::const_new(AT_ONCE as usize);
 
 /// Runs a scenario within `limit`, beside others. The time begins when it does.

@@ -123,8 +123,14 @@ impl Backups {
                 "{dir} is an image layout, but no backup: name a new or empty directory"
             )));
         }
-        let earlier: Vec<Backup> =
-            self.names()?.iter().map(|name| self.read(name)).collect::<Result<_, _>>()?;
+        // One that cannot be read keeps no later one from being made, and goes when its turn comes.
+        let names = self.names()?;
+        let earlier: Vec<Backup> = names.iter().filter_map(|name| self.read(name).ok()).collect();
+        if let (true, Some(Err(why))) = (earlier.is_empty(), names.last().map(|name| self.read(name))) {
+            return Err(BackupError::Refused(format!(
+                "{why}; name another directory, or remove that file if its backup may go"
+            )));
+        }
         if let Some(last) = earlier.last()
             && !earlier.iter().any(|backup| clusters.contains(&backup.description.cluster_id))
         {
@@ -133,9 +139,9 @@ impl Backups {
                 last.description.cluster_id
             )));
         }
-        let writer = LayoutWriter::open(&self.dir)?;
+        let writer = LayoutWriter::replacing_index(&self.dir)?;
         fs::create_dir_all(&descriptions).map_err(LayoutError::disk(&descriptions))?;
-        if earlier.len() > keep {
+        if names.len() > keep {
             // If it fails, it does so again at the end, and is reported then.
             let _ = self.prune(&writer, keep);
         }

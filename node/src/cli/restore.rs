@@ -20,7 +20,6 @@ use super::client::{Client, block_on};
 use super::common::Common;
 use super::failure::Failure;
 use super::new_cluster;
-use super::output::note;
 use super::spinner::spinner;
 use super::transfer::{concurrently, in_background, progress, with_outcome};
 use crate::backup::{Backup, Backups, Contents, Description};
@@ -79,6 +78,8 @@ struct Report {
     cluster_id: Option<ClusterId>,
     /// The blobs that were left out.
     damaged: Vec<Digest>,
+    /// An earlier run had ended the restore, so this one changed nothing.
+    was_restored_before: bool,
 }
 
 impl Restore {
@@ -91,7 +92,8 @@ impl Restore {
         };
         let mut report = block_on(self.restore(dir))?;
         report.backup.documents.clear();
-        self.common.print(&report, |Report { name, backup, cluster_id, damaged }| match cluster_id {
+        self.common.print(&report, |Report { name, backup, cluster_id, damaged, was_restored_before }| match cluster_id {
+            _ if *was_restored_before => format!("This cluster began with the backup {name}; nothing was changed now. `trow import` brings back images that were deleted since."),
             None => format!("The backup {name} is whole: {}.", summary(backup)),
             Some(cluster) if damaged.is_empty() => {
                 format!("The backup {name} is restored, as cluster {cluster}: {}.", summary(backup))
@@ -108,7 +110,13 @@ impl Restore {
         let Backup { name, description } =
             backups.choose(self.backup.as_deref()).map_err(|why| unchanged(why.into()))?;
         let (layout, path) = (backups.layout(), format!("restore/{}", description.id));
-        let mut report = Report { name, backup: description, cluster_id: None, damaged: Vec::new() };
+        let mut report = Report {
+            name,
+            backup: description,
+            cluster_id: None,
+            damaged: Vec::new(),
+            was_restored_before: false,
+        };
         if self.check {
             return self.whole_blobs(&layout, &mut report).await.map(|_| report);
         }
@@ -116,8 +124,7 @@ impl Restore {
         // Before the files are read, which may take hours.
         let looked = client.ask(Method::GET, &path).await.map_err(|why| unchanged(why.into()))?;
         if let RestoreDocument::Done { cluster_id } = looked {
-            note(&"this cluster was restored from this backup before; nothing was changed now");
-            return Ok(Report { cluster_id: Some(cluster_id), ..report });
+            return Ok(Report { cluster_id: Some(cluster_id), was_restored_before: true, ..report });
         }
         let blobs = self.whole_blobs(&layout, &mut report).await.map_err(&unchanged)?;
         begin(&client, &path).await.map_err(&unchanged)?;

@@ -27,6 +27,18 @@ impl LayoutWriter {
     /// # Errors
     /// It holds something else, has another writer, or cannot be written.
     pub fn open(dir: &Path) -> Result<Self, LayoutError> {
+        LayoutWriter::begin_in(dir, true)
+    }
+
+    /// The same for a writer that has no use for the index that is there, which may then be damaged.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn replacing_index(dir: &Path) -> Result<Self, LayoutError> {
+        LayoutWriter::begin_in(dir, false)
+    }
+
+    fn begin_in(dir: &Path, keeps_index: bool) -> Result<Self, LayoutError> {
         let disk = LayoutError::disk(dir);
         fs::create_dir_all(dir).map_err(&disk)?;
         let locked_dir = File::open(dir).map_err(&disk)?;
@@ -40,7 +52,8 @@ impl LayoutWriter {
         } else if !dir.join(UNFINISHED).exists() && !is_empty(dir).map_err(&disk)? {
             return Err(LayoutError::NotEmpty(dir.to_owned()));
         }
-        let earlier_entries = if dir.join(INDEX).exists() { layout.entries()? } else { Vec::new() };
+        let earlier_entries =
+            if keeps_index && dir.join(INDEX).exists() { layout.entries()? } else { Vec::new() };
         let earlier_left_out = layout.left_out()?;
         fs::create_dir_all(dir.join(UNFINISHED)).map_err(&disk)?;
         fs::create_dir_all(dir.join("blobs")).map_err(&disk)?;

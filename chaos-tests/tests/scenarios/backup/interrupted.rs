@@ -80,6 +80,7 @@ async fn damaged() -> Result<()> {
         new.json("cluster status").await?["blobs"]["durable"] == 0,
         "a refused restore changed the cluster"
     );
+    fs::write(temp.path().join("index.json"), "rot")?;
     ensure!(old.json(&format!("{backup} --verify")).await?["copied"]["blobs"] == 1);
     new.ends(0, &format!("{restore} --check")).await?;
 
