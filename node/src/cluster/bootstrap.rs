@@ -222,6 +222,8 @@ impl Candidate<'_> {
                 self.join(cluster, through, &answers, &failures).await
             }
             Decision::Commit(founders) => {
+                // If this node is denied, the others must still get so far, to be told the same.
+                self.proposal = Some(founders.clone());
                 if let Some(overseer) = self.settings.overseer.clone()
                     && self.is_denied(overseer.may_found(&founders).await, &failures).await
                 {

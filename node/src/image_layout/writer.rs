@@ -57,8 +57,11 @@ impl LayoutWriter {
         let earlier_left_out = layout.left_out()?;
         fs::create_dir_all(dir.join(UNFINISHED)).map_err(&disk)?;
         fs::create_dir_all(dir.join("blobs")).map_err(&disk)?;
-        let marker = json!({ "imageLayoutVersion": VERSION }).to_string();
-        atomic_file::write(dir, MARKER, marker.as_bytes()).map_err(&disk)?;
+        // Not written again, so that a layout on a full disk can be opened to make room.
+        if !dir.join(MARKER).exists() {
+            let marker = json!({ "imageLayoutVersion": VERSION }).to_string();
+            atomic_file::write(dir, MARKER, marker.as_bytes()).map_err(&disk)?;
+        }
         Ok(LayoutWriter { layout, locked_dir, earlier_entries, earlier_left_out })
     }
 
