@@ -29,8 +29,8 @@ use crate::member::{Member, Partition};
 /// The partitions whose owners should change, each with its new owners, preferred first. Empty when all is
 /// well.
 ///
-/// `current` is indexed by partition. `live` are the members that are up. The others keep what they own, and
-/// get nothing new as long as a live one can take it.
+/// `current` is indexed by partition, and only those in it are planned. `live` are the members that are up. The
+/// others keep what they own, and get nothing new as long as a live one can take it.
 ///
 /// To be called again whenever members, partitions (also their `ready`) or `live` have changed: a partition
 /// may have one owner more than `rf` until the new owners are ready.
@@ -46,7 +46,7 @@ pub fn plan(
     if copies == 0 {
         return Vec::new();
     }
-    let quotas = quota::quotas(&eligible, copies);
+    let quotas = quota::quotas(&eligible, copies, current.len());
     let mut board = Board::new(&eligible, &quotas, current, copies, live);
     board.fill();
     board.spread();

@@ -72,9 +72,9 @@ impl Board {
             load: 0,
         });
         let nodes: Vec<Node> = nodes.collect();
-        let partitions = (0..usize::from(PartitionId::COUNT)).map(|at| {
+        let partitions = current.iter().map(|row| {
             let mut partition = PlannedPartition::default();
-            for owner in current.get(at).map(|row| row.owners.as_slice()).unwrap_or_default() {
+            for owner in &row.owners {
                 // Owners that may own nothing any more are left out.
                 let Ok(node) = nodes.binary_search_by_key(&owner.node, |node| node.id) else { continue };
                 partition.owners.push(node);
@@ -188,7 +188,7 @@ impl Board {
     /// The partitions whose owners differ from `current`.
     pub(super) fn changes(mut self, current: &[Partition]) -> Vec<(PartitionId, Vec<NodeId>)> {
         let mut changes = Vec::new();
-        for (at, id) in PartitionId::all().enumerate() {
+        for (at, id) in PartitionId::all().take(current.len()).enumerate() {
             let partition = &mut self.partitions[at];
             partition.owners.sort_by_key(|node| std::cmp::Reverse(score(self.nodes[*node].id, at)));
             if !partition.owners.iter().any(|owner| partition.ready.contains(owner)) {
@@ -196,7 +196,7 @@ impl Board {
                 partition.owners.extend(stay.copied().collect::<Vec<_>>());
             }
             let owners: Vec<NodeId> = partition.owners.iter().map(|node| self.nodes[*node].id).collect();
-            let before = current.get(at).map(|row| row.owners.as_slice()).unwrap_or_default();
+            let before = &current[at].owners;
             let same =
                 before.len() == owners.len() && before.iter().all(|owner| owners.contains(&owner.node));
             if !same && !owners.is_empty() {
