@@ -15,6 +15,8 @@ pub mod repair;
 pub mod replica_counts;
 #[cfg(test)]
 pub mod sim;
+#[cfg(test)]
+mod simulation;
 pub mod store;
 
 mod agreed_state;

@@ -61,7 +61,7 @@ impl Note {
 
 /// The note as the state has it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Noted {
+pub struct Noted {
     /// None when there is none, or the level has risen since.
     pub(crate) note: Option<Note>,
     /// The log index of the row, which the next one has to name.

@@ -14,7 +14,7 @@ pub mod changes;
 pub mod codec;
 pub mod command;
 mod consensus;
-pub(crate) mod controller;
+pub mod controller;
 pub mod digest;
 pub mod disk;
 #[cfg(any(test, feature = "fuzzing"))]

@@ -21,12 +21,15 @@ pub mod worklist;
 
 use std::time::Duration;
 
+#[cfg(not(test))]
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use trow_raft::limits::STEP;
 use trow_raft::{Digest, News, Planted, Variant};
 
 use crate::blobs::AgreedState;
 use crate::blobs::other_nodes::OtherNodes;
+#[cfg(test)]
+use crate::blobs::simulation::clock::{Instant, sleep, sleep_until, timeout, timeout_at};
 use crate::blobs::store::{Store, blocking};
 pub use error::RemovalError;
 pub use fence::Fence;
@@ -99,7 +102,8 @@ impl Removal {
         tokio::join!(purged::run(self.store.clone(), self.state.clone(), self.fence.clone()), self.follow());
     }
 
-    async fn follow(&self) {
+    /// As [`Removal::run`], without purges.
+    pub(super) async fn follow(&self) {
         let mut applied = self.state.applied.clone();
         let mut position = self.state.changes.position();
         let (mut worklist, mut searched) = (Worklist::default(), Searched::default());

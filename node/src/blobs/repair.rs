@@ -14,6 +14,8 @@ mod limit;
 mod meter;
 mod settle;
 #[cfg(test)]
+pub(super) mod simulated;
+#[cfg(test)]
 mod tests;
 mod work;
 

@@ -51,7 +51,7 @@ pub(super) async fn index(steps: &Steps) -> Result<(), ReclaimError> {
 }
 
 /// What was unused before this state time is due. None during the first grace after the upgrade that brought reclaiming.
-pub(super) fn due_before(view: &View, settings: Settings) -> Result<Option<u64>, StateError> {
+pub(crate) fn due_before(view: &View, settings: Settings) -> Result<Option<u64>, StateError> {
     let (before, began) = (view.time()?.checked_sub(settings.kept_for()), view.indexed_at()?);
     Ok(before.filter(|before| began.is_some_and(|began| began < *before)))
 }
@@ -133,7 +133,7 @@ async fn blobs(steps: &Steps, before: u64, reclaimed: &mut Reclaimed) -> Result<
 /// Blobs with their sizes, and where more of them may be.
 type DueBlobs = (Vec<(Digest, u64)>, Option<Position>);
 
-fn due_blobs(view: &View, from: &Position, before: u64) -> Result<DueBlobs, StateError> {
+pub(crate) fn due_blobs(view: &View, from: &Position, before: u64) -> Result<DueBlobs, StateError> {
     let (page, mut due) = (view.unlinked_blobs(from)?, Vec::new());
     for blob in page.items {
         if blob.since > before {

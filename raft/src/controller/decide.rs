@@ -51,7 +51,7 @@ pub struct Observed<'a> {
     /// The highest level that the leader's own program supports. Its row may say something else.
     pub supported: u32,
     /// What the state has about the next rise of the level.
-    pub(crate) noted: &'a Noted,
+    pub noted: &'a Noted,
     /// How long after the last upgrade the level rises, in milliseconds.
     pub level_delay: u64,
     /// State time in milliseconds, with what has passed since the last tick.

@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
+#[cfg(not(test))]
 use tokio::time::timeout;
 use trow_raft::command::SYSTEM;
 use trow_raft::{Command, Outcome};
 
 use super::RemovalError;
 use crate::blobs::AgreedState;
+#[cfg(test)]
+use crate::blobs::simulation::clock::timeout;
 use crate::blobs::store::Store;
 
 /// How long it may take until an agreed fence is applied here.

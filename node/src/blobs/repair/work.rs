@@ -36,11 +36,11 @@ pub(super) struct Work {
     /// Of these, those that nobody who answers has, with the members that did not answer.
     pub(super) unanswered: BTreeMap<Digest, Vec<NodeId>>,
     /// Blobs to settle.
-    unsettled: BTreeMap<Digest, Attempt>,
+    pub(super) unsettled: BTreeMap<Digest, Attempt>,
     /// Partitions to report ready once nothing of them is missing, with the log index of their last change.
     pub(super) unready: HashMap<PartitionId, u64>,
     /// Until then none is reported.
-    report_after: Option<Instant>,
+    pub(super) report_after: Option<Instant>,
     fetching: usize,
     settling: bool,
     reporting: bool,
@@ -49,10 +49,10 @@ pub(super) struct Work {
 /// Something that is tried until it works.
 #[derive(Clone, Copy)]
 pub(super) struct Attempt {
-    tries: u32,
+    pub(super) tries: u32,
     /// How many times in a row every other member said that it does not hold the blob.
     found_nowhere: u32,
-    at: Instant,
+    pub(super) at: Instant,
     busy: bool,
     /// It was found undone while an attempt was under way, which so may not have been enough.
     found_again: bool,

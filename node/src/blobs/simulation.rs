@@ -1,0 +1,76 @@
+//! A deterministic simulation of placement, repair, reclaim and removal; see `chaos-tests/SIMULATION.md`.
+//!
+//! One seed is one cluster on one thread, in simulated time. It suffers faults while clients work, is healed, and must
+//! come to rest. Always holds: what happens depends on the seed alone.
+
+mod clients;
+pub(super) mod clock;
+mod faults;
+mod healing;
+mod leader;
+mod log;
+mod network;
+mod process;
+mod promises;
+mod referee;
+pub(super) mod scheduler;
+mod tests;
+mod trace;
+mod world;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use trow_raft::Planted;
+
+use clock::sleep;
+use trace::Trace;
+use world::{Phase, World};
+
+/// For how long there are faults and clients.
+const FAULTS: Duration = Duration::from_secs(50);
+/// How many clients work at once.
+const CLIENTS: usize = 3;
+/// How often tasks may be polled before the run counts as endless.
+const STEPS_MAX: usize = 1_000_000;
+
+/// Simulates one cluster. The trace has the first broken promise, if there is one.
+fn run(seed: u64, planted: Planted) -> Trace {
+    // In memory if possible, since opening a store syncs the whole file system.
+    let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+    // It runs no task, and only lends the thread on which stores write staged files.
+    let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
+    let _entered = runtime.enter();
+    let scheduler = scheduler::begin(seed);
+    let world = Arc::new(World::new(dir.path(), planted));
+    scheduler::spawn(None, story(world.clone()));
+    for _ in 0..STEPS_MAX {
+        if let Some(node) = scheduler::step() {
+            referee::look_at_disk(&world, node);
+        }
+        if world.phase() == Phase::Over {
+            break;
+        }
+    }
+    if world.phase() != Phase::Over {
+        world.fail(format!("there is no end after {STEPS_MAX} steps"));
+    }
+    // Processes refer to the world, which would never be freed.
+    world.machines().clear();
+    drop(scheduler);
+    world.take_trace()
+}
+
+async fn story(world: Arc<World>) {
+    faults::found(&world);
+    scheduler::spawn(None, leader::elect(world.clone()));
+    scheduler::spawn(None, faults::run(world.clone()));
+    for _ in 0..CLIENTS {
+        scheduler::spawn(None, clients::run(world.clone()));
+    }
+    sleep(FAULTS).await;
+    match healing::run(&world).await {
+        Ok(()) => world.enter(Phase::Over),
+        Err(why) => world.fail(why),
+    }
+}

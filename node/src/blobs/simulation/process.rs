@@ -1,0 +1,171 @@
+//! The process of one node: a real state and a real store, with repair and removal at work on them.
+//!
+//! A crash ends all of its tasks wherever they wait. Its files stay, and the state as of its last checkpoint.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, SystemTime};
+
+use futures::FutureExt as _;
+use tokio::sync::watch;
+use trow_raft::command::SYSTEM;
+use trow_raft::{Changes, Command, NodeId, Outcome, State, Unconfirmed, View};
+
+use super::clock::{sleep, timeout};
+use super::scheduler::{self, below, now, one_in, spawn, up_to};
+use super::trace::Event;
+use super::world::{PARTITIONS, World};
+use super::{log, network, referee};
+use crate::blobs::AgreedState;
+use crate::blobs::removal::Removal;
+use crate::blobs::repair::{Repair, simulated};
+use crate::blobs::store::Store;
+
+/// A running node. Cheap to clone.
+#[derive(Clone)]
+pub struct Process(Arc<Parts>);
+
+/// What a process has.
+pub struct Parts {
+    /// Its blobs.
+    pub store: Store,
+    /// Its state, and its way to the log.
+    pub agreed: AgreedState,
+}
+
+impl Deref for Process {
+    type Target = Parts;
+
+    fn deref(&self) -> &Parts {
+        &self.0
+    }
+}
+
+impl Process {
+    /// What it has applied.
+    pub fn view(&self) -> View {
+        (self.agreed.view)().unwrap()
+    }
+
+    /// Proposes a command. None if the outcome is not known.
+    pub async fn propose(&self, command: Command) -> Option<Outcome> {
+        (self.agreed.propose)(SYSTEM, command).await.ok().map(|applied| applied.outcome)
+    }
+}
+
+/// Starts the process on a machine that is down.
+pub fn start(world: &Arc<World>, node: NodeId) {
+    // The process before may have left staged files to be deleted by the one real thread.
+    scheduler::block_on(tokio::task::spawn_blocking(|| {})).unwrap();
+    let dir = world.dir(node);
+    // With a directory in the place of this mark the store does without its index, which has threads of its own.
+    std::fs::create_dir_all(dir.join("index.running")).unwrap();
+    let store = Store::begin(&dir, world.planted).unwrap();
+    store.finish_opening();
+    store.cached().set_complete();
+    let state = Arc::new(State::open(&dir.join("state.redb"), world.planted).unwrap());
+    let index = state.view().unwrap().applied().unwrap();
+    world.write(format_args!("n{} starts at entry {index}", node.0));
+    if index > 0 {
+        world.count(Event::RestartFromCheckpoint);
+    }
+    let applied = watch::Sender::new(index);
+    let boot = world.machines().get(&node).map_or(0, |machine| machine.boots) + 1;
+    let agreed = agreed(world, (node, boot), &state, &applied);
+    let others = network::others(world, node);
+    let removal = Removal::new(store.clone(), agreed.clone(), others.clone(), world.planted);
+    spawn(Some(node), async move { removal.follow().await });
+    spawn(Some(node), simulated::run(Repair::new(store.clone(), agreed.clone(), others, 0), PARTITIONS));
+    spawn(Some(node), follow(world.clone(), node, state, agreed.changes.clone(), applied));
+    let mut machines = world.machines();
+    let machine = machines.entry(node).or_default();
+    (machine.boots, machine.watched) = (boot, 0);
+    machine.process = Some(Process(Arc::new(Parts { store, agreed })));
+}
+
+/// Ends the process at once.
+pub fn stop(world: &World, node: NodeId) {
+    let answered = world.answers(node);
+    scheduler::kill(node);
+    if let Some(machine) = world.machines().get_mut(&node) {
+        machine.process = None;
+        if answered {
+            machine.silent_since = now();
+        }
+    }
+}
+
+fn agreed(
+    world: &Arc<World>,
+    (me, boot): (NodeId, u64),
+    state: &Arc<State>,
+    applied: &watch::Sender<u64>,
+) -> AgreedState {
+    let (proposing, here, seq) = (world.clone(), applied.subscribe(), AtomicU64::new(1));
+    let propose = move |_: &str, command| {
+        let envelope = log::envelope(me, boot, seq.fetch_add(1, Ordering::Relaxed), command);
+        let (proposed, here) = (log::propose(proposing.clone(), envelope), here.clone());
+        async move {
+            let applied = proposed.await?;
+            // As in the real handle, the outcome is given after a second even if this node is still behind.
+            has_applied(here, applied.index, Duration::from_secs(1)).await;
+            Ok(applied)
+        }
+        .boxed()
+    };
+    let (reading, here, read) = (world.clone(), applied.subscribe(), state.clone());
+    let confirmed = move || {
+        let (world, here, state) = (reading.clone(), here.clone(), read.clone());
+        async move {
+            if !world.reaches_log(me) {
+                return Err(Unconfirmed::NoQuorum { since: SystemTime::UNIX_EPOCH });
+            }
+            let last = *world.log.last.borrow();
+            let is_there = has_applied(here, last, Duration::from_secs(2)).await;
+            is_there.then(|| state.view().unwrap()).ok_or(Unconfirmed::Behind)
+        }
+        .boxed()
+    };
+    let state = state.clone();
+    AgreedState {
+        me,
+        view: Arc::new(move || state.view()),
+        confirmed: Arc::new(confirmed),
+        propose: Arc::new(propose),
+        applied: applied.subscribe(),
+        changes: Arc::default(),
+    }
+}
+
+async fn has_applied(mut applied: watch::Receiver<u64>, index: u64, within: Duration) -> bool {
+    timeout(within, applied.wait_for(|applied| *applied >= index).map(drop)).await.is_ok()
+}
+
+/// Applies the log, late and in batches of any size.
+async fn follow(
+    world: Arc<World>,
+    node: NodeId,
+    state: Arc<State>,
+    changes: Arc<Changes>,
+    applied: watch::Sender<u64>,
+) {
+    let mut last = world.log.last.subscribe();
+    loop {
+        let index = *applied.borrow();
+        last.wait_for(|last| *last > index).map(drop).await;
+        sleep(up_to(100)).await;
+        if !world.answers(node) || world.machines()[&node].stalled_until > now() {
+            sleep(up_to(1000)).await;
+            continue;
+        }
+        let entries = world.log.after(index, 1 + below(40) as usize);
+        let commands = entries.iter().flat_map(|entry| &entry.envelope).map(|envelope| &envelope.command);
+        changes.during(commands, || state.apply(&entries)).unwrap();
+        applied.send_replace(index + entries.len() as u64);
+        referee::look_at_state(&world, node, &state.view().unwrap());
+        if one_in(100) {
+            state.checkpoint().unwrap();
+        }
+    }
+}

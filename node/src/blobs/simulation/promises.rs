@@ -1,0 +1,130 @@
+//! What clients may rely on, kept apart from the state so that the state can be judged by it.
+//!
+//! A commit promises W copies. That falls by one when a holder is removed by force, and to W or the number of owners when
+//! these become fewer. It rises again once a ready partition's owners all have the blob.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use trow_raft::{Command, Digest, NodeId, RepoName, View};
+
+use super::world::GC;
+
+/// A blob or a manifest in a repository.
+type InRepo = (RepoName, Digest);
+
+/// The promises of one cluster.
+#[derive(Default)]
+pub struct Promises {
+    /// How many disks of members must have each blob that the state knows.
+    copies: BTreeMap<Digest, usize>,
+    /// Until which state time each link stays at least.
+    links: BTreeMap<InRepo, u64>,
+    /// The log index at which a client last deleted each link.
+    unlinked: BTreeMap<InRepo, u64>,
+    images: BTreeMap<InRepo, Image>,
+    /// Where clients have sent blobs. If no commit followed, only the hourly search finds them.
+    pub uploaded: BTreeSet<(NodeId, Digest)>,
+}
+
+struct Image {
+    blobs: Vec<Digest>,
+    /// The state time at which a client deleted it.
+    deleted_at: Option<u64>,
+}
+
+const GRACE: u64 = GC.grace.as_millis() as u64;
+
+impl Promises {
+    /// All manifests that were ever put.
+    pub fn images(&self) -> impl Iterator<Item = InRepo> {
+        self.images.keys().cloned()
+    }
+
+    /// How many copies of the blob are promised.
+    pub fn copies(&self, digest: &Digest) -> usize {
+        self.copies.get(digest).copied().unwrap_or_default()
+    }
+
+    /// Changes that number.
+    pub fn set_copies(&mut self, digest: Digest, change: impl FnOnce(usize) -> usize) {
+        self.copies.insert(digest, change(self.copies(&digest)));
+    }
+
+    /// A HEAD was answered from `view` without a renewal: the link stays for half a grace from then.
+    pub fn told(&mut self, repo: &RepoName, digest: Digest, view: &View) {
+        if self.unlinked.get(&(repo.clone(), digest)).is_none_or(|index| *index <= view.applied().unwrap()) {
+            self.keep(repo, digest, view.time().unwrap() + GRACE / 2);
+        }
+    }
+
+    fn keep(&mut self, repo: &RepoName, digest: Digest, until: u64) {
+        let promised = self.links.entry((repo.clone(), digest)).or_default();
+        *promised = until.max(*promised);
+    }
+
+    /// Notes what a command promises that was carried out and led to `view`.
+    pub fn note(&mut self, command: &Command, view: &View) {
+        let time = view.time().unwrap();
+        match command {
+            Command::CommitBlob { repo, digest, .. } => {
+                self.set_copies(*digest, |copies| copies.max(view.write_quorum().unwrap()));
+                self.keep(repo, *digest, time + GRACE);
+            }
+            Command::MountBlob { to, digest, .. } => self.keep(to, *digest, time + GRACE),
+            Command::WantLinks { links } => {
+                links.iter().for_each(|(repo, digest)| self.keep(repo, *digest, time + GRACE));
+            }
+            Command::DeleteLink { repo, digest } => {
+                self.links.remove(&(repo.clone(), *digest));
+                self.unlinked.insert((repo.clone(), *digest), view.applied().unwrap());
+            }
+            Command::PutManifest { repo, manifest, .. } => {
+                let image = Image { blobs: manifest.blobs.clone(), deleted_at: None };
+                self.images.insert((repo.clone(), manifest.digest), image);
+            }
+            Command::DeleteManifest { repo, digest } => self.image(repo, digest).deleted_at = Some(time),
+            Command::Restore { repo, manifests, .. } => {
+                manifests.iter().for_each(|digest| self.image(repo, digest).deleted_at = None);
+            }
+            _ => {}
+        }
+    }
+
+    fn image(&mut self, repo: &RepoName, digest: &Digest) -> &mut Image {
+        self.images.get_mut(&(repo.clone(), *digest)).expect("the state has a manifest that nobody put")
+    }
+
+    /// The blobs of the manifests that no client has deleted.
+    pub fn used(&self) -> BTreeSet<Digest> {
+        let there = self.images.values().filter(|image| image.deleted_at.is_none());
+        there.flat_map(|image| image.blobs.iter().copied()).collect()
+    }
+
+    /// Whether the state has every link and manifest that it must have, and the blobs of these.
+    pub fn check_rows(&self, view: &View) -> Result<(), String> {
+        let time = view.time().unwrap();
+        let is_known = |digest| view.blob(digest).unwrap().is_some();
+        let is_linked = |repo, digest| view.link(repo, digest).unwrap().is_some() && is_known(digest);
+        for ((repo, digest), until) in self.links.iter().filter(|(_, until)| time <= **until) {
+            if !is_linked(repo, digest) {
+                return Err(format!(
+                    "a link went within its grace: {repo} {digest}, at {time} of {until} ms"
+                ));
+            }
+        }
+        for ((repo, digest), Image { blobs, deleted_at }) in &self.images {
+            let lacking = match deleted_at {
+                None if view.manifest(repo, digest).unwrap().is_none() => Some(digest),
+                None => blobs.iter().find(|blob| !is_linked(repo, blob)),
+                Some(_) if view.deleted(repo, digest).unwrap().is_some() => {
+                    blobs.iter().find(|blob| !is_known(blob))
+                }
+                Some(at) => (time <= at + GRACE).then_some(digest),
+            };
+            if let Some(lacking) = lacking {
+                return Err(format!("an image lacks a part: {repo} {digest} has no {lacking}"));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,95 @@
+//! What happened in a run: each event as a line, and how often there was each kind.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use super::scheduler::now;
+
+macro_rules! events {
+    ($($name:ident,)*) => {
+        /// A kind of event. Each must happen in some seed of a run, or the run shows too little.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Event { $($name,)* }
+        impl Event {
+            const ALL: &[Event] = &[$(Event::$name,)*];
+        }
+    };
+}
+
+events! {
+    // Faults.
+    Crash,
+    RestartFromCheckpoint,
+    CutOff,
+    Stall,
+    LeaderElected,
+    EntryDelayed,
+    EntryRepeated,
+    OutcomeUnknown,
+    // Members and placement.
+    Joined,
+    Retired,
+    DrainEnded,
+    RemovedByForce,
+    PartitionsMoved,
+    PartitionsReady,
+    // Clients.
+    Committed,
+    StaleEvidenceRefused,
+    UploadAbandoned,
+    Mounted,
+    HeadAnswered,
+    LinkRenewed,
+    LinkDeleted,
+    ManifestPut,
+    ManifestDeleted,
+    ManifestRestored,
+    // Repair, reclaim and removal.
+    CopyMade,
+    Settled,
+    UndoGivenUp,
+    BlobReclaimed,
+    ReclaimCameTooLate,
+    Fenced,
+    SurplusCopyRemoved,
+    GarbageRemoved,
+}
+
+/// How often each kind of event happened.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Counts(BTreeMap<Event, u64>);
+
+impl Counts {
+    /// Adds those of another seed.
+    pub fn add(&mut self, other: &Counts) {
+        other.0.iter().for_each(|(event, count)| *self.0.entry(*event).or_default() += count);
+    }
+
+    /// The kinds that never happened.
+    pub fn missing(&self) -> Vec<Event> {
+        Event::ALL.iter().copied().filter(|event| !self.0.contains_key(event)).collect()
+    }
+}
+
+/// The record of one seed.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Trace {
+    /// Every log entry, state hash, fault, and file that came or went, with its time.
+    pub lines: Vec<String>,
+    /// The events by kind.
+    pub counts: Counts,
+    /// The first promise that was broken.
+    pub broken: Option<String>,
+}
+
+impl Trace {
+    /// Adds a line.
+    pub fn write(&mut self, line: impl Display) {
+        self.lines.push(format!("{:.6} {line}", now().as_secs_f64()));
+    }
+
+    /// Counts an event.
+    pub fn count(&mut self, event: Event) {
+        *self.counts.0.entry(event).or_default() += 1;
+    }
+}
