@@ -127,7 +127,8 @@ impl Observed<'_> {
 ///
 /// Voters come before placement, because a missing voter reduces availability at once.
 pub fn decide(seen: &Observed<'_>) -> Option<Step> {
-    finish_swap(seen)
+    leader_returns(seen)
+        .or_else(|| finish_swap(seen))
         .or_else(|| activate(seen))
         .or_else(|| promote(seen))
         .or_else(|| begin_swap(seen))
@@ -135,6 +136,13 @@ pub fn decide(seen: &Observed<'_>) -> Option<Step> {
         .or_else(|| leave(seen))
         .or_else(|| level::raise(seen))
         .or_else(|| place(seen))
+}
+
+/// A retired voter that came back may be elected, and then becomes active before all else. A swap for it would
+/// never end: the leader keeps its vote, so another voter would lose and get its own in turn.
+fn leader_returns(seen: &Observed<'_>) -> Option<Step> {
+    let me = seen.in_state(MemberState::Retired).find(|member| member.id == seen.me)?;
+    Step::state(Command::SetMemberState { node: me.id, state: MemberState::Active })
 }
 
 /// Completes a swap that is half done: the voter that should go becomes a learner.

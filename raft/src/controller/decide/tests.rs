@@ -124,6 +124,16 @@ fn the_sixth_member_stays_a_learner() {
 }
 
 #[test]
+fn a_retired_leader_becomes_active_instead_of_swapping_votes_for_ever() {
+    // With four members a swap seems half done; with six, one seems due.
+    for members in [4, 6] {
+        let mut world = world(members);
+        world.set(1, MemberState::Retired);
+        assert_eq!(world.next().unwrap(), Step { command: becomes(1, MemberState::Active), voters: None });
+    }
+}
+
+#[test]
 fn silence_below_the_grace_changes_nothing_about_membership() {
     let mut world = world(3);
     world.silent(3, GRACE - Duration::from_secs(1));
