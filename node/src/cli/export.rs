@@ -2,6 +2,7 @@
 //!
 //! All names are resolved before anything is written. The registry is only read.
 
+mod check;
 mod discover;
 mod download;
 mod list;
@@ -17,7 +18,7 @@ use super::client::registry::Login;
 use super::failure::Failure;
 use super::output::Output;
 use super::transfer::{report, with_outcome};
-use crate::image_layout::{BlobList, LayoutWriter};
+use crate::image_layout::{BlobList, LayoutError, LayoutWriter};
 use selection::{Selection, Selector};
 
 const EXAMPLES: &str = "\
@@ -68,11 +69,26 @@ impl Export {
             if let Some(file) = &self.list {
                 return report::print(self.output, &found, list::write(&registry, &found, file).await?);
             }
-            selection.check_complete(&found).map_err(with_outcome("Nothing was written."))?;
-            let writer = LayoutWriter::open(&self.to.expect("the parser requires --to or --list"))?;
+            let dir = self.to.expect("the parser requires --to or --list");
+            let opened = async {
+                selection.check_complete(&found)?;
+                check::can_be_finished(&registry, &found, &without, &dir).await?;
+                LayoutWriter::open(&dir).map_err(with_remedy)
+            };
+            let writer = opened.await.map_err(with_outcome("Nothing was written."))?;
             let written = write::layout(&registry, writer, &selection, &found, &without).await;
             let outcome = "The layout is unfinished. Run the export again, and it goes on.";
             report::print(self.output, &found, written.map_err(with_outcome(outcome))?)
         })
+    }
+}
+
+/// A damaged blob is replaced. But what a damaged index has named cannot be known, so the user must give it up.
+fn with_remedy(error: LayoutError) -> Failure {
+    match error {
+        LayoutError::Invalid(ref file, _) if !file.ends_with("oci-layout") => Failure::Failed(format!(
+            "{error}; name another directory, or delete this file and export everything again that the layout is to have"
+        )),
+        error => error.into(),
     }
 }

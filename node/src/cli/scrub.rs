@@ -64,18 +64,21 @@ async fn follow(client: &Client, bar: &ProgressBar) -> Result<Report, Failure> {
         let why = "this node belongs to no cluster yet: `trow cluster status` says what it waits for";
         return Err(Failure::Unanswered(why.to_owned()));
     }
+    let mut lost = begun.lost;
     let mut members: Vec<Followed> = begun.members.into_iter().map(Followed::new).collect();
     loop {
         let done = members.iter().filter(|member| member.is_done()).count();
         if done == members.len() {
-            return Ok(Report::of(members.into_iter().map(|member| member.report).collect()));
+            return Ok(Report::of(members.into_iter().map(|member| member.report).collect(), lost));
         }
         let passes = || members.iter().filter_map(|member| member.report.pass.as_ref());
         bar.set_length(passes().map(|pass| pass.total_bytes.max(pass.bytes)).sum());
         bar.set_position(passes().map(|pass| pass.bytes).sum());
-        bar.set_message(format!("{done} of {} nodes done", members.len()));
+        let metadata = if passes().any(|pass| pass.state.is_none()) { ", checking metadata" } else { "" };
+        bar.set_message(format!("{done} of {} nodes done{metadata}", members.len()));
         tokio::time::sleep(POLL).await;
         let now: ScrubDocument = client.ask(Method::GET, "scrub").await?;
+        lost = now.lost;
         members.iter_mut().filter(|member| !member.is_done()).for_each(|member| member.hear(&now));
     }
 }

@@ -11,6 +11,8 @@ use crate::image_layout::LayoutError;
 
 /// How many requests or files are worked on at once.
 const AT_ONCE: usize = 4;
+/// How many problems are named.
+const NAMED_MAX: usize = 20;
 
 /// Does `work` for a few items at a time, until the first failure. The results come in any order.
 pub async fn concurrently<I, T>(
@@ -23,6 +25,16 @@ pub async fn concurrently<I, T>(
 /// Does long work on a disk without holding up the connections.
 pub async fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     tokio::task::spawn_blocking(work).await.expect("a panic ends the process")
+}
+
+/// Fails with the first of the `problems`, if there are any.
+pub fn refuse(mut problems: Vec<String>) -> Result<(), Failure> {
+    problems.sort();
+    if problems.len() > NAMED_MAX {
+        let more = problems.split_off(NAMED_MAX).len();
+        problems.push(format!("and {more} more"));
+    }
+    if problems.is_empty() { Ok(()) } else { Err(Failure::Failed(problems.join("\n"))) }
 }
 
 /// Adds to a failure in which state it leaves things.

@@ -26,6 +26,9 @@ const ANSWER: Duration = Duration::from_secs(5);
 pub struct ScrubDocument {
     /// All members, by name.
     pub members: Vec<MemberPasses>,
+    /// Blobs that no member has. A pass does not come across those that were lost before it.
+    #[serde(default)]
+    pub lost: u64,
 }
 
 /// What one member answered.
@@ -50,10 +53,11 @@ pub fn ask_members(scrub: Scrub, peers: PeerBlobs) -> AskMembers {
     Arc::new(move |method| {
         let (scrub, peers) = (scrub.clone(), peers.clone());
         Box::pin(async move {
-            let mut members = (scrub.blobs.agreed.view)()?.members()?;
+            let view = &scrub.blobs.agreed.view;
+            let mut members = view()?.members()?;
             members.sort_by(|a, b| a.name.cmp(&b.name));
             let asked = members.into_iter().map(|member| ask(&scrub, &peers, member, method.clone()));
-            Ok(ScrubDocument { members: join_all(asked).await })
+            Ok(ScrubDocument { members: join_all(asked).await, lost: view()?.lost_count()? })
         })
     })
 }

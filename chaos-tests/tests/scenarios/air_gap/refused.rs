@@ -3,6 +3,7 @@
 use std::fs;
 
 use anyhow::ensure;
+use chaos_tests::fault::{Damage, damage};
 use chaos_tests::image::Image;
 use chaos_tests::ports::Ports;
 
@@ -12,6 +13,7 @@ use super::sites::with_two_sites;
 async fn bad_input_is_refused_before_anything_changes() {
     with_two_sites("air gap, refused", async |outside, inside| {
         let (first, last) = (Image::random(&[1000]), Image::random(&[1000]));
+        outside.refuses("export --all --to stick", 1, "no tag in any repository").await?;
         outside.push(&first, "a", "v1").await?;
         outside.push(&last, "z", "v1").await?;
         outside.refuses("export a z:v2 --to stick", 1, "has no z:v2").await?;
@@ -33,6 +35,24 @@ async fn bad_input_is_refused_before_anything_changes() {
             // Mends the file.
             outside.trow("export a z --to stick").await?;
         }
+        fs::write(outside.dir.join("stick/index.json"), "{")?;
+        inside.refuses("import stick", 1, "index.json is not valid").await?;
+        outside.refuses("export a z --to stick", 1, "delete this file").await?;
+        fs::remove_file(outside.dir.join("stick/index.json"))?;
+        outside.trow("export a z --to stick").await?;
+
+        // The only copy of a layer rots. The layout stays as it is, and is imported below.
+        let rotten = Image::random(&[1000]);
+        outside.push(&rotten, "rots", "v1").await?;
+        let hex = rotten.blobs[1].0.hex();
+        damage(
+            &outside.cluster.nodes[0].data_dir.join("blobs/sha256").join(&hex[..2]).join(&hex),
+            Damage::Flip(9),
+        )?;
+        outside.refuses("scrub", 1, "no member has any more").await?;
+        outside.refuses("scrub", 1, "1 blob was lost before").await?;
+        outside.refuses("export rots --to stick", 1, &format!("rots:v1 has the blob sha256:{hex}")).await?;
+
         outside.trow("export z --list wrong-side.txt").await?;
         outside.trow("export a z --without wrong-side.txt --to thin").await?;
         inside.refuses("import thin", 1, "this registry lacks it").await?;

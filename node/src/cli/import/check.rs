@@ -7,11 +7,8 @@ use trow_raft::RepoName;
 use crate::cli::client::registry::Registry;
 use crate::cli::failure::Failure;
 use crate::cli::transfer::contents::Repositories;
-use crate::cli::transfer::{concurrently, in_background, progress};
+use crate::cli::transfer::{concurrently, in_background, progress, refuse};
 use crate::image_layout::{Blob, Layout, LayoutError};
-
-/// How many problems are named.
-const NAMED_MAX: usize = 20;
 
 /// Reads every blob. It goes on after a wrong one, so that one more trip across the gap is enough.
 pub async fn blobs(registry: &Registry, layout: &Layout, plan: &Repositories) -> Result<(), Failure> {
@@ -48,13 +45,4 @@ pub async fn blobs(registry: &Registry, layout: &Layout, plan: &Repositories) ->
         }))
     });
     refuse(problems.await?.into_iter().flatten().collect())
-}
-
-fn refuse(mut problems: Vec<String>) -> Result<(), Failure> {
-    problems.sort();
-    if problems.len() > NAMED_MAX {
-        let more = problems.split_off(NAMED_MAX).len();
-        problems.push(format!("and {more} more"));
-    }
-    if problems.is_empty() { Ok(()) } else { Err(Failure::Failed(problems.join("\n"))) }
 }

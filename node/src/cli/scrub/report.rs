@@ -1,5 +1,6 @@
 //! What `trow scrub` prints at its end.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::Serialize;
@@ -27,8 +28,19 @@ pub(super) struct MemberReport {
 }
 
 impl Report {
-    pub(super) fn of(members: Vec<MemberReport>) -> Report {
-        Report { problems: members.iter().flat_map(problems).collect(), members }
+    /// `lost` is how many blobs the cluster has lost in all.
+    pub(super) fn of(members: Vec<MemberReport>, lost: u64) -> Report {
+        let mut problems: Vec<String> = members.iter().flat_map(problems).collect();
+        let damage = members.iter().flat_map(|member| &member.pass).flat_map(|pass| &pass.damage);
+        let named: BTreeSet<_> =
+            damage.filter(|one| one.outcome == Outcome::Lost).map(|one| one.digest).collect();
+        let before = lost.saturating_sub(named.len() as u64);
+        if before > 0 {
+            let (blobs, were) = (counted(before, "blob"), if before == 1 { "was" } else { "were" });
+            problems
+                .push(format!("{blobs} {were} lost before this pass: `trow cluster status` says what to do"));
+        }
+        Report { problems, members }
     }
 }
 
@@ -115,7 +127,7 @@ mod tests {
     use super::*;
 
     fn of(pass: Option<Pass>) -> Report {
-        Report::of(vec![MemberReport { id: String::new(), name: "n1".into(), too_old: false, pass }])
+        Report::of(vec![MemberReport { id: String::new(), name: "n1".into(), too_old: false, pass }], 0)
     }
 
     #[test]
