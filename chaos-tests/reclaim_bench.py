@@ -87,7 +87,7 @@ def under_load(name: str, addresses: list[str], kept: list[str], work: Callable[
             client.result()
     p99 = [sorted(times)[len(times) * 99 // 100] for times in (pulls, pushes)]
     print(f"{name:7} {time.monotonic() - began:5.0f} s  p99 of {len(pulls)} pulls {p99[0] * 1e3:.1f} ms, "
-          f"of {len(pushes)} pushes {p99[1] * 1e3:.1f} ms", flush=True)
+          f"of {len(pushes)} pushes {p99[1] * 1e3:.1f} ms; longest {max(pulls + pushes) * 1e3:.0f} ms", flush=True)
     return p99
 
 

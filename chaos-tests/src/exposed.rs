@@ -76,6 +76,7 @@ const ROUTES: Values = OneOf(&[
 const VERDICTS: Values = OneOf(&["allow", "deny", "warn", "audit"]);
 const METHODS: Values = OneOf(&["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "other"]);
 const WAYS: Values = OneOf(&["in", "out"]);
+const FATES: Values = OneOf(&["due", "undo", "waiting", "shared"]);
 const OUTCOMES: Values = OneOf(&["done", "refused", "too_large", "busy", "no_leader", "unknown"]);
 
 /// All of them, by what they are about.
@@ -121,6 +122,12 @@ pub const METRICS: &[Metric] = &[
     metric("counter", "trow_scrub_bytes", &[], Here),
     metric("gauge", "trow_scrub_ended_timestamp_seconds", &[], Here),
     metric("gauge", "trow_scrub_state_wrong", &[], Elsewhere),
+    metric("counter", "trow_gc_reclaimed_blobs", &[], Here),
+    metric("counter", "trow_gc_reclaimed_bytes", &[], Here),
+    metric("gauge", "trow_gc_unused_blobs", &[("fate", FATES)], Here),
+    metric("gauge", "trow_gc_unused_bytes", &[("fate", FATES)], Here),
+    metric("gauge", "trow_disk_inodes", &[("kind", OneOf(&["total", "free"]))], Elsewhere),
+    metric("gauge", "trow_disk_slow", &[], Elsewhere),
     metric("gauge", "trow_repair_queue_blobs", &[], Here),
     metric("counter", "trow_repair_fetches", &[("result", OneOf(&["done", "failed"]))], Here),
     metric("counter", "trow_repair_bytes", &[], Here),

@@ -7,6 +7,7 @@
 //! - `repair`, `removal` and `replica_counts`: copies that are missing, that nobody needs, and how many there
 //!   are of both.
 //! - `store`: the files of this node. `peers` and `serve_peers`: what nodes ask each other about blobs.
+//! - `slow_disks`: which members are asked last, because their disks are slow.
 
 pub mod other_nodes;
 pub mod peers;
@@ -15,6 +16,7 @@ pub mod repair;
 pub mod replica_counts;
 #[cfg(test)]
 pub mod sim;
+pub mod slow_disks;
 pub mod store;
 
 mod agreed_state;

@@ -3,6 +3,7 @@
 //! All of it goes through the log in small steps, and apply checks each item again, so pushes and pulls go on. Only rows go
 //! here; each node removes its own files, see `blobs/removal.rs`.
 
+mod meter;
 pub mod report;
 pub mod retention;
 pub mod running;
@@ -16,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use trow_raft::Metadata;
 use trow_raft::command::RECLAIM_LEVEL;
 
+pub use meter::Meter;
 use running::ListWorkloads;
 use steps::{ReclaimError, Steps};
 use unused::Reclaimed;
@@ -50,16 +52,17 @@ impl Settings {
 }
 
 /// Does the leader's part while this node leads. Never returns.
-pub async fn run(metadata: Metadata, settings: Settings, workloads: Option<ListWorkloads>) {
-    let (steps, workloads) = (&Steps::by_system(&metadata), workloads.as_ref());
+pub async fn run(metadata: Metadata, settings: Settings, meter: Meter, workloads: Option<ListWorkloads>) {
+    let (steps, meter, workloads) = (&Steps::by_system(&metadata), &meter, workloads.as_ref());
     tokio::join!(
+        meter.count_unused(&metadata, settings),
         while_leading(&metadata, "index unused blobs", LOOK, || unused::index(steps)),
         while_leading(&metadata, "note what runs", RUNNING, || running::update(steps, workloads)),
         while_leading(&metadata, "apply retention", settings.interval, || retention::run(
             steps, settings, workloads
         )),
         while_leading(&metadata, "reclaim", settings.interval, || async move {
-            let Reclaimed { blobs, bytes, .. } = unused::reclaim(steps, settings, None).await?;
+            let Reclaimed { blobs, bytes, .. } = unused::reclaim(steps, settings, meter, None).await?;
             if blobs > 0 {
                 tracing::info!(blobs, bytes, "reclaimed blobs that nothing refers to");
             }

@@ -108,7 +108,8 @@ async fn run_once(
     health.readiness.count_with(ready::missing_blobs(&cluster.metadata, upkeep.repair.meter()));
     let check = startup.check(&cluster.metadata, &content.registries);
     let state_scrub = content.scrub.state.clone();
-    let check = move || state_scrub.refusal().or_else(&check);
+    let (disks, id) = (content.disks.clone(), disk.identity.id());
+    let check = move || state_scrub.refusal().or_else(|| disks.refusal(id)).or_else(&check);
     health.readiness.check_with(kubernetes::with_its_reason(kubernetes, check));
     let webhook = webhook.map(|webhook| {
         let prefixes = api.prefixes.clone();
@@ -135,7 +136,12 @@ async fn run_once(
     let membership = cluster.bootstrap(config, &disk, startup.newcomer, kubernetes, planted);
     upkeep.start(&cluster, &content, &mut tasks);
     let workloads = kubernetes::workloads(config, kubernetes, &cluster.metadata, &mut tasks);
-    tasks.spawn(reclaim::run(cluster.metadata.clone(), content.reclaim, workloads));
+    tasks.spawn(reclaim::run(
+        cluster.metadata.clone(),
+        content.reclaim,
+        content.reclaim_meter.clone(),
+        workloads,
+    ));
     if let Some(kubernetes) = kubernetes {
         let webhook = (trust, startup.webhook_open);
         kubernetes::start(config, kubernetes, &cluster, &content, webhook, &mut tasks)?;

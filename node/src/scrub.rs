@@ -14,14 +14,12 @@ pub mod state;
 mod tests;
 
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus_client::registry::Registry;
 use tokio::time::{Instant, timeout};
 
 use crate::blobs::AgreedState;
-use crate::blobs::repair::Limit;
 use crate::blobs::store::Store;
 use crate::cluster::peers::PeerScrub;
 use blobs::BlobScrub;
@@ -39,7 +37,7 @@ const LOOK: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(
 pub struct ScrubSettings {
     /// From the beginning of one pass to that of the next; zero for passes on demand only.
     pub interval: Duration,
-    /// The most bytes of blobs that are read in a second; 0 for no limit.
+    /// The most bytes that are read in a second; 0 for no limit.
     pub rate: u64,
 }
 
@@ -71,7 +69,7 @@ impl Scrub {
         state: StateScrub,
     ) -> Scrub {
         let record = Record::open(dir);
-        let limit = Arc::new(Limit::new(settings.rate));
+        let limit = state.limit.clone();
         Scrub { settings, blobs: BlobScrub { store, agreed, limit, record: record.clone() }, record, state }
     }
 
@@ -142,7 +140,11 @@ impl Scrub {
 
     /// Adds the metrics to `registry`, which has no prefix of its own.
     pub fn register(&self, registry: &mut Registry) {
-        registry.register("trow_scrub_bytes", "Bytes of blobs that the scrub read", self.blobs.limit.taken());
+        registry.register(
+            "trow_scrub_bytes",
+            "Bytes of blobs and metadata that the scrub read",
+            self.blobs.limit.taken(),
+        );
         registry.register_collector(Box::new(meter::Meter(self.clone())));
     }
 }

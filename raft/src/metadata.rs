@@ -15,6 +15,7 @@ mod bootstrap;
 mod caught_up;
 mod complaints;
 mod error;
+mod forget;
 mod gate;
 mod handover;
 mod join;
@@ -60,6 +61,7 @@ use crate::command::{Applied, Command};
 use crate::consensus::Raft;
 use crate::consensus::log_store::LogStore;
 use crate::consensus::machine::Machine;
+use crate::disk::write_times::WriteTimes;
 use crate::id::{ClusterId, NodeId};
 use crate::member::Member;
 use crate::proto::raft::raft_server::RaftServer;
@@ -284,6 +286,17 @@ impl Metadata {
     /// Figures for the metrics endpoint.
     pub fn metrics(&self) -> Metrics {
         Metrics::read(&self.0.raft, &self.0.log, &self.0.machine)
+    }
+
+    /// How long the writes of the log take. All members write the same log, so their disks can be compared by that.
+    pub fn log_write_times(&self) -> WriteTimes {
+        self.0.log.write_times()
+    }
+
+    /// Writes to the log's file without adding an entry, so that there is a time of this moment.
+    pub async fn touch_log(&self) {
+        // It fails only when the node ends.
+        let _ = self.0.log.flush().await;
     }
 
     /// Adds the counters to `registry`, which has no prefix of its own.

@@ -88,6 +88,11 @@ impl<K: Eq + Hash, V: Clone, W: Weighter<K, V> + Clone> MemoryCache<K, V, W> {
         self.inner.cache.remove(key);
     }
 
+    /// Removes the values that are not `good`.
+    pub fn retain(&self, good: impl Fn(&V) -> bool) {
+        self.inner.cache.retain(|_, value| good(value));
+    }
+
     /// The counters.
     pub fn stats(&self) -> CacheStats {
         CacheStats {

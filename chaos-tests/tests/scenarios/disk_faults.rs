@@ -1,4 +1,6 @@
-//! Disks that run out of inodes, turn read-only, or finish no write.
+//! Disks that run out of inodes, turn read-only, or finish no write; and those that are slow.
+
+mod slow;
 
 use std::fs;
 use std::io::ErrorKind;
@@ -7,10 +9,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use chaos_tests::audit;
-use chaos_tests::client::Client;
+use chaos_tests::client::{Client, http, location};
 use chaos_tests::cluster::Cluster;
+use chaos_tests::content::Content;
 use chaos_tests::image::{Image, MANIFEST};
+use chaos_tests::kubernetes::until;
 use chaos_tests::load::Acked;
+use chaos_tests::metrics;
+use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
 use chaos_tests::require;
 
@@ -44,6 +50,8 @@ async fn no_inodes() -> Result<()> {
             ensure!(status == 201, "with {leave} inodes a new tag is answered {status}");
         }
         audit::everything(&nodes, &acked).await.context("reads without inodes")?;
+        status_says(&cluster, 0, "inodes left").await?;
+        ensure!(metrics::read(&cluster.nodes[1], "trow_disk_inodes", &["kind=\"free\""]).await? < 128.0);
         if leave > 0 {
             cluster.nodes[0].kill();
             cluster.nodes[0].start()?;
@@ -95,18 +103,52 @@ async fn stalled() -> Result<()> {
     let (nodes, mut acked) = (cluster.clients(), Vec::new());
     for (role, after_leader) in [("a follower", 1), ("the leader", 0)] {
         let slow = (cluster.leader(WAIT).await? + after_leader) % 3;
-        let others = [nodes[(slow + 1) % 3].clone(), nodes[(slow + 2) % 3].clone()];
+        let other = (slow + 1) % 3;
+        let others = [nodes[other].clone(), nodes[(slow + 2) % 3].clone()];
+        let open = mirrored_on(&cluster.nodes[slow], &others[0]).await?;
         let stalled = disks[slow].stall(&room)?;
-        for node in others.iter().cycle().take(4) {
-            let began = Instant::now();
+
+        let rest = Content::random(100_000);
+        let ended = others[0].finish_upload(&open, rest, &rest.digest()).await?;
+        ensure!(ended.status == 201, "an upload whose mirror is {role} is answered {ended}");
+        acked.push(Acked::Blob(REPO.to_owned(), rest.digest()));
+        let holders = cluster.nodes.iter().filter(|node| node.held().contains(&rest.digest().hex()));
+        ensure!(holders.count() == 2, "it was acknowledged without its second copy");
+
+        status_says(&cluster, other, &format!("the disk of {} has stalled", cluster.nodes[slow].name))
+            .await?;
+        let ready = http(WAIT).get(format!("http://{}/readyz", cluster.nodes[slow].ops)).send().await?;
+        ensure!(ready.status() == 503 && ready.text().await?.contains("disk"), "{role} is ready");
+        for node in &others {
             push_until_taken(node, &mut acked).await.context(role)?;
-            eprintln!("the disk of {role} stalls: a push took {:.2?}", began.elapsed());
         }
         audit::everything(&others, &acked).await.context(role)?;
         drop(stalled);
+        let is_slow = async || metrics::read(&cluster.nodes[slow], "trow_disk_slow", &[]).await;
+        until("the disk is no longer slow", WAIT, async || Ok(is_slow().await? == 0.0)).await?;
         cluster.settled(WAIT).await?;
     }
     has_everything(cluster, &acked).await
+}
+
+/// The location of a new upload through `home` that `mirror` has staged.
+async fn mirrored_on(mirror: &Node, home: &Client) -> Result<String> {
+    let mirrored = async || metrics::read(mirror, "trow_uploads", &["role=\"mirror\""]).await;
+    for _ in 0..100 {
+        let (before, begun) = (mirrored().await?, home.start_upload(REPO).await?);
+        if let Some(open) = location(&begun)
+            && mirrored().await? > before
+        {
+            return Ok(open);
+        }
+    }
+    bail!("{} is never chosen as a mirror", mirror.name)
+}
+
+/// Waits until `trow cluster status` through a node has these words.
+async fn status_says(cluster: &Cluster, node: usize, words: &str) -> Result<()> {
+    let status = async || cluster.admin.run(&cluster.nodes[node].client, &["cluster", "status"]).await;
+    until(words, WAIT, async || Ok(status().await?.1.contains(words))).await.map(drop)
 }
 
 /// Makes empty files in `dir` until `leave` inodes are free.

@@ -37,7 +37,11 @@ impl Members {
 /// How long each peer has been silent; `None` when it was never heard.
 pub type Silence<'a> = &'a dyn Fn(NodeId) -> Option<Duration>;
 
-fn is_healthy(silence: Silence<'_>, node: NodeId) -> bool {
+/// Whether a node's disk is to be spared.
+pub type IsSlow<'a> = &'a dyn Fn(NodeId) -> bool;
+
+/// Whether the peer was heard of lately.
+pub fn is_healthy(silence: Silence<'_>, node: NodeId) -> bool {
     silence(node).is_some_and(|quiet| quiet < HEALTHY)
 }
 
@@ -68,17 +72,24 @@ pub fn to_read(
     healthy
 }
 
-/// The order in which members are asked to hold a copy of a new blob. Those in `taken` were asked before.
+/// Moves the nodes with slow disks behind the other healthy ones.
+pub fn slow_last(order: &mut [NodeId], silence: Silence<'_>, is_slow: IsSlow<'_>) {
+    order.sort_by_cached_key(|node| (!is_healthy(silence, *node), is_slow(*node)));
+}
+
+/// The order in which members are asked to hold a copy of a new blob, besides those in `taken`.
 ///
 /// Only members whose word counts as evidence are asked. Healthy ones in a zone that none of `taken` is in
 /// come first, so that the copies of a write quorum span two zones when two are up; then other healthy ones,
-/// then those not heard of lately. Among equals, `preferred` (the blob's owners, once the digest is known)
-/// come first, and then the number `random` decides, so that the load spreads.
+/// then those not heard of lately. Among equals, slow disks come last: a second zone is worth more than speed.
+/// Then `preferred` (the blob's owners, once the digest is known) come first, and then
+/// the number `random` decides, so that the load spreads.
 pub fn to_hold(
     taken: &[NodeId],
     preferred: &[NodeId],
     members: &Members,
     silence: Silence<'_>,
+    is_slow: IsSlow<'_>,
     random: u64,
 ) -> Vec<NodeId> {
     let zone_of =
@@ -86,11 +97,12 @@ pub fn to_hold(
     let zones: BTreeSet<&str> = taken.iter().filter_map(zone_of).collect();
     let mut order: Vec<&Member> =
         members.all.iter().filter(|m| members.counted.contains(&m.id) && !taken.contains(&m.id)).collect();
-    order.sort_by_key(|member| {
+    order.sort_by_cached_key(|member| {
         let same_zone = !member.zone.is_empty() && zones.contains(member.zone.as_str());
         (
             !is_healthy(silence, member.id),
             same_zone,
+            is_slow(member.id),
             member.state != MemberState::Active,
             !preferred.contains(&member.id),
             mix(member.id.0 ^ random),
@@ -154,11 +166,27 @@ mod tests {
         let members = (1u64..).zip(zones).map(|(id, zone)| member(id, zone, MemberState::Active));
         let members = Members::at(members.collect(), LEVEL);
         for lot in 0..50 {
-            let order = |dead| ids(&to_hold(&[NodeId(1)], &[], &members, &silent(dead), lot));
+            let order = |dead| ids(&to_hold(&[NodeId(1)], &[], &members, &silent(dead), &|_| false, lot));
             assert!(order(&[])[0] >= 3, "the first mirror is in the other zone");
             assert_eq!(order(&[3, 4])[0], 2, "when that zone is down, any healthy member");
             assert_eq!(order(&[]).len(), 3, "all others remain candidates");
         }
+    }
+
+    #[test]
+    fn a_slow_disk_comes_last_unless_it_is_the_only_one_in_another_zone_or_alive() {
+        let order = |zones: [&str; 3], dead| {
+            let members = (1u64..).zip(zones).map(|(id, zone)| member(id, zone, MemberState::Active));
+            let (members, slow) = (Members::at(members.collect(), LEVEL), NodeId(3));
+            ids(&to_hold(&[NodeId(1)], &[slow], &members, &silent(dead), &|node| node == slow, 0))
+        };
+        assert_eq!(order(["", "", ""], &[]), [2, 3]);
+        assert_eq!(order(["a", "b", "c"], &[]), [2, 3]);
+        assert_eq!(order(["a", "a", "b"], &[]), [3, 2]);
+        assert_eq!(order(["", "", ""], &[2]), [3, 2]);
+        let mut readers = [1, 2, 3, 4].map(NodeId);
+        slow_last(&mut readers, &silent(&[4]), &|node| node.0 == 1);
+        assert_eq!(ids(&readers), [2, 3, 1, 4]);
     }
 
     #[test]
@@ -173,7 +201,7 @@ mod tests {
         let leaving_counted = Members::at(members.to_vec(), 3);
         let members = Members::at(members.to_vec(), LEVEL);
         for lot in 0..20 {
-            let order = |members| ids(&to_hold(&[NodeId(1)], &[], members, &silent(&[5]), lot));
+            let order = |members| ids(&to_hold(&[NodeId(1)], &[], members, &silent(&[5]), &|_| false, lot));
             assert_eq!(order(&members), [4, 5]);
             assert_eq!(order(&leaving_counted), [4, 3, 5], "below the level that changed it");
         }
@@ -183,8 +211,9 @@ mod tests {
     fn the_load_of_holding_spreads_and_owners_are_preferred() {
         let members = (1..=5).map(|id| member(id, "", MemberState::Active)).collect();
         let members = Members::at(members, LEVEL);
-        let first =
-            |preferred: &[NodeId], lot| to_hold(&[NodeId(1)], preferred, &members, &silent(&[]), lot)[0].0;
+        let first = |preferred: &[NodeId], lot| {
+            to_hold(&[NodeId(1)], preferred, &members, &silent(&[]), &|_| false, lot)[0].0
+        };
         let firsts: BTreeSet<u64> = (0..100).map(|lot| first(&[], lot * 7919)).collect();
         assert_eq!(firsts, BTreeSet::from([2, 3, 4, 5]));
         for lot in 0..50 {

@@ -1,7 +1,7 @@
 //! Reading a blob of the cluster through this node, wherever its bytes are.
 //!
-//! The copy on this disk comes first, then other nodes in the order of [`candidates::to_read`]. What others
-//! send is not kept on this disk; small blobs are read whole and stay in memory for the next reader.
+//! The copy on this disk comes first, then other nodes in the order of [`candidates::to_read`]; slow disks
+//! come last, also this one. What others send is not kept on this disk; small blobs are read whole and stay in memory for the next reader.
 
 pub mod resuming;
 
@@ -165,8 +165,13 @@ impl Holders {
         let view = (self.agreed.view)()?;
         let away = view.blob(&self.digest)?.map(|blob| blob.away).unwrap_or_default();
         let partition = view.partition(self.digest.partition())?;
-        let silence = |node| self.peers.silence(node);
+        let silence = |node| if node == self.me { Some(Duration::ZERO) } else { self.peers.silence(node) };
         let peers = candidates::to_read(self.me, &partition, &away, &view.members()?, &silence);
-        Ok(std::iter::once(self.me).chain(peers).collect())
+        let mut order: Vec<NodeId> = std::iter::once(self.me).chain(peers).collect();
+        // A copy on this disk saves the network, so it takes more to pass it over.
+        let disks = self.peers.disks();
+        let is_slow = |node| if node == self.me { disks.is_slow(node) } else { disks.is_behind(node) };
+        candidates::slow_last(&mut order, &silence, &is_slow);
+        Ok(order)
     }
 }

@@ -30,6 +30,7 @@ use crate::blobs::other_nodes::OtherNodes;
 use crate::blobs::store::{Store, blocking};
 pub use error::RemovalError;
 pub use fence::Fence;
+pub use purged::Forget;
 use search::{Search, Searched};
 use unlink::Unlinker;
 use worklist::{Portion, Worklist};
@@ -78,6 +79,7 @@ pub struct Removal {
     fence: Fence,
     search: Search,
     unlinker: Unlinker,
+    forget: Option<Forget>,
     planted: Planted,
 }
 
@@ -88,15 +90,21 @@ impl Removal {
             fence: Fence::new(store.clone(), state.clone()),
             search: Search { store: store.clone(), state: state.clone(), planted },
             unlinker: Unlinker { store: store.clone(), state: state.clone(), others, planted },
+            forget: None,
             store,
             state,
             planted,
         }
     }
 
+    /// A purge is reported as done only after `forget`.
+    pub fn forgetting(self, forget: Forget) -> Removal {
+        Removal { forget: Some(forget), ..self }
+    }
+
     /// Removes what need not be here, again and again. Never returns.
     pub async fn run(self) {
-        tokio::join!(purged::run(self.store.clone(), self.state.clone(), self.fence.clone()), self.follow());
+        tokio::join!(purged::run(&self.store, &self.state, &self.fence, self.forget.as_ref()), self.follow());
     }
 
     async fn follow(&self) {

@@ -43,6 +43,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use tokio::sync::broadcast;
+use trow_raft::disk::write_times::WriteTimes;
 use trow_raft::{Algorithm, Changes, Digest, Generation, Planted};
 
 pub(crate) use blocking::blocking;
@@ -56,8 +57,8 @@ pub use layout::{bucket_of_partition, partitions_of_bucket};
 pub use ledger::{Acknowledged, Ledger};
 pub use read::BlobBody;
 pub use small::{SMALL, SmallBlobs};
-pub(crate) use space::headroom;
 pub use space::{DiskUsage, MakeRoom, Reserved, Space};
+pub(crate) use space::{INODES_KEPT, headroom};
 pub use staged::{Staged, StagedReader};
 
 use opening::OpeningStage;
@@ -90,6 +91,8 @@ struct Inner {
     quarantined: AtomicU64,
     /// See [`Store::keep_everything`].
     keeps_everything: AtomicBool,
+    /// Of the steps by which a blob comes here.
+    write_times: WriteTimes,
     planted: Planted,
 }
 
@@ -122,6 +125,7 @@ impl Store {
             damaged: broadcast::Sender::new(1024),
             quarantined: AtomicU64::new(0),
             keeps_everything: AtomicBool::new(false),
+            write_times: WriteTimes::default(),
             layout,
             locks,
             space,
@@ -352,6 +356,11 @@ impl Store {
         let blobs = self.inner.bytes.total();
         let (total, free) = self.inner.space.total_and_free().unwrap_or_default();
         DiskUsage { total, free, blobs }
+    }
+
+    /// How long the steps take by which blobs come here.
+    pub fn write_times(&self) -> &WriteTimes {
+        &self.inner.write_times
     }
 
     /// The room on the disk.

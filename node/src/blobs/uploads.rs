@@ -34,7 +34,7 @@ use super::peers::PeerBlobs;
 use super::store::Store;
 use forward::{Forwarder, HomeClient};
 use hand_over::HandOver;
-use home::{Home, Mirrors, Receiver};
+use home::{Home, Mirrors, Receiver, SlowMirrors};
 use issuer::TicketIssuer;
 use mirror::Mirror;
 pub use serve::router;
@@ -75,8 +75,10 @@ impl Uploads {
         let sessions = Arc::new(Sessions::new(limits));
         let every = limits.expiry.clamp(Duration::from_secs(1), EXPIRE_EVERY);
         tokio::spawn(expire(Arc::downgrade(&sessions), every));
+        let slow = SlowMirrors { me, agreed: agreed.clone(), peers: peers.clone() };
         let mirrors = Arc::new(Mirrors {
             me,
+            slow: slow.clone(),
             agreed: agreed.clone(),
             peers: peers.clone(),
             issuer: issuer.clone(),
@@ -89,7 +91,7 @@ impl Uploads {
             sessions: sessions.clone(),
             issuer: issuer.clone(),
             mirrors: mirrors.clone(),
-            receiver: Receiver::new(sessions.clone(), peers.clone(), issuer.clone(), planted),
+            receiver: Receiver::new(sessions.clone(), peers.clone(), issuer.clone(), slow, planted),
         });
         let hand_over = Arc::new(HandOver::new(me, sessions.clone(), issuer.clone(), mirrors));
         let homes = HomeClient {
@@ -100,9 +102,9 @@ impl Uploads {
             issuer: issuer.clone(),
         };
         Uploads {
-            forwarder: Forwarder::new(agreed, homes),
+            forwarder: Forwarder::new(agreed.clone(), homes),
             home,
-            mirror: Arc::new(Mirror::new(me, store, sessions.clone(), issuer.clone())),
+            mirror: Arc::new(Mirror::new(me, store, agreed, sessions.clone(), issuer.clone())),
             hand_over,
             issuer,
             sessions,

@@ -106,7 +106,7 @@ impl Delete {
         }
         let holders = purged.holders.join(", ");
         Err(Failure::Failed(format!(
-            "the files may still be on {holders}; each drops them when it is back with the others"
+            "the bytes may still be on {holders}; each drops them when it is back with the others, before it serves again"
         ))
         .after(printed))
     }

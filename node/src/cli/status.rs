@@ -4,6 +4,7 @@
 //! needs to be done.
 
 mod checks;
+mod disks;
 mod remedy;
 mod scrub;
 #[cfg(test)]

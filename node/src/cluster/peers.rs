@@ -47,7 +47,9 @@ use hooks::Hooks;
 pub use http::PeerHttp;
 use local::LocalNode;
 pub use request_context::annotate;
-pub use status::{PeerAudit, PeerCounts, PeerDisk, PeerScrub, PeerStatus, PeerUploads, StatusFn};
+pub use status::{
+    PeerAudit, PeerCounts, PeerDisk, PeerInodes, PeerScrub, PeerSpeed, PeerStatus, PeerUploads, StatusFn,
+};
 pub use tls::TlsError;
 pub use traffic::{Direction, Kind, Traffic};
 
@@ -192,6 +194,12 @@ impl Peers {
     /// late with an answer, and not gone.
     pub fn last_status(&self, node: NodeId, limit: Duration) -> Option<PeerStatus> {
         self.0.local.table.last_status(node, limit)
+    }
+
+    /// How fast the disk of each other member is, as far as it said so and was heard of within `limit`.
+    pub fn disk_speeds(&self, limit: Duration) -> BTreeMap<NodeId, Option<PeerSpeed>> {
+        let speed = |node| (node, self.last_status(node, limit).and_then(|status| status.disk.speed));
+        self.0.local.table.members().into_iter().map(|member| speed(member.id)).collect()
     }
 
     /// Bytes that went to and came from peers, by kind.

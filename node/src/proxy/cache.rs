@@ -87,7 +87,7 @@ impl Cache {
     /// Made of `parts`. Needs a Tokio runtime.
     pub fn new(parts: Parts) -> Cache {
         let Parts { me, store, agreed, peers, blobs, registries } = parts;
-        let ring = FetcherRing::new(me, agreed.clone(), peers.silence_fn());
+        let ring = FetcherRing::new(me, agreed.clone(), peers.silence_unless_slow());
         let local_blobs = LocalBlobs::new(store, registries.clone());
         let local_manifests = Arc::new(LocalManifests::new(agreed.clone()));
         let manifests = Arc::new(Manifests::new(manifests::Parts {
@@ -140,6 +140,11 @@ impl Cache {
         };
         let blobs = serve_peers::blobs::routes(self.blobs.clone());
         serve_peers::router(blobs.merge(serve_peers::manifests::routes(answers)))
+    }
+
+    /// Drops the manifests that are kept in memory.
+    pub fn forget_manifests(&self) {
+        self.local_manifests.forget_recent();
     }
 
     /// Shows what is counted here, and of the upstreams, at each scrape.

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use trow_raft::state::Position;
 use trow_raft::{Command, Digest, StateError, View};
 
-use super::Settings;
 use super::steps::{ReclaimError, Steps};
+use super::{Meter, Settings};
 
 /// What a run reclaimed.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -60,6 +60,7 @@ pub(super) fn due_before(view: &View, settings: Settings) -> Result<Option<u64>,
 pub async fn reclaim(
     steps: &Steps,
     settings: Settings,
+    meter: &Meter,
     give_up: Option<u64>,
 ) -> Result<Reclaimed, ReclaimError> {
     let before = steps.read(move |view| due_before(view, settings)).await?;
@@ -67,7 +68,7 @@ pub async fn reclaim(
     if undo(steps, before, give_up).await? && links(steps, before.unwrap_or_default()).await? {
         // No client can ask for a blob without a link, so none waits for it.
         reclaimed.done = match give_up.map(|_| u64::MAX).or(before) {
-            Some(before) => blobs(steps, before, &mut reclaimed).await?,
+            Some(before) => blobs(steps, before, meter, &mut reclaimed).await?,
             None => true,
         };
     }
@@ -106,7 +107,12 @@ async fn links(steps: &Steps, before: u64) -> Result<bool, ReclaimError> {
     Ok(true)
 }
 
-async fn blobs(steps: &Steps, before: u64, reclaimed: &mut Reclaimed) -> Result<bool, ReclaimError> {
+async fn blobs(
+    steps: &Steps,
+    before: u64,
+    meter: &Meter,
+    reclaimed: &mut Reclaimed,
+) -> Result<bool, ReclaimError> {
     let mut next = Some(Position::default());
     while let Some(from) = next {
         let due;
@@ -121,6 +127,7 @@ async fn blobs(steps: &Steps, before: u64, reclaimed: &mut Reclaimed) -> Result<
             if view.blob(&digest)?.is_none() {
                 reclaimed.blobs += 1;
                 reclaimed.bytes += size;
+                meter.reclaimed(size);
             }
         }
         if steps.is_time_up() {

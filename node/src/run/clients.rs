@@ -54,7 +54,11 @@ pub(super) fn router(
         access: Access::new(token.clone(), &settings.auth),
         warmer: Warmer::new(Arc::clone(&upstreams)),
         trust,
-        images: admin::images::Images::new(cluster.metadata.clone(), content.reclaim),
+        images: admin::images::Images::new(
+            cluster.metadata.clone(),
+            content.reclaim,
+            content.reclaim_meter.clone(),
+        ),
         explainer: content.explainer.clone(),
         policy_origin: kubernetes::policy_origin(kubernetes),
         stateful_set: kubernetes::stateful_set(kubernetes),

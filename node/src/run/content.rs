@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use tokio::task::JoinSet;
+use trow_api::ManifestCache;
 use trow_api::admission::{Explainer, Namespaces};
 use trow_raft::Planted;
 
@@ -13,6 +14,7 @@ use crate::blobs::peers::PeerBlobs;
 use crate::blobs::removal::Removal;
 use crate::blobs::repair::Repair;
 use crate::blobs::replica_counts::ReplicaCounter;
+use crate::blobs::slow_disks::{DiskWatch, SlowDisks};
 use crate::blobs::store::Store;
 use crate::blobs::{AgreedState, ClusterBlobs};
 use crate::cluster::peers::StatusFn;
@@ -42,6 +44,12 @@ pub(super) struct Content {
     pub reclaim: reclaim::Settings,
     /// Looks for damage in what this node keeps.
     pub scrub: Scrub,
+    /// Whose disks are slow.
+    pub disks: SlowDisks,
+    /// The manifests that are kept in memory.
+    pub manifest_cache: ManifestCache,
+    /// What was reclaimed, and what waits for it.
+    pub reclaim_meter: reclaim::Meter,
 }
 
 /// The parts that fetch and delete blobs in the background, from [`Upkeep::start`] on.
@@ -65,9 +73,15 @@ pub(super) fn build(
     let agreed = AgreedState::from(metadata);
     let counts = ReplicaCounter::new(store.clone(), agreed.clone());
     let peer_blobs = PeerBlobs::over(&cluster.peers);
+    let disks = peer_blobs.disks().clone();
     let others = wiring::others(&peer_blobs);
-    let state_scrub =
-        StateScrub::open(&disk.data.path().join("raft"), metadata.clone(), store.clone(), peer_blobs.clone());
+    let state_scrub = StateScrub::open(
+        &disk.data.path().join("raft"),
+        metadata.clone(),
+        store.clone(),
+        peer_blobs.clone(),
+        config.scrub.rate,
+    );
     let secret = disk.cluster_dir.derive("uploads");
     let blobs = ClusterBlobs::new(
         me.id,
@@ -95,10 +109,19 @@ pub(super) fn build(
         &registries.prefixes(),
     );
     let scrub = Scrub::open(disk.data.path(), config.scrub, store.clone(), agreed.clone(), state_scrub);
-    let status =
-        wiring::status(me, metadata.clone(), store.clone(), counts.clone(), blobs.clone(), scrub.clone());
+    let status = wiring::status(
+        me,
+        metadata.clone(),
+        store.clone(),
+        counts.clone(),
+        blobs.clone(),
+        scrub.clone(),
+        disks.clone(),
+    );
     let repair = Repair::new(store.clone(), agreed.clone(), others.clone(), config.repair_rate.0);
-    let removal = Removal::new(store.clone(), agreed.clone(), others, planted);
+    let manifest_cache = ManifestCache::default();
+    let forget = wiring::forget(metadata.clone(), manifest_cache.clone(), cache.clone());
+    let removal = Removal::new(store.clone(), agreed.clone(), others, planted).forgetting(forget);
     let evictor = Evictor::new(store.clone(), agreed, settings::watermarks(config));
     (
         Content {
@@ -110,6 +133,9 @@ pub(super) fn build(
             status,
             explainer,
             scrub,
+            disks,
+            manifest_cache,
+            reclaim_meter: reclaim::Meter::default(),
             reclaim: settings::reclaim(config),
         },
         Upkeep { repair, removal, evictor },
@@ -122,6 +148,9 @@ impl Upkeep {
         tasks.spawn(content.counts.clone().run());
         tasks.spawn(content.scrub.clone().run());
         tasks.spawn(content.scrub.state.clone().run());
+        let (disks, store) = (content.disks.clone(), content.store.clone());
+        let (metadata, peers) = (cluster.metadata.clone(), cluster.peers.clone());
+        tasks.spawn(DiskWatch { disks, metadata, store, peers }.run());
         tasks.spawn(self.repair.run());
         tasks.spawn(self.removal.run());
         tasks.spawn(self.evictor.run());

@@ -67,7 +67,7 @@ impl Health {
             self.registry.lock().map_err(|_| anyhow::anyhow!("the registry of metrics is lost"))?;
         let requests = HttpMetrics::register(&mut registry);
         let admission = AdmissionMetrics::register(&mut registry);
-        let manifest_cache = ManifestCache::default();
+        let manifest_cache = content.manifest_cache.clone();
         registry.register_collector(Box::new(NodeMetrics {
             metadata: cluster.metadata.clone(),
             store: content.store.clone(),
@@ -75,12 +75,14 @@ impl Health {
             peers: cluster.peers.clone(),
             blobs: content.blobs.clone(),
             manifest_cache: manifest_cache.clone(),
+            disks: content.disks.clone(),
             limits: settings::limits(config),
         }));
         cluster.metadata.register(&mut registry);
         upkeep.repair.meter().register(&mut registry);
         content.cache.register(&mut registry);
         content.scrub.register(&mut registry);
+        content.reclaim_meter.register(&mut registry);
         upkeep.evictor.meter().register(&mut registry);
         kubernetes::register(kubernetes, &mut registry);
         let (clients, webhook) = certificates;

@@ -6,17 +6,21 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use trow_api::ManifestCache;
 use trow_raft::command::max_level;
 use trow_raft::{Digest, Member, Metadata};
 
 use crate::blobs::ClusterBlobs;
 use crate::blobs::other_nodes::OtherNodes;
 use crate::blobs::peers::PeerBlobs;
+use crate::blobs::removal::Forget;
 use crate::blobs::replica_counts::{ReplicaCounter, ReplicaCounts};
+use crate::blobs::slow_disks::SlowDisks;
 use crate::blobs::store::{Store, blocking};
 use crate::cluster::peers::{
-    PeerAudit, PeerCounts, PeerDisk, PeerStatus, PeerUploads, Peers, StatusFn, poll,
+    PeerAudit, PeerCounts, PeerDisk, PeerInodes, PeerStatus, PeerUploads, Peers, StatusFn, poll,
 };
+use crate::proxy::cache::Cache;
 use crate::scrub::Scrub;
 use crate::server::admin::distinct;
 use crate::server::admin::survey::{BlobsIn, Holds, MemberReport, Question, Survey};
@@ -40,6 +44,20 @@ pub(super) fn others(peers: &PeerBlobs) -> OtherNodes {
     }
 }
 
+/// Drops purged manifests from consensus and from the caches in memory.
+pub(super) fn forget(metadata: Metadata, pushed: ManifestCache, cache: Cache) -> Forget {
+    Arc::new(move |index| {
+        let (metadata, pushed, cache) = (metadata.clone(), pushed.clone(), cache.clone());
+        Box::pin(async move {
+            let forgotten = metadata.forget_through(index).await;
+            // Last, since a request that began before the purge may still have put one there.
+            pushed.drop_outdated();
+            cache.forget_manifests();
+            forgotten
+        })
+    })
+}
+
 /// How long a status with counts waits until they are up to date. Whoever asks waits a second for the answer.
 const COUNTED: Duration = Duration::from_millis(300);
 /// A member that was heard of within this time is late with its answer, and not gone.
@@ -53,16 +71,19 @@ pub(super) fn status(
     counts: ReplicaCounter,
     blobs: ClusterBlobs,
     scrub: Scrub,
+    disks: SlowDisks,
 ) -> StatusFn {
     Arc::new(move |with_audit| {
         let (me, metadata, store, counts) = (me.clone(), metadata.clone(), store.clone(), counts.clone());
         let uploads = blobs.stats();
         let uploads = PeerUploads { sessions: uploads.home + uploads.mirror, bytes: uploads.bytes };
         let (asked, scrub) = (store.clone(), scrub.clone());
+        let speed = disks.speed(me.id);
         let work = move || {
             let leadership = metadata.leadership();
             let figures = metadata.metrics();
             let disk = store.disk();
+            let inodes = store.space().inodes().map(|(total, free)| PeerInodes { total, free });
             let view = metadata.local();
             let (state_hash, state_hash_at) = view.state_hash().unwrap_or_default();
             PeerStatus {
@@ -77,7 +98,7 @@ pub(super) fn status(
                 state_hash,
                 state_hash_at,
                 max_level: max_level(),
-                disk: PeerDisk { total: disk.total, free: disk.free, blobs: disk.blobs },
+                disk: PeerDisk { total: disk.total, free: disk.free, blobs: disk.blobs, inodes, speed },
                 uploads: Some(uploads),
                 counts: None,
                 audit: None,

@@ -25,6 +25,7 @@ use trow_raft::{Metadata, NodeId};
 
 use super::record::Record;
 use crate::blobs::peers::PeerBlobs;
+use crate::blobs::repair::Limit;
 use crate::blobs::store::{Store, blocking};
 use compare::Comparison;
 use judge::Judgement;
@@ -46,6 +47,8 @@ pub struct StateScrub {
     metadata: Metadata,
     store: Store,
     comparison: Comparison,
+    /// `scrub.rate`, which the blobs share: other members have the rows read at any time.
+    pub(super) limit: Arc<Limit>,
     dir: PathBuf,
     report: Record<StateReport>,
     /// What the report says about that, for every request to look at.
@@ -56,9 +59,11 @@ pub struct StateScrub {
 
 impl StateScrub {
     /// Goes on from what is noted in `dir`. That is the directory of consensus, so the notes go when the state goes.
-    pub fn open(dir: &Path, metadata: Metadata, store: Store, peers: PeerBlobs) -> StateScrub {
+    pub fn open(dir: &Path, metadata: Metadata, store: Store, peers: PeerBlobs, rate: u64) -> StateScrub {
+        let limit = Arc::new(Limit::new(rate));
         let scrub = StateScrub {
-            comparison: Comparison::new(metadata.clone(), peers),
+            comparison: Comparison::new(metadata.clone(), peers, limit.clone()),
+            limit,
             metadata,
             store,
             dir: dir.to_owned(),

@@ -1,10 +1,13 @@
 //! When passes begin, and how they go through the files of a real store.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use trow_raft::{Digest, Planted};
 
 use super::pass::{Damage, Outcome, Pass};
 use super::*;
+use crate::blobs::repair::Limit;
 use crate::blobs::sim::Sim;
 
 const DAY: Duration = Duration::from_secs(86_400);

@@ -20,6 +20,7 @@ use trow_raft::metadata::View;
 use trow_raft::{MemberState, Metadata};
 
 use crate::blobs::replica_counts::ReplicaCounter;
+use crate::blobs::slow_disks::SlowDisks;
 use crate::blobs::store::Store;
 use crate::blobs::{ClusterBlobs, Limits, UploadStats};
 use crate::cluster::peers::{Direction, Kind, Peers};
@@ -51,6 +52,8 @@ pub struct NodeMetrics {
     pub blobs: ClusterBlobs,
     /// The manifests that are kept in memory.
     pub manifest_cache: ManifestCache,
+    /// Whose disks are slow.
+    pub disks: SlowDisks,
     /// The limits of uploads.
     pub limits: Limits,
 }
@@ -126,6 +129,11 @@ impl NodeMetrics {
         let disk = self.store.disk();
         let kinds = [("total", disk.total), ("free", disk.free), ("blobs", disk.blobs)];
         labelled(out, "trow_disk_bytes", "The file system of the data directory", "kind", &kinds)?;
+        let (total, free) = self.store.space().inodes().unwrap_or_default();
+        let help = "Its inodes; 0 if it has no limit";
+        labelled(out, "trow_disk_inodes", help, "kind", &[("total", total), ("free", free)])?;
+        let help = "1 while this node's disk is much slower than those of a majority";
+        gauge(out, "trow_disk_slow", help, self.disks.is_slow(self.metadata.id()).into())?;
         let cached = self.store.cached().totals().bytes;
         gauge(out, "trow_cache_bytes", "Bytes of cached blobs on this node's disk", cached)
     }

@@ -29,6 +29,7 @@ const WRITE: Duration = Duration::from_secs(30);
 const WRITE_RATE: u64 = 4 << 20;
 /// How long after a transfer the file is kept for the next member.
 pub(crate) const LINGER: Duration = Duration::from_secs(30);
+const GIVEN_UP: &str = "an image was purged since the state was exported";
 
 /// The rows of a state, and the file that they are written to when somebody needs it.
 pub(crate) struct Export {
@@ -41,7 +42,7 @@ pub(crate) struct Export {
     view: Mutex<Option<View>>,
     /// The file, once it is written, or why it is not.
     written: watch::Sender<Option<Result<Exported, Arc<str>>>>,
-    /// Tells the thread that writes the file that nobody needs it any more.
+    /// Tells those who write and send the file to stop.
     given_up: Arc<AtomicBool>,
     /// How many of its holders only keep the file for other members.
     keepers: AtomicUsize,
@@ -50,7 +51,8 @@ pub(crate) struct Export {
 /// The latest export, which members share.
 #[derive(Default)]
 pub(super) struct SharedExport {
-    latest: Mutex<Weak<Export>>,
+    /// Those that may still be in use, the latest last.
+    made: Mutex<Vec<Weak<Export>>>,
     /// Up to where the log was cut in this process.
     cut: AtomicU64,
 }
@@ -58,8 +60,8 @@ pub(super) struct SharedExport {
 impl SharedExport {
     /// See [`Machine::cut`](super::machine::Machine::cut).
     pub(super) fn cut(&self, index: u64, may_wait: bool) -> u64 {
-        let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
-        let sent = latest.upgrade().filter(|export| may_wait && export.needs_log());
+        let made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
+        let sent = made.last().and_then(Weak::upgrade).filter(|export| may_wait && export.needs_log());
         let sent = sent.map_or(u64::MAX, |export| export.index());
         let upto = index.min(sent);
         self.cut.fetch_max(upto, Ordering::Relaxed);
@@ -73,14 +75,23 @@ impl SharedExport {
         at_least: u64,
         make: impl FnOnce() -> io::Result<Option<Export>>,
     ) -> io::Result<Option<Arc<Export>>> {
-        let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
         let at_least = at_least.max(self.cut.load(Ordering::Relaxed));
-        if let Some(export) = latest.upgrade().filter(|export| export.is_usable(at_least)) {
+        if let Some(export) = made.last().and_then(Weak::upgrade).filter(|export| export.is_usable(at_least))
+        {
             return Ok(Some(export));
         }
         let Some(export) = make()?.map(Arc::new) else { return Ok(None) };
-        *latest = Arc::downgrade(&export);
+        made.retain(|older| older.strong_count() > 0);
+        made.push(Arc::downgrade(&export));
         Ok(Some(export))
+    }
+
+    /// See [`Machine::drop_exports_before`](super::machine::Machine::drop_exports_before).
+    pub(super) fn drop_before(&self, index: u64) -> io::Result<()> {
+        let made = self.made.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let all = made.iter().filter_map(Weak::upgrade);
+        all.filter(|export| export.index() < index).try_for_each(|export| export.give_up())
     }
 }
 
@@ -101,6 +112,18 @@ impl Export {
     /// Whether it has the entry `at_least`, and writing it has not failed.
     fn is_usable(&self, at_least: u64) -> bool {
         self.index() >= at_least && !matches!(*self.written.borrow(), Some(Err(_)))
+    }
+
+    /// Drops the rows and the file, and ends the transfers.
+    fn give_up(&self) -> io::Result<()> {
+        self.given_up.store(true, Ordering::Relaxed);
+        if self.take().is_some() {
+            self.written.send_replace(Some(Err(GIVEN_UP.into())));
+        }
+        match std::fs::remove_file(&self.path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => Ok(()),
+        }
     }
 
     /// The rows themselves, if no file is needed. After that they cannot be sent.
@@ -154,6 +177,9 @@ impl Export {
             size: rows.len,
         }));
         while let Some(part) = next.take() {
+            if self.given_up.load(Ordering::Relaxed) {
+                return Err(io::Error::other(GIVEN_UP));
+            }
             let last = matches!(part, Part::Digest(_));
             match tokio::time::timeout(idle, to.send(part_of(pb::SnapshotPart { part: Some(part) }))).await {
                 Ok(Ok(())) => {}

@@ -28,6 +28,7 @@ use super::types::{LogId, TypeConfig, Vote};
 use super::wire;
 use crate::disk::database_file::{DatabaseFile, Synced, Syncs};
 use crate::disk::reserve::Reserve;
+use crate::disk::write_times::WriteTimes;
 use crate::planted::Planted;
 use memory::Memory;
 pub(crate) use reader::LogReader;
@@ -122,6 +123,16 @@ impl LogStore {
     /// How long the fsyncs took.
     pub(crate) fn fsync_seconds(&self) -> Histogram {
         self.syncs.seconds.clone()
+    }
+
+    /// How long the commits take.
+    pub(crate) fn write_times(&self) -> WriteTimes {
+        self.writer.times.clone()
+    }
+
+    /// Whether the entries up to `index` are gone from the file, and so from memory. Blocks.
+    pub(crate) fn is_cut_through(&self, index: u64) -> Result<bool, LogError> {
+        Ok(table::load(&self.db)?.purged.is_some_and(|purged| purged.index >= index))
     }
 
     /// Bytes of entries that were appended and not purged.

@@ -210,6 +210,11 @@ impl Machine {
         })
     }
 
+    /// Gives up the exports that do not have the entry `index`, which the state on disk must have. Blocks.
+    pub(crate) fn drop_exports_before(&self, index: u64) -> io::Result<()> {
+        self.0.export.drop_before(index)
+    }
+
     fn new_export(&self, meta: SnapshotMeta, view: View) -> Export {
         Export::new(meta, view, self.0.files.clone(), self.0.meter.clone())
     }

@@ -2,7 +2,8 @@
 //!
 //! A node that was away has missed deletes. It was away before its start, while its process was paused, and
 //! while it had no quorum. It answers again once a quorum has confirmed what is applied here, or while there
-//! certainly is no quorum. That catching up takes long does not mean that there is none.
+//! certainly is no quorum. That catching up takes long does not mean that there is none. With a quorum it first
+//! drops what was purged.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +14,8 @@ use super::Unconfirmed;
 use super::quorum::QuorumWatch;
 use super::reads::Reads;
 use super::tasks::Tasks;
+use crate::consensus::machine::Machine;
+use crate::id::NodeId;
 use crate::planted::{Planted, Variant};
 
 /// After this long without a quorum the node answers from what it has. That is several elections.
@@ -61,12 +64,22 @@ pub(super) async fn run(
     caught_up: Arc<CaughtUp>,
     quorum: Arc<QuorumWatch>,
     reads: Arc<Reads>,
+    (me, machine): (NodeId, Machine),
     planted: Planted,
 ) {
     let mut pauses = quorum.pauses();
     loop {
         pauses.mark_unchanged();
         let confirmed = catch_up(&quorum, &reads, planted).await;
+        let has_purged = || machine.view().purged_on(me).is_ok_and(|purged| !purged.is_empty());
+        if confirmed && has_purged() {
+            let mut applied = machine.applied();
+            tokio::select! {
+                () = async { while has_purged() && applied.changed().await.is_ok() {} } => {}
+                () = quorum.gone_for(NO_QUORUM) => {}
+            }
+            continue;
+        }
         caught_up.set(true);
         let missed = async {
             match confirmed {

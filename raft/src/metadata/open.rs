@@ -137,7 +137,13 @@ pub(super) async fn open(settings: Settings) -> Result<Metadata, OpenError> {
     let heartbeat = settings.heartbeat;
     tasks.spawn(quorum::run(quorum.clone(), me, raft.clone(), heartbeat, meter.clone()));
     tasks.spawn(rounds.run());
-    tasks.spawn(caught_up::run(caught_up.clone(), quorum.clone(), reads.clone(), planted));
+    tasks.spawn(caught_up::run(
+        caught_up.clone(),
+        quorum.clone(),
+        reads.clone(),
+        (me, machine.clone()),
+        planted,
+    ));
     let upkeep = Upkeep {
         raft: raft.clone(),
         log: log.clone(),

@@ -13,11 +13,12 @@ pub(crate) fn kept_hash(view: &View) -> Result<(u64, u64), StateError> {
     Ok((view.applied()?, view.rows().number(Table::Consensus, meta::HASH)?))
 }
 
-/// What is wrong with the rows of `view`, if anything is. Blocks.
-pub(crate) fn damage(view: &View) -> Result<Option<String>, StateError> {
+/// What is wrong with the rows of `view`, if anything is. `read` hears the bytes of each. Blocks.
+pub(crate) fn damage(view: &View, read: &mut dyn FnMut(usize)) -> Result<Option<String>, StateError> {
     let (mut sum, mut damage) = (0_u64, None);
     for &table in Table::ALL {
         view.rows().scan(table, &[], None, &mut |key, value| {
+            read(key.len() + value.len());
             if table.is_agreed() {
                 sum = sum.wrapping_add(hash::of_row(table, key, value));
             }

@@ -85,6 +85,11 @@ impl ManifestCache {
         self.0.stats()
     }
 
+    /// Drops the manifests that would not be served any more, such as deleted ones.
+    pub fn drop_outdated(&self) {
+        self.0.retain(|(stamp, _)| stamp.holds());
+    }
+
     /// The manifest, if the cached one is what this node would read now.
     pub(crate) fn get(&self, key: ManifestKey<'_>) -> Option<Lookup<Arc<CachedManifest>>> {
         let (stamp, manifest) = self.0.get(&key, |(stamp, _)| stamp.holds())?;

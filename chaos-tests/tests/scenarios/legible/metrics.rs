@@ -29,7 +29,8 @@ const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 /// repair begins while a node is away, and a rate so low that it is seen; a log so short that it is
 /// cut, and who was away is sent the state.
 const CONFIG: &str = "replication.factor = 2\nrepair.grace = \"2s\"\nrepair.rate = \"2MiB/s\"\n\
-     uploads.max_bytes = \"64MiB\"\nraft.log_limit = \"1MiB\"\ncache.high = \"100%\"\ncache.low = \"99%\"\n";
+     uploads.max_bytes = \"64MiB\"\nraft.log_limit = \"1MiB\"\ncache.high = \"100%\"\ncache.low = \"99%\"\n\
+     gc.interval = \"1s\"\n";
 const LIMIT: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -85,6 +86,7 @@ async fn run() -> Result<()> {
     watch.until("trow_upload_bytes", "", |bytes| bytes > 0.0).await?;
     cluster.settled(LIMIT).await?;
 
+    garbage_goes(&cluster, &nodes[0], &watch).await?;
     lose_the_leader(&mut cluster, &watch).await?;
     one_is_damaged(&cluster, &nodes, &pushed[1], &watch).await?;
     cluster.admin.run(&cluster.nodes[0].client, &["scrub"]).await?;
@@ -168,6 +170,17 @@ async fn read_and_delete(cluster: &Cluster, nodes: &[Client], pushed: &[Image]) 
     let gone = nodes[0].send("DELETE tag", gone.bearer_auth(token.trim())).await?;
     ensure!(gone.status == 202, "the delete: {gone}");
     Ok(())
+}
+
+/// An image is deleted, waits to be put back, and is reclaimed.
+async fn garbage_goes(cluster: &Cluster, client: &Client, watch: &Watch) -> Result<()> {
+    ensure!(Image::random(&[1000]).push(client, "garbage", "1").await?.status == 201, "a push of garbage");
+    cluster.admin.run(&cluster.nodes[0].client, &["delete", "garbage"]).await?;
+    watch.until("trow_gc_unused_blobs", "\"undo\"", |blobs| blobs == 2.0).await?;
+    watch.until("trow_gc_unused_bytes", "\"undo\"", |bytes| bytes == 1064.0).await?;
+    cluster.admin.run(&cluster.nodes[0].client, &["gc", "run", "--now"]).await?;
+    watch.once("trow_gc_reclaimed_blobs_total").await?;
+    watch.once("trow_gc_reclaimed_bytes_total").await
 }
 
 /// The leader goes for longer than the grace, while others are pushed to, and comes back.

@@ -48,15 +48,15 @@ async fn damaged_blobs_of_all_members_are_healed_and_reported() {
 async fn a_pass_begins_by_itself_goes_on_after_a_kill_and_the_status_says_that_the_rate_wins() {
     scenario("scrub-schedule", WHOLE, async {
         let mut cluster = Cluster::start(Plan::of(1)).await?;
-        // At the rate below, the pass gets through the small blobs at once, and never through the large one.
+        // At the rate below, the pass gets through the metadata and the small blobs in seconds, and never through the large one.
         let small = push(&cluster, 3, 20).await?;
-        let mut large = Content::random(100_000);
+        let mut large = Content::random(10_000_000);
         while large.digest().as_bytes()[0] < 128 {
-            large = Content::random(100_000);
+            large = Content::random(10_000_000);
         }
         push_one(&cluster, large).await?;
         damage(&file(&cluster.nodes[0], &small[2]), Damage::Flip(3))?;
-        restart(&mut cluster, "1s", "100B/s").await?;
+        restart(&mut cluster, "1s", "10000B/s").await?;
         let path = cluster.nodes[0].data_dir.join("scrub.json");
         let noted =
             || serde_json::from_slice::<Value>(&std::fs::read(&path).unwrap_or_default()).unwrap_or_default();
@@ -66,7 +66,7 @@ async fn a_pass_begins_by_itself_goes_on_after_a_kill_and_the_status_says_that_t
         restart(&mut cluster, "30d", "0").await?;
         until("the pass ends", async || Ok(noted()["last"]["blobs"] == 4)).await?;
         let read = metrics::read(&cluster.nodes[0], "trow_scrub_bytes_total", &[]).await?;
-        ensure!(read == 100_000.0, "{read} bytes were read after the kill");
+        ensure!(read == 10_000_000.0, "{read} bytes were read after the kill");
         ensure!(noted()["last"]["damage"][0]["outcome"] == "lost", "{}", noted());
         cluster.done();
         Ok(())

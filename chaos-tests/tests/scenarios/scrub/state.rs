@@ -3,6 +3,7 @@
 use std::cell::Cell;
 
 use anyhow::{Result, ensure};
+use chaos_tests::away;
 use chaos_tests::client::Client;
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::image::{Image, MANIFEST};
@@ -160,4 +161,25 @@ fn verdicts(report: &Value) -> [&str; 3] {
 async fn installs(cluster: &Cluster) -> Result<Vec<f64>> {
     let asked = cluster.nodes.iter().map(|node| metrics::read(node, "trow_raft_installs_total", &[]));
     futures::future::try_join_all(asked).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn metadata_is_read_no_faster_than_the_rate() {
+    scenario("scrub-state-rate", WHOLE, async {
+        let cluster = Cluster::start(Plan::of(1).config("scrub.rate = \"500KiB/s\"\n")).await?;
+        let client = cluster.nodes[0].client();
+        for name in ["a", "b", "c", "d"] {
+            let manifest = away::index(name, 500 << 10);
+            ensure!(client.put_manifest(REPO, name, away::INDEX, manifest).await?.status == 201);
+        }
+        let began = std::time::Instant::now();
+        scrub(&cluster, 0).await?;
+        // Half a second's worth may be read at once.
+        ensure!(began.elapsed().as_secs_f64() >= 3.5, "it took {:?}", began.elapsed());
+        let read = metrics::read(&cluster.nodes[0], "trow_scrub_bytes_total", &[]).await?;
+        ensure!(read >= 2_048_000.0, "{read} bytes were counted");
+        cluster.done();
+        Ok(())
+    })
+    .await;
 }

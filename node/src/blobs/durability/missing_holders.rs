@@ -7,7 +7,9 @@
 //! generation of its store. A blob is never unlinked while evidence for it of the current generation may be on
 //! its way. A new generation voids all older evidence.
 
-use futures::future::join_all;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use tokio::time::timeout;
 use tracing::debug;
 use trow_api::registry::storage::UploadError;
 use trow_raft::{Digest, Evidence, NodeId, StateError};
@@ -18,6 +20,7 @@ use crate::blobs::AgreedState;
 use crate::blobs::candidates::{self, Members};
 use crate::blobs::peers::PeerError;
 use crate::blobs::peers::wire::{Fault, Finished};
+use crate::blobs::slow_disks::LOOK;
 
 /// Finds holders for blobs that have too few.
 pub struct MissingHolders {
@@ -56,19 +59,33 @@ impl MissingHolders {
         Some(Finished { size, evidence })
     }
 
-    /// Fresh evidence of every member that holds the blob and answers.
+    /// Fresh evidence of every member that holds the blob and answers. Once there is some, slow disks are not waited
+    /// for.
     pub async fn evidence(&self, digest: &Digest) -> Result<Vec<Evidence>, UploadError> {
         let me = self.local.me;
         let members = self.members()?;
-        let asked = members.all.iter().map(|member| async {
-            if member.id == me {
+        let confirm = |node| async move {
+            if node == me {
                 let held = self.local.store.confirm(digest).await.ok().flatten();
                 return held.map(|held| held.evidence(me));
             }
-            let answer = self.local.peers.confirm(member.id, std::slice::from_ref(digest)).await;
+            let answer = self.local.peers.confirm(node, std::slice::from_ref(digest)).await;
             answer.ok()?.into_iter().flatten().next()
-        });
-        Ok(join_all(asked).await.into_iter().flatten().collect())
+        };
+        let mut left: Vec<NodeId> = members.all.iter().map(|member| member.id).collect();
+        let mut asked: FuturesUnordered<_> =
+            left.iter().map(|&node| async move { (node, confirm(node).await) }).collect();
+        let (mut evidence, disks) = (Vec::new(), self.local.peers.disks());
+        loop {
+            match timeout(LOOK, asked.next()).await {
+                Ok(Some((node, given))) => {
+                    left.retain(|other| *other != node);
+                    evidence.extend(given);
+                }
+                Err(_) if evidence.is_empty() || !left.iter().all(|node| disks.is_behind(*node)) => {}
+                Ok(None) | Err(_) => return Ok(evidence),
+            }
+        }
     }
 
     /// Removes from `evidence` what does not count any more, and makes further members hold the blob
@@ -108,11 +125,13 @@ impl MissingHolders {
                 sources.push(node);
             }
         }
+        let is_slow = |node| self.local.peers.disks().is_behind(node);
+        candidates::slow_last(&mut sources, &silence, &is_slow);
         let mut full = false;
         while evidence.len() < needed {
-            let next =
-                candidates::to_hold(&asked, &owners, &members, &silence, rand::random()).into_iter().next();
-            let Some(next) = next else {
+            let taken: Vec<NodeId> = evidence.iter().map(|holder| holder.node).collect();
+            let order = candidates::to_hold(&taken, &owners, &members, &silence, &is_slow, rand::random());
+            let Some(next) = order.into_iter().find(|node| !asked.contains(node)) else {
                 let have = evidence.len();
                 let why = format!("{have} of the {needed} members that must hold the blob can be reached");
                 return Err(if full { UploadError::NoSpace } else { UploadError::Unavailable(why) });

@@ -21,6 +21,7 @@ use trow_raft::metadata::Silence;
 
 use super::PeerError;
 use super::wire::{Fault, REPLY_MAX};
+use crate::blobs::slow_disks::SlowDisks;
 use crate::cluster::peers::Peers;
 use crate::server::traces;
 
@@ -44,6 +45,7 @@ pub type Call =
 pub struct PeerBlobs {
     call: Call,
     silence: Silence,
+    disks: SlowDisks,
 }
 
 impl PeerBlobs {
@@ -60,7 +62,18 @@ impl PeerBlobs {
 
     /// Over any transport.
     pub fn new(call: Call, silence: Silence) -> PeerBlobs {
-        PeerBlobs { call, silence }
+        PeerBlobs { call, silence, disks: SlowDisks::default() }
+    }
+
+    /// Whose disks are slow, as far as a [`DiskWatch`](crate::blobs::slow_disks::DiskWatch) of this table says.
+    pub fn disks(&self) -> &SlowDisks {
+        &self.disks
+    }
+
+    /// As [`PeerBlobs::silence_fn`], but a node whose disk is slow was never heard of.
+    pub fn silence_unless_slow(&self) -> Silence {
+        let peers = self.clone();
+        Arc::new(move |node| peers.silence(node).filter(|_| !peers.disks.is_slow(node)))
     }
 
     /// [`PeerBlobs::silence`] as a function.

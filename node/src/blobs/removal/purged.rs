@@ -1,10 +1,12 @@
-//! Drops every trace of purged blobs from this store, and tells the cluster.
+//! Drops every trace of purged images from this node, and tells the cluster.
 //!
-//! Unlike other blobs they go at the first fence, also if they are cached, and from the quarantine too.
+//! Unlike other blobs theirs go at the first fence, also if they are cached, and from the quarantine too.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use trow_raft::Command;
 use trow_raft::command::SYSTEM;
 
@@ -16,35 +18,37 @@ use crate::text::with_causes;
 /// How often the state is looked at.
 const LOOK: Duration = Duration::from_millis(250);
 
+/// Drops the manifests that were purged up to a log index, wherever this node has them outside of the state. An error
+/// says why they may be left.
+pub type Forget = Arc<dyn Fn(u64) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+
 /// Carries out each purge. Never returns.
-pub(super) async fn run(store: Store, state: AgreedState, fence: Fence) {
+pub(super) async fn run(store: &Store, state: &AgreedState, fence: &Fence, forget: Option<&Forget>) {
     store.indexed().await;
     let mut pause = LOOK;
     loop {
-        let cause = match remove(&store, &state, &fence).await {
-            Ok(true) => None,
-            Ok(false) => {
-                Some("they are being pushed again, or the scrub found this node's metadata wrong".to_owned())
-            }
-            Err(error) => Some(with_causes(&error)),
-        };
+        let cause =
+            remove(store, state, fence, forget).await.unwrap_or_else(|error| Some(with_causes(&error)));
         pause = if cause.is_some() { (2 * pause).clamp(RETRY.0, RETRY.1) } else { LOOK };
         if let Some(cause) = cause {
             tracing::warn!(
                 cause,
-                "purged blobs cannot be removed yet; it is tried again, and a node that starts serves only then"
+                "what was purged cannot be removed yet; it is tried again, and a node that was away serves only then"
             );
         }
         tokio::time::sleep(pause).await;
     }
 }
 
-/// A blob that was pushed again since stays. False if one is left to the next call.
-async fn remove(store: &Store, state: &AgreedState, fence: &Fence) -> Result<bool, RemovalError> {
+/// A blob that was pushed again since stays. Returns why something is left to the next call, if anything is.
+async fn remove(
+    store: &Store,
+    state: &AgreedState,
+    fence: &Fence,
+    forget: Option<&Forget>,
+) -> Result<Option<String>, RemovalError> {
     let purged = (state.view)()?.purged_on(state.me)?;
-    if purged.is_empty() {
-        return Ok(true);
-    }
+    let Some(last) = purged.iter().map(|(index, _)| *index).max() else { return Ok(None) };
     fence.raise().await?;
     let mut is_done = BTreeMap::new();
     for (index, digest) in purged {
@@ -56,8 +60,14 @@ async fn remove(store: &Store, state: &AgreedState, fence: &Fence) -> Result<boo
         let is_gone = store.wipe_traces(&digest).await?;
         *is_done.entry(index).or_insert(true) &= is_gone || (state.view)()?.blob(&digest)?.is_some();
     }
+    if let Some(forget) = forget
+        && let Err(why) = forget(last).await
+    {
+        return Ok(Some(why));
+    }
     for (&index, _) in is_done.iter().filter(|(_, is_done)| **is_done) {
         (state.propose)(SYSTEM, Command::PurgeDone { node: state.me, index }).await?;
     }
-    Ok(is_done.into_values().all(|is_done| is_done))
+    let why = "its blobs are being pushed again, or the scrub found this node's metadata wrong";
+    Ok(is_done.into_values().any(|is_done| !is_done).then(|| why.to_owned()))
 }

@@ -17,9 +17,11 @@ use super::error::StoreError;
 const HEADROOM_SHARE: u64 = 20;
 /// Bounds on what they leave free, in bytes.
 const HEADROOM: std::ops::RangeInclusive<u64> = (8 << 20)..=(1 << 30);
-/// Blobs stop while so few inodes are free: the node needs some to start and to receive the metadata. Zero is left out, since
-/// file systems that have no limit report it; where it is true, creating a file fails.
-const FEW_INODES: std::ops::Range<u64> = 1..128;
+/// Blobs leave so many inodes free: the node needs some to start and to receive the metadata.
+pub(crate) const INODES_KEPT: u64 = 128;
+/// Blobs stop while so few are free. Zero is left out, since file systems
+/// that have no limit report it; where it is true, creating a file fails.
+const FEW_INODES: std::ops::Range<u64> = 1..INODES_KEPT;
 /// The most that is reserved for a cached blob before it arrives, in bytes. Its size is what an upstream says, which is
 /// no reason to evict everything else. Room for the rest is made as the disk fills.
 const RESERVED_MAX: u64 = 64 << 20;
@@ -63,6 +65,11 @@ impl Space {
     /// Size of the file system and what is free, in bytes.
     pub(super) fn total_and_free(&self) -> Result<(u64, u64), StoreError> {
         Ok(total_and_free(&self.stat()?))
+    }
+
+    /// The inodes of the file system and how many are free, if it has a limit.
+    pub fn inodes(&self) -> Option<(u64, u64)> {
+        self.stat().ok().filter(|stat| stat.f_files > 0).map(|stat| (stat.f_files, stat.f_favail))
     }
 
     fn stat(&self) -> Result<StatVfs, StoreError> {

@@ -63,7 +63,7 @@ impl Staged {
     ) -> Result<Staged, StoreError> {
         inner.space.require(BATCH as u64)?;
         Ok(Staged {
-            file: StagedFile::create(inner.layout.new_staged())?,
+            file: inner.write_times.time(|| StagedFile::create(inner.layout.new_staged()))?,
             inner,
             len: 0,
             written: 0,
@@ -202,7 +202,7 @@ impl Staged {
             }
             let sums = hasher.checksums();
             inner.space.require(sums.encode().len() as u64)?;
-            Ok(install(&inner, &file, &sums)?)
+            Ok(inner.write_times.time(|| install(&inner, &file, &sums))?)
         };
         blocking(work).await
     }
@@ -224,9 +224,10 @@ impl Staged {
             hashed.iter().for_each(|bytes| hasher.update(bytes));
             hasher
         });
-        let file = Arc::clone(&self.file.file);
-        let writing =
-            tokio::task::spawn_blocking(move || batch.iter().try_for_each(|bytes| (&*file).write_all(bytes)));
+        let (file, times) = (Arc::clone(&self.file.file), self.inner.write_times.clone());
+        let writing = tokio::task::spawn_blocking(move || {
+            times.time(|| batch.iter().try_for_each(|bytes| (&*file).write_all(bytes)))
+        });
         self.state = State::Busy(hashing, writing);
         Ok(())
     }

@@ -34,6 +34,8 @@ struct Faults {
     hung: BTreeSet<NodeId>,
     /// A node that goes down after it has sent this many more bytes of blobs.
     fuse: BTreeMap<NodeId, u64>,
+    /// Nodes that get each request late.
+    slow: BTreeSet<NodeId>,
     /// Nodes whose blob bytes are wrong, checksums notwithstanding.
     liars: BTreeSet<NodeId>,
 }
@@ -66,6 +68,10 @@ impl Net {
 
     pub fn hang(&self, node: u64) {
         self.set(|faults| faults.hung.extend([NodeId(node)]));
+    }
+
+    pub fn slow(&self, node: u64) {
+        self.set(|faults| faults.slow.extend([NodeId(node)]));
     }
 
     pub fn lies(&self, node: u64) {
@@ -135,6 +141,9 @@ impl Net {
         self.requests.lock().unwrap().push(format!("{from} {to} {} {}", request.method(), request.uri()));
         if self.is_down(from) || self.is_down(to) {
             return Err("connection refused".into());
+        }
+        if self.faults.borrow().slow.contains(&to) {
+            tokio::time::sleep(Duration::from_millis(500)).await;
         }
         let (parts, body) = request.into_parts();
         let mut request = Request::from_parts(parts, self.carry(body, from, to));

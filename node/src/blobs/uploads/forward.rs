@@ -37,20 +37,29 @@ impl Forwarder {
     }
 
     /// Begins an upload. Its home is this node, or another member if this one joins or leaves the cluster, so
-    /// that its copy would not count. When this node is about to end, another one is the home if possible.
+    /// that its copy would not count. When this node is about to end or its disk is slow, another one is the
+    /// home if possible.
     pub async fn begin(&self, repo: &RepoName, hint: Option<Algorithm>) -> Result<Claimed, Fault> {
         let view = (self.agreed.view)().map_err(Fault::unavailable)?;
         let members = Members::of(&view).map_err(Fault::unavailable)?;
         drop(view);
         let me = self.homes.me;
         let counts = members.counted.contains(&me);
+        let disks = self.homes.peers.disks();
         if counts && !self.homes.hand_over.is_leaving() {
-            return self.homes.begin(me, repo, hint).await.map_err(peer_fault);
+            tokio::select! {
+                biased;
+                () = disks.until_slow(me) => {}
+                begun = self.homes.begin(me, repo, hint) => return begun.map_err(peer_fault),
+            }
         }
-        let silence = |node| self.homes.peers.silence(node);
+        let (silence, is_slow) = (|node| self.homes.peers.silence(node), |node| disks.is_behind(node));
         let mut last =
             Fault::unavailable("this node joins or leaves, and reaches no member that takes uploads");
-        for home in candidates::to_hold(&[me], &[], &members, &silence, rand::random()) {
+        let mut homes = candidates::to_hold(&[me], &[], &members, &silence, &is_slow, rand::random());
+        // The home sees to a second zone, whichever it is in.
+        candidates::slow_last(&mut homes, &silence, &is_slow);
+        for home in homes {
             match self.homes.begin(home, repo, hint).await {
                 Ok(claimed) => return Ok(claimed),
                 Err(error) => {

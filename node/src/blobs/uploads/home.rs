@@ -9,6 +9,7 @@
 mod feed;
 mod mirrors;
 mod receive;
+mod slow_mirrors;
 
 use std::sync::Arc;
 
@@ -28,6 +29,7 @@ use crate::blobs::store::Store;
 use crate::failpoint::{self, Point};
 pub use mirrors::Mirrors;
 pub use receive::Receiver;
+pub use slow_mirrors::SlowMirrors;
 
 /// The home's side of uploads.
 pub struct Home {

@@ -20,6 +20,7 @@ use super::body;
 use super::issuer::TicketIssuer;
 use super::sessions::{Content, Session, SessionStatus, Sessions, State};
 use super::ticket::Ticket;
+use crate::blobs::AgreedState;
 use crate::blobs::fault::{hold_fault, store_fault};
 use crate::blobs::peers::wire::{Fault, Finished, Length};
 use crate::blobs::store::Store;
@@ -32,14 +33,21 @@ const IDLE: Duration = Duration::from_secs(75);
 pub struct Mirror {
     me: NodeId,
     store: Store,
+    agreed: AgreedState,
     sessions: Arc<Sessions>,
     issuer: TicketIssuer,
 }
 
 impl Mirror {
     /// Of the node `me`.
-    pub fn new(me: NodeId, store: Store, sessions: Arc<Sessions>, issuer: TicketIssuer) -> Mirror {
-        Mirror { me, store, sessions, issuer }
+    pub fn new(
+        me: NodeId,
+        store: Store,
+        agreed: AgreedState,
+        sessions: Arc<Sessions>,
+        issuer: TicketIssuer,
+    ) -> Mirror {
+        Mirror { me, store, agreed, sessions, issuer }
     }
 
     /// Becomes a mirror of the session; says how much is here already. It begins from nothing when this node
@@ -153,6 +161,10 @@ impl Mirror {
                 state.content = Content::Held { digest: *digest, size: held.size };
                 session.update(|status| status.closed = true);
                 self.sessions.note_closed(session.id);
+                // A home that did not wait for this disk has committed the blob already, so removal must look again.
+                if (self.agreed.view)().and_then(|view| view.blob(digest)).is_ok_and(|row| row.is_some()) {
+                    self.agreed.changes.note_blob(digest);
+                }
                 held
             }
             Content::Held { digest: was, size } => {

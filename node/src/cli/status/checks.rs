@@ -8,10 +8,8 @@ use super::remedy::{Remedies, listed};
 use super::verdict::{Severity, Verdict, nodes};
 use crate::server::admin::document::{MemberDocument, StatusDocument};
 use crate::server::admin::survey::MAY_BE_GONE;
-use crate::text::{counted, human_bytes, human_duration};
+use crate::text::{counted, human_duration};
 
-/// A disk with a smaller free share than this is nearly full.
-const FREE: f64 = 0.1;
 /// A member counts as behind when more log entries than this are missing.
 const BEHIND: u64 = 1024;
 
@@ -195,11 +193,7 @@ fn members(verdict: &mut Verdict, status: &StatusDocument) {
                 "nothing while it catches up; if it does not, look at the disk and the log of {name}"
             ));
         }
-        if let Some(disk) = member.disk.filter(|disk| (disk.free as f64) < disk.total as f64 * FREE) {
-            verdict.find(Severity::Degraded, format!("{name} has {} of disk left", human_bytes(disk.free)));
-            let make_room = Remedies::of(status).make_room(name);
-            verdict.advise(format!("{make_room}: when it is full, pushes are answered 507"));
-        }
+        super::disks::check(verdict, status, member);
     }
 }
 

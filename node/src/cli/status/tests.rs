@@ -21,7 +21,7 @@ fn member(name: &str) -> MemberDocument {
         silent_ms: None,
         repair_in_ms: None,
         missing: Some(MissingDocument { blobs: 0, bytes: 0, done_in_ms: None }),
-        disk: Some(DiskDocument { total: 100 << 30, free: 50 << 30, blobs: 1 << 30 }),
+        disk: Some(DiskDocument { total: 100 << 30, free: 50 << 30, blobs: 1 << 30, ..Default::default() }),
         uploads: None,
         scrub: None,
     }
@@ -198,7 +198,8 @@ fn the_worst_comes_first_and_everything_is_named() {
     let mut bad = status(["n1", "n2", "n3"].map(member).to_vec());
     bad.blobs.away = 1;
     assert!(verdict(&bad).starts_with("repairing: 1 blob is not with its owners yet\n  to do: nothing"));
-    bad.members[1].disk = Some(DiskDocument { total: 100 << 30, free: 3 << 30, blobs: 90 << 30 });
+    bad.members[1].disk =
+        Some(DiskDocument { total: 100 << 30, free: 3 << 30, blobs: 90 << 30, ..Default::default() });
     assert!(verdict(&bad).starts_with("DEGRADED: 1 blob is"), "{}", verdict(&bad));
     assert!(verdict(&bad).contains("n2 has 3.0 GiB of disk left"), "{}", verdict(&bad));
     bad.blobs.lost = 2;
@@ -254,7 +255,7 @@ fn in_kubernetes_the_advice_is_what_one_types_there() {
     lost.stateful_set = set(1);
     let text = verdict(&lost);
     assert!(text.contains("`kubectl -n images scale statefulset/trow --replicas=3`"), "{text}");
-    lost.members[0].disk = Some(DiskDocument { total: 100, free: 1, blobs: 90 });
+    lost.members[0].disk = Some(DiskDocument { total: 100, free: 1, blobs: 90, ..Default::default() });
     lost.cluster_id = None;
     for status in [&one, &lost] {
         for wrong in ["--join", "cluster remove", "start trow", "start the"] {

@@ -77,7 +77,7 @@ pub struct PeerCounts {
     pub done_in_ms: Option<u64>,
 }
 
-/// A node's disk, in bytes.
+/// A node's disk; sizes are in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PeerDisk {
     /// Of the file system.
@@ -86,6 +86,30 @@ pub struct PeerDisk {
     pub free: u64,
     /// Taken by blobs.
     pub blobs: u64,
+    /// `None` if the file system has no limit, and from a node of an earlier version.
+    pub inodes: Option<PeerInodes>,
+    /// `None` from a node of an earlier version.
+    pub speed: Option<PeerSpeed>,
+}
+
+/// The inodes of a file system. Administrators get this as it is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerInodes {
+    /// How many it has.
+    pub total: u64,
+    /// How many are free.
+    pub free: u64,
+}
+
+/// How fast a node's disk is, as the node itself judges. Administrators get this as it is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerSpeed {
+    /// How long a write of its log takes, in microseconds.
+    pub write_us: u64,
+    /// It is much slower than those of a majority, or was a moment ago.
+    pub behind: bool,
+    /// It has been so for seconds.
+    pub slow: bool,
 }
 
 /// A node's uploads, those that it mirrors included.

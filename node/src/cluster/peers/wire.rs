@@ -6,7 +6,9 @@ use trow_raft::proto::control as pb;
 use trow_raft::{ClusterId, Generation, Member, MemberState, NodeId};
 
 use super::hello::{BootstrapState, HelloAnswer};
-use super::status::{PeerAudit, PeerCounts, PeerDisk, PeerScrub, PeerStatus, PeerUploads};
+use super::status::{
+    PeerAudit, PeerCounts, PeerDisk, PeerInodes, PeerScrub, PeerSpeed, PeerStatus, PeerUploads,
+};
 
 pub(super) fn node_to(node: &Member) -> pb::Node {
     pb::Node {
@@ -74,6 +76,18 @@ pub(super) fn answer_from(reply: pb::HelloReply, id: NodeId) -> Option<HelloAnsw
     })
 }
 
+fn disk_to(PeerDisk { total, free, blobs, inodes, speed }: PeerDisk) -> pb::Disk {
+    let inodes = inodes.map(|PeerInodes { total, free }| pb::Inodes { total, free });
+    let speed = speed.map(|PeerSpeed { write_us, behind, slow }| pb::Speed { write_us, behind, slow });
+    pb::Disk { total, free, blobs, inodes, speed }
+}
+
+fn disk_from(pb::Disk { total, free, blobs, inodes, speed }: pb::Disk) -> PeerDisk {
+    let inodes = inodes.map(|pb::Inodes { total, free }| PeerInodes { total, free });
+    let speed = speed.map(|pb::Speed { write_us, behind, slow }| PeerSpeed { write_us, behind, slow });
+    PeerDisk { total, free, blobs, inodes, speed }
+}
+
 pub(super) fn status_to(status: PeerStatus, removed: bool) -> pb::StatusReply {
     pb::StatusReply {
         name: status.name,
@@ -87,7 +101,7 @@ pub(super) fn status_to(status: PeerStatus, removed: bool) -> pb::StatusReply {
         state_hash: status.state_hash,
         state_hash_at: status.state_hash_at,
         max_level: status.max_level,
-        disk: Some(pb::Disk { total: status.disk.total, free: status.disk.free, blobs: status.disk.blobs }),
+        disk: Some(disk_to(status.disk)),
         audit: status.audit.map(|audit| pb::Audit {
             missing: audit.missing,
             strays: audit.strays,
@@ -117,7 +131,6 @@ pub(super) fn status_to(status: PeerStatus, removed: bool) -> pb::StatusReply {
 }
 
 pub(super) fn status_from(reply: pb::StatusReply) -> PeerStatus {
-    let disk = reply.disk.unwrap_or_default();
     PeerStatus {
         name: reply.name,
         zone: reply.zone,
@@ -130,7 +143,7 @@ pub(super) fn status_from(reply: pb::StatusReply) -> PeerStatus {
         state_hash: reply.state_hash,
         state_hash_at: reply.state_hash_at,
         max_level: reply.max_level,
-        disk: PeerDisk { total: disk.total, free: disk.free, blobs: disk.blobs },
+        disk: disk_from(reply.disk.unwrap_or_default()),
         uploads: reply.uploads.map(|up| PeerUploads { sessions: up.sessions, bytes: up.bytes }),
         scrub: reply.scrub.map(|scrub| PeerScrub {
             ended_at_ms: scrub.ended_at_ms,

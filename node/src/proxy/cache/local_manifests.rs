@@ -64,6 +64,11 @@ impl LocalManifests {
         LocalManifests { agreed, recent: Recent::new(RECENT_BYTES) }
     }
 
+    /// Drops those that are in memory.
+    pub fn forget_recent(&self) {
+        self.recent.clear();
+    }
+
     /// The agreed state as it is applied here.
     pub fn state(&self) -> Result<View, PullError> {
         (self.agreed.view)().map_err(errors::from_state)

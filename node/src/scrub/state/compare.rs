@@ -4,6 +4,7 @@
 //! that they have an index in common. Versions without a scrub answer neither, and count like silent voters.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -20,6 +21,7 @@ use super::judge::{Judgement, Statement, judge};
 use super::own_rows::{OwnRows, Reading};
 use crate::blobs::peers::wire::Fault;
 use crate::blobs::peers::{LONG, PeerBlobs, PeerError};
+use crate::blobs::repair::Limit;
 
 /// How long it is tried to get the statements of enough voters at one index, and the pause in between.
 const PATIENCE: Duration = Duration::from_secs(15);
@@ -44,8 +46,8 @@ pub(super) struct Comparison {
 }
 
 impl Comparison {
-    pub(super) fn new(metadata: Metadata, peers: PeerBlobs) -> Comparison {
-        Comparison { metadata, peers, rows: OwnRows::default() }
+    pub(super) fn new(metadata: Metadata, peers: PeerBlobs, limit: Arc<Limit>) -> Comparison {
+        Comparison { metadata, peers, rows: OwnRows::new(limit) }
     }
 
     /// Compares this node's state with the voters'. Rows that were read within `max_age` are not read again.

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 use trow_raft::Metadata;
 
+use crate::blobs::repair::Limit;
+
 /// What a reading found.
 #[derive(Clone)]
 pub(super) struct Reading {
@@ -16,14 +18,22 @@ pub(super) struct Reading {
 }
 
 /// The last reading. Clones share it.
-#[derive(Clone, Default)]
-pub(super) struct OwnRows(Arc<Mutex<Option<Reading>>>);
+#[derive(Clone)]
+pub(super) struct OwnRows {
+    last: Arc<Mutex<Option<Reading>>>,
+    limit: Arc<Limit>,
+}
 
 impl OwnRows {
+    /// Reads no faster than `limit` allows.
+    pub(super) fn new(limit: Arc<Limit>) -> OwnRows {
+        OwnRows { last: Arc::default(), limit }
+    }
+
     /// A reading of the present state that ended at most `max_age` before this call.
     pub(super) async fn read(&self, metadata: &Metadata, max_age: Duration) -> Reading {
         let asked = Instant::now();
-        let mut last = self.0.clone().lock_owned().await;
+        let mut last = self.last.clone().lock_owned().await;
         let installs = *metadata.installed().borrow();
         let counts = |last: &Reading| {
             last.installs == installs && asked.saturating_duration_since(last.ended) <= max_age
@@ -32,11 +42,12 @@ impl OwnRows {
             return reading;
         }
         // In a task, so that a peer that gives up and asks again does not begin a second reading beside this one.
-        let metadata = metadata.clone();
+        let (metadata, limit) = (metadata.clone(), self.limit.clone());
         let reading = tokio::spawn(async move {
-            let damage = match metadata.state_damage().await {
+            let pace = |bytes| limit.take(bytes);
+            let damage = match metadata.state_damage(pace).await {
                 // What a second reading does not find was not on the disk.
-                Some(_) => metadata.state_damage().await,
+                Some(_) => metadata.state_damage(pace).await,
                 None => None,
             };
             last.insert(Reading { damage, installs, ended: Instant::now() }).clone()

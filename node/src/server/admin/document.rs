@@ -9,7 +9,7 @@ pub mod policy;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::peers::PeerScrub;
+use crate::cluster::peers::{PeerInodes, PeerScrub, PeerSpeed};
 
 /// `GET status`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -152,8 +152,8 @@ pub struct UploadsDocument {
     pub bytes: u64,
 }
 
-/// A node's disk, in bytes.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+/// A node's disk; sizes are in bytes.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct DiskDocument {
     /// Size of the file system.
     pub total: u64,
@@ -161,6 +161,12 @@ pub struct DiskDocument {
     pub free: u64,
     /// What blobs take. An estimate in the first moments after a start.
     pub blobs: u64,
+    /// Null if the file system has no limit, or the node is of an earlier version.
+    #[serde(default)]
+    pub inodes: Option<PeerInodes>,
+    /// Null while the node starts, or if it is of an earlier version.
+    #[serde(default)]
+    pub speed: Option<PeerSpeed>,
 }
 
 /// The partitions.

@@ -19,9 +19,9 @@ use super::error::AdminError;
 use super::json;
 use super::metadata::{ACTOR, SPREAD};
 use super::request::query;
-use crate::reclaim::Settings;
 use crate::reclaim::steps::Steps;
 use crate::reclaim::untagged::{self, Untagged};
+use crate::reclaim::{Meter, Settings};
 pub use target::Target;
 
 /// Answers the paths below `gc`, `images` and `retention`. Cheap to clone.
@@ -29,13 +29,14 @@ pub use target::Target;
 pub struct Images {
     metadata: Metadata,
     settings: Settings,
+    meter: Meter,
     untagged: Recount<Untagged>,
 }
 
 impl Images {
     /// With the settings of this node.
-    pub fn new(metadata: Metadata, settings: Settings) -> Images {
-        Images { metadata, settings, untagged: Recount::new(untagged::count) }
+    pub fn new(metadata: Metadata, settings: Settings, meter: Meter) -> Images {
+        Images { metadata, settings, meter, untagged: Recount::new(untagged::count) }
     }
 
     pub(super) async fn answer(
@@ -54,7 +55,7 @@ impl Images {
         let answer = match (method.as_str(), path) {
             ("GET", "gc") => json(gc::status(steps, settings, &self.untagged).await?),
             ("GET", "gc/untagged") => json(self.untagged.get(metadata, SPREAD).await),
-            ("POST", "gc/run") => json(gc::run(steps, settings, query(uri)?).await?),
+            ("POST", "gc/run") => json(gc::run(steps, settings, &self.meter, query(uri)?).await?),
             ("DELETE", "images") | ("POST", "images/purge") if !settings.may_delete => {
                 return Err(AdminError::Conflict(
                     "deleting is switched off: registry.delete = false".to_owned(),

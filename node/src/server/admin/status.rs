@@ -151,6 +151,8 @@ impl ClusterView {
                 total: report.disk.total,
                 free: report.disk.free,
                 blobs: report.disk.blobs,
+                inodes: report.disk.inodes,
+                speed: report.disk.speed,
             }),
             max_level: member.max_level,
             scrub: report.and_then(|report| report.scrub.clone()),

@@ -109,7 +109,7 @@ impl Node {
             &trow_api::proxy::Prefixes::default(),
         );
         let admin = Admin {
-            images: super::images::Images::new(metadata.clone(), Default::default()),
+            images: super::images::Images::new(metadata.clone(), Default::default(), Default::default()),
             metadata: metadata.clone(),
             blobs,
             explainer,

@@ -22,6 +22,7 @@ use crate::consensus::types::{LogId, TypeConfig, Vote};
 use crate::consensus::wire;
 use crate::disk::database_file::Syncs;
 use crate::disk::fatal;
+use crate::disk::write_times::WriteTimes;
 use crate::planted::{Planted, Variant};
 
 /// A commit has at most about this many bytes.
@@ -86,6 +87,8 @@ pub(super) struct Writer {
     queue: Mutex<Sender<Op>>,
     thread: Mutex<Option<JoinHandle<()>>>,
     planted: Planted,
+    /// How long its commits take.
+    pub(super) times: WriteTimes,
 }
 
 impl Writer {
@@ -96,9 +99,11 @@ impl Writer {
         planted: Planted,
     ) -> io::Result<Writer> {
         let (queue, ops) = channel();
-        let run = move || run(&db, &memory, &syncs, planted, &ops);
+        let times = WriteTimes::default();
+        let timed = times.clone();
+        let run = move || run(&db, &memory, &syncs, &timed, planted, &ops);
         let thread = std::thread::Builder::new().name("raft-log".into()).spawn(run)?;
-        Ok(Writer { queue: Mutex::new(queue), thread: Mutex::new(Some(thread)), planted })
+        Ok(Writer { queue: Mutex::new(queue), thread: Mutex::new(Some(thread)), planted, times })
     }
 
     pub(super) fn planted(&self) -> Planted {
@@ -125,7 +130,14 @@ impl Drop for Writer {
     }
 }
 
-fn run(db: &Database, memory: &Memory, syncs: &Syncs, planted: Planted, queue: &Receiver<Op>) {
+fn run(
+    db: &Database,
+    memory: &Memory,
+    syncs: &Syncs,
+    times: &WriteTimes,
+    planted: Planted,
+    queue: &Receiver<Op>,
+) {
     while let Ok(first) = queue.recv() {
         let mut bytes = first.bytes();
         let mut ops = vec![first];
@@ -138,7 +150,7 @@ fn run(db: &Database, memory: &Memory, syncs: &Syncs, planted: Planted, queue: &
         let close = ops.iter().any(|op| matches!(op, Op::Close));
         let unsynced = ops.iter().all(|op| op.unsynced(planted));
         syncs.skip.store(unsynced, Ordering::SeqCst);
-        match write(db, &ops) {
+        match times.time(|| write(db, &ops)) {
             Ok(end) => {
                 if let Some(end) = end {
                     memory.mark_flushed(end);

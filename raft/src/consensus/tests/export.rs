@@ -51,6 +51,29 @@ async fn newcomers_share_one_export_for_as_long_as_any_of_them_needs_it() {
 }
 
 #[tokio::test]
+async fn exports_from_before_a_purge_go_although_members_still_hold_them() {
+    let dir = TempDir::new().unwrap();
+    let (mut machine, mut exports) = (filled(dir.path()).await, Vec::new());
+    for index in 6..=8 {
+        apply(&mut machine, [entry(1, index, 10)]).await;
+        assert!(machine.checkpoint().await.is_some());
+        machine.cut(index, false);
+        let export = next(&mut machine).await;
+        exports.push((export.written().await.unwrap(), export));
+    }
+    assert_eq!(exported(dir.path()), 3);
+    let (parts, mut taken) = tokio::sync::mpsc::channel(1);
+    let (rows, oldest) = &exports[0];
+    let (sent, ()) =
+        tokio::join!(oldest.send((rows, None), (&parts, drop), Duration::from_secs(60)), async {
+            taken.recv().await;
+            machine.drop_exports_before(8).unwrap();
+        });
+    assert!(sent.unwrap_err().to_string().contains("purged"), "a transfer goes on");
+    assert_eq!(exported(dir.path()), 1);
+}
+
+#[tokio::test]
 async fn an_export_that_the_log_does_not_reach_back_to_is_given_to_nobody() {
     let dir = TempDir::new().unwrap();
     let mut machine = filled(dir.path()).await;

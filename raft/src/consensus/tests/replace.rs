@@ -37,7 +37,7 @@ async fn an_older_state_gets_every_applied_entry_and_no_other_before_it_takes_ov
     drop(wrong);
     let reopened = Machine::open(&dir.path().join("wrong"), log.flushed(), Planted::NONE, None).unwrap();
     assert_eq!(reopened.hashes(0), right.hashes(20));
-    assert_eq!(damage(&reopened.view()).unwrap(), None);
+    assert_eq!(damage(&reopened.view(), &mut drop).unwrap(), None);
 }
 
 #[tokio::test]

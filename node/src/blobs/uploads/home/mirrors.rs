@@ -12,6 +12,7 @@ use tracing::info;
 use trow_raft::{Digest, Evidence, NodeId, Planted, Variant};
 
 use super::feed::{Feed, PIECE};
+use super::slow_mirrors::{SLOW, SlowMirrors};
 use crate::blobs::AgreedState;
 use crate::blobs::candidates::{self, Members};
 use crate::blobs::fault::{peer_fault, store_fault};
@@ -35,6 +36,8 @@ pub struct Mirrors {
     pub issuer: TicketIssuer,
     /// The uploads.
     pub sessions: Arc<Sessions>,
+    /// Says how long a mirror is waited for.
+    pub slow: SlowMirrors,
     /// Wrong rules, for tests.
     pub planted: Planted,
 }
@@ -68,20 +71,28 @@ impl Mirrors {
         leftovers.extend(&known);
         let mut failed = std::mem::take(failed);
         failed.retain(|mirror| members.counted.contains(mirror));
+        let (silence, is_slow) = (|node| self.peers.silence(node), |node| self.peers.disks().is_behind(node));
+        // Those that may have been given up for their slow disks get a second try, in their turn, and are waited for then.
+        let mut slow: Vec<NodeId> = failed.iter().copied().filter(|mirror| is_slow(*mirror)).collect();
         let mut level = Vec::new();
         let mut full = None;
         let stays = |mirror: &&NodeId| !failed.contains(mirror) && members.counted.contains(mirror);
         for mirror in known.iter().filter(stays) {
-            if acked.get(mirror) == Some(&length) || self.add(session, staged, *mirror, &mut full).await? {
+            if acked.get(mirror) == Some(&length)
+                || self.add(session, staged, *mirror, false, &mut full).await?
+            {
                 level.push(*mirror);
+            } else if is_slow(*mirror) {
+                slow.push(*mirror);
             }
         }
+        failed.retain(|mirror| !slow.contains(mirror));
         let mut asked = known.clone();
-        asked.push(self.me);
-        let silence = |node| self.peers.silence(node);
         while level.len() < wanted {
-            let next = candidates::to_hold(&asked, &[], &members, &silence, session.id.0 as u64);
-            let Some(next) = next.into_iter().next().or_else(|| failed.pop()) else {
+            let taken = [&level[..], &[self.me]].concat();
+            let order = candidates::to_hold(&taken, &[], &members, &silence, &is_slow, session.id.0 as u64);
+            let next = order.into_iter().find(|node| !asked.contains(node) || slow.contains(node));
+            let Some(next) = next.or_else(|| failed.pop()) else {
                 // A full disk is what the client should hear of, rather than that it may try again soon.
                 return Err(full.unwrap_or_else(|| {
                     let (have, needed) = (quorum - wanted + level.len(), quorum);
@@ -90,10 +101,14 @@ impl Mirrors {
                     ))
                 }));
             };
+            let is_last_try = asked.contains(&next);
             asked.push(next);
+            slow.retain(|node| *node != next);
             leftovers.insert(next);
-            if self.add(session, staged, next, &mut full).await? {
+            if self.add(session, staged, next, is_last_try, &mut full).await? {
                 level.push(next);
+            } else if !is_last_try && is_slow(next) {
+                slow.push(next);
             }
         }
         leftovers.retain(|node| !level.contains(node));
@@ -115,15 +130,19 @@ impl Mirrors {
     }
 
     /// Makes `mirror` one and sends it what it lacks; `false` when it cannot be used. Notes in `full` when
-    /// that is for want of room.
+    /// that is for want of room. A slow disk is waited for only if this `is_last_try`.
     async fn add(
         &self,
         session: &Session,
         staged: &mut Staged,
         mirror: NodeId,
+        is_last_try: bool,
         full: &mut Option<Fault>,
     ) -> Result<bool, Fault> {
-        match self.send_missing(session, staged, mirror).await {
+        let (bytes, send) = (staged.len(), self.send_missing(session, staged, mirror));
+        let sent =
+            if is_last_try { Some(send.await) } else { self.slow.wait(session, mirror, bytes, send).await };
+        match sent.unwrap_or_else(|| Err(Fault::unavailable(SLOW))) {
             Ok(()) => Ok(true),
             Err(Fault::Stale { .. }) if self.planted.is(Variant::H2WakingHome) => Ok(true),
             Err(fault @ Fault::Stale { .. }) => Err(fault),
@@ -182,8 +201,11 @@ impl Mirrors {
     ) -> Vec<(NodeId, Result<Finished, PeerError>)> {
         let ticket = self.issuer.issue(session);
         let upload = Upload { repo: &session.repo, ticket: &ticket };
-        let hold =
-            |mirror| async move { (mirror, client::hold(&self.peers, mirror, upload, digest, size).await) };
+        let hold = |mirror| async move {
+            let held = client::hold(&self.peers, mirror, upload, digest, size);
+            let held = self.slow.wait(session, mirror, size, held).await;
+            (mirror, held.unwrap_or_else(|| Err(Fault::unavailable(SLOW).into())))
+        };
         join_all(session.status().mirrors.into_iter().map(hold)).await
     }
 

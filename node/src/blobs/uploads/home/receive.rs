@@ -2,7 +2,7 @@
 //!
 //! A mirror is sent only what was written here first, so that what it has is always the beginning of what is
 //! here. A mirror that fails is left out for the rest of the body and brought level afterwards; a slow one
-//! slows the client down.
+//! slows the client down, until it is given up (`slow_mirrors`).
 
 use std::sync::Arc;
 
@@ -11,7 +11,9 @@ use tracing::debug;
 use trow_api::registry::storage::ByteStream;
 use trow_raft::{Planted, Variant};
 
+use super::SlowMirrors;
 use super::feed::{Feed, PIECE};
+use super::slow_mirrors::SLOW;
 use crate::blobs::peers::PeerBlobs;
 use crate::blobs::peers::wire::Fault;
 use crate::blobs::uploads::body;
@@ -23,6 +25,7 @@ pub struct Receiver {
     sessions: Arc<Sessions>,
     peers: PeerBlobs,
     issuer: TicketIssuer,
+    slow: SlowMirrors,
     planted: Planted,
 }
 
@@ -32,9 +35,10 @@ impl Receiver {
         sessions: Arc<Sessions>,
         peers: PeerBlobs,
         issuer: TicketIssuer,
+        slow: SlowMirrors,
         planted: Planted,
     ) -> Receiver {
-        Receiver { sessions, peers, issuer, planted }
+        Receiver { sessions, peers, issuer, slow, planted }
     }
 
     /// Writes `body` behind what is there, without its first `skip` bytes.
@@ -54,7 +58,7 @@ impl Receiver {
         // in which its client must get the answer.
         let written = self.write_body(session, state, &mut feeds, &mut body, skip).await;
         let flushed = session.flush(state).await;
-        let fed = self.finish(state, feeds).await;
+        let fed = self.finish(session, state, feeds).await;
         written.and(flushed).and(fed)
     }
 
@@ -96,7 +100,8 @@ impl Receiver {
             self.sessions.write(state, piece.clone()).await?;
             let mut kept = Vec::with_capacity(feeds.len());
             for feed in feeds.drain(..) {
-                if feed.send(piece.clone()).await {
+                let sent = self.slow.wait(session, feed.node, state.len(), feed.send(piece.clone())).await;
+                if sent == Some(true) {
                     kept.push(feed);
                 } else {
                     debug!(mirror = %feed.node, upload = %session.id, "a mirror fell behind in the middle of a body");
@@ -114,11 +119,12 @@ impl Receiver {
     /// # Errors
     /// [`Fault::Stale`] when a mirror has another home by now, which ends the session here. After any other
     /// fault the mirror only has to be brought level.
-    async fn finish(&self, state: &mut State, feeds: Vec<Feed>) -> Result<(), Fault> {
+    async fn finish(&self, session: &Session, state: &mut State, feeds: Vec<Feed>) -> Result<(), Fault> {
         let mut stale = Ok(());
         for feed in feeds {
             let node = feed.node;
-            match feed.finish().await {
+            let fed = self.slow.wait(session, node, state.len(), feed.finish()).await;
+            match fed.unwrap_or_else(|| Err(Fault::unavailable(SLOW))) {
                 Ok(length) => state.acked.extend([(node, length)]),
                 Err(Fault::Stale { .. }) if self.planted.is(Variant::H2WakingHome) => {}
                 Err(fault @ Fault::Stale { .. }) => stale = Err(fault),

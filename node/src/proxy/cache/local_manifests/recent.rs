@@ -129,6 +129,11 @@ impl Recent {
         self.lock().remove(&(repo.clone(), *digest));
     }
 
+    /// Forgets all.
+    pub fn clear(&self) {
+        *self.lock() = Kept::default();
+    }
+
     /// The size of a blob that a kept manifest of the repository lists.
     pub fn size_of(&self, repo: &RepoName, blob: &Digest) -> Option<u64> {
         let mut kept = self.lock();

@@ -5,11 +5,11 @@ use std::time::Duration;
 use serde::Deserialize;
 use trow_api::retention::recount::Recount;
 
-use crate::reclaim::Settings;
 use crate::reclaim::report::Report;
 use crate::reclaim::steps::Steps;
 use crate::reclaim::untagged::Untagged;
 use crate::reclaim::unused::{Reclaimed, reclaim};
+use crate::reclaim::{Meter, Settings};
 use crate::server::admin::document::images::GcDocument;
 use crate::server::admin::error::AdminError;
 
@@ -39,8 +39,13 @@ pub(super) async fn status(
     })
 }
 
-pub(super) async fn run(steps: &Steps, settings: Settings, query: RunQuery) -> Result<Reclaimed, AdminError> {
-    let reclaimed = reclaim(steps, settings, query.give_up).await?;
+pub(super) async fn run(
+    steps: &Steps,
+    settings: Settings,
+    meter: &Meter,
+    query: RunQuery,
+) -> Result<Reclaimed, AdminError> {
+    let reclaimed = reclaim(steps, settings, meter, query.give_up).await?;
     let Reclaimed { blobs, bytes, .. } = reclaimed;
     tracing::info!(blobs, bytes, undo_given_up = query.give_up, "reclaimed for the administrator");
     Ok(reclaimed)

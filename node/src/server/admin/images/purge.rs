@@ -43,15 +43,19 @@ pub(super) async fn purge(steps: &Steps, query: PurgeQuery) -> Result<PurgeDocum
     let images = manifests.iter().map(|(repo, digest)| format!("{repo}@{digest}")).collect();
     let blobs: Vec<Digest> = blobs.into_iter().collect();
     if !dry_run {
-        steps
-            .take(Command::Purge { manifests: manifests.into_iter().collect(), blobs: blobs.clone() })
-            .await?;
+        // The state notes only for blobs that members have yet to drop them. Without any, a manifest stands in.
+        let noted = if blobs.is_empty() {
+            manifests.iter().take(1).map(|(_, digest)| *digest).collect()
+        } else {
+            blobs.clone()
+        };
+        steps.take(Command::Purge { manifests: manifests.into_iter().collect(), blobs: noted }).await?;
         tracing::info!(%image, ?images, ?blobs, "purged for the administrator");
     }
     Ok(PurgeDocument { images, blobs, holders: steps.read(holders).await? })
 }
 
-/// The members that have not dropped the files of every purge yet.
+/// The members that have not dropped all of every purge yet.
 pub(super) fn holders(view: &View) -> Result<Vec<String>, StateError> {
     let mut names = Vec::new();
     for member in view.members()? {
@@ -74,11 +78,11 @@ fn plan(view: &View, query: &PurgeQuery) -> Result<Purge, AdminError> {
     }
     if purge.manifests.is_empty() && purge.blobs.is_empty() {
         let holders = holders(view)?;
-        let holders = if holders.is_empty() { "no member".to_owned() } else { holders.join(", ") };
-        return Err(AdminError::NotFound(format!(
-            "{}. Files of earlier purges are on {holders}",
-            image.unknown()
-        )));
+        let left = match holders.is_empty() {
+            true => "no member has what was purged earlier".to_owned(),
+            false => format!("what was purged earlier may still be on {}", holders.join(", ")),
+        };
+        return Err(AdminError::NotFound(format!("{}; {left}", image.unknown())));
     }
     if let Some(layer) = query.layer {
         if !purge.blobs.contains(&layer) {
@@ -129,6 +133,7 @@ fn named(view: &View, image: &Target) -> Result<Purge, StateError> {
 }
 
 /// The other manifests that could not be pulled any more: those with one of the blobs, and indexes that list any.
+/// Also the same manifest in other repositories, which would keep its bytes.
 fn sharers(view: &View, purge: &Purge) -> Result<BTreeSet<(RepoName, Digest)>, StateError> {
     let (mut next, mut all): (Vec<_>, _) = (purge.manifests.iter().cloned().collect(), BTreeSet::new());
     // These have no links, and the same files.
@@ -137,6 +142,16 @@ fn sharers(view: &View, purge: &Purge) -> Result<BTreeSet<(RepoName, Digest)>, S
         next.extend(view.users_of(blob)?);
         for repo in &cached {
             next.extend(view.lists(repo, blob)?.map(|manifest| (repo.clone(), manifest)));
+        }
+    }
+    if purge.blobs.is_empty() {
+        let digests: BTreeSet<Digest> = purge.manifests.iter().map(|(_, digest)| *digest).collect();
+        for repo in view.repos(None, usize::MAX)?.iter().chain(&cached) {
+            for digest in &digests {
+                if view.manifest(repo, digest)?.is_some() || view.deleted(repo, digest)?.is_some() {
+                    next.push((repo.clone(), *digest));
+                }
+            }
         }
     }
     while let Some((repo, digest)) = next.pop() {

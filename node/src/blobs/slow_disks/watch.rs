@@ -1,0 +1,94 @@
+//! Keeps the table of slow disks up to date, and gives the leadership away while this node's is one of them.
+//!
+//! The log's own writes are what is timed, so an idle cluster writes nothing for this. Only while a disk is in doubt do all
+//! members write more often: times of different moments cannot be compared.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use trow_raft::Metadata;
+
+use super::judge::Judge;
+use super::{LOOK, SlowDisks};
+use crate::blobs::candidates::HEALTHY;
+use crate::blobs::store::Store;
+use crate::cluster::peers::Peers;
+
+/// A write that has not ended counts once it has taken so long.
+const OVERDUE: Duration = Duration::from_millis(250);
+/// While a disk is in doubt, the log is written at least this often.
+const FRESH: Duration = Duration::from_millis(250);
+/// The pause after leadership was handed over, or nobody took it. Writes wait during each attempt.
+const HANDED_OVER: Duration = Duration::from_secs(15);
+
+/// Watches the disks for one node.
+pub struct DiskWatch {
+    /// The table.
+    pub disks: SlowDisks,
+    /// Has the log.
+    pub metadata: Metadata,
+    /// This node's blobs.
+    pub store: Store,
+    /// The other members.
+    pub peers: Peers,
+}
+
+impl DiskWatch {
+    /// Never returns.
+    pub async fn run(self) {
+        // What a node writes to catch up after its start, the others do not write.
+        while !self.metadata.is_caught_up() {
+            sleep(LOOK).await;
+        }
+        tokio::join!(self.judge(), self.keep_times_fresh(), self.never_lead());
+    }
+
+    async fn judge(&self) {
+        let (me, log, mut judge) = (self.metadata.id(), self.metadata.log_write_times(), Judge::default());
+        loop {
+            let waiting = Some(log.waiting()).filter(|waiting| *waiting >= OVERDUE);
+            let others = self.peers.disk_speeds(HEALTHY);
+            let theirs: Vec<_> = others.values().copied().collect();
+            let mine = judge.look(log.usual().max(waiting.unwrap_or_default()), &theirs);
+            match (self.disks.is_slow(me), mine.slow) {
+                (false, true) => tracing::warn!(
+                    write_ms = mine.write_us / 1000,
+                    "this node's disk is much slower than those of the others, so they take its uploads; check the disk, and what else uses it"
+                ),
+                (true, false) => {
+                    tracing::info!("this node's disk is no longer slower than those of a majority")
+                }
+                _ => {}
+            }
+            let said = others.into_iter().filter_map(|(node, speed)| Some((node, speed?)));
+            self.disks.set(said.chain([(me, mine)]).collect::<BTreeMap<_, _>>());
+            sleep(LOOK).await;
+        }
+    }
+
+    async fn keep_times_fresh(&self) {
+        let log = self.metadata.log_write_times();
+        loop {
+            let all = self.disks.0.load_full();
+            // A push that waits for this disk adds nothing to the log.
+            let blob_waits = all.len() > 2 && self.store.write_times().waiting() >= LOOK;
+            if (blob_waits || all.values().any(|speed| speed.behind)) && log.is_idle_for(FRESH) {
+                self.metadata.touch_log().await;
+            }
+            sleep(LOOK).await;
+        }
+    }
+
+    async fn never_lead(&self) {
+        let me = self.metadata.id();
+        loop {
+            if self.disks.is_slow(me) && self.metadata.leadership().leader == Some(me) {
+                tracing::info!("this node hands the leadership over, since its disk is slow");
+                self.metadata.transfer_leadership().await;
+                sleep(HANDED_OVER).await;
+            }
+            sleep(LOOK).await;
+        }
+    }
+}

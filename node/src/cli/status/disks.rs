@@ -1,0 +1,41 @@
+//! Checks of a member's disk: room, inodes and speed.
+
+use super::remedy::Remedies;
+use super::verdict::{Severity, Verdict};
+use crate::blobs::store::INODES_KEPT;
+use crate::cluster::peers::PeerInodes;
+use crate::server::admin::document::{MemberDocument, StatusDocument};
+use crate::text::{human_bytes, human_duration};
+
+/// A disk with a smaller free share than this, of its bytes or its inodes, is nearly full.
+const FREE: f64 = 0.1;
+
+/// Finds what is wrong with it.
+pub(super) fn check(verdict: &mut Verdict, status: &StatusDocument, member: &MemberDocument) {
+    let (name, Some(disk)) = (&member.name, member.disk) else { return };
+    let is_little = |free: u64, total: u64| (free as f64) < total as f64 * FREE;
+    let make_room = Remedies::of(status).make_room(name);
+    if is_little(disk.free, disk.total) {
+        verdict.find(Severity::Degraded, format!("{name} has {} of disk left", human_bytes(disk.free)));
+        verdict.advise(format!("{make_room}: when it is full, pushes are answered 507"));
+    }
+    if let Some(PeerInodes { total, free }) = disk.inodes
+        && (is_little(free, total) || free < INODES_KEPT)
+    {
+        verdict.find(Severity::Degraded, format!("{name} has {free} of {total} inodes left"));
+        verdict.advise(format!(
+            "{make_room}: each blob takes two inodes, and below {INODES_KEPT} pushes are answered 507"
+        ));
+    }
+    if let Some(speed) = disk.speed.filter(|speed| speed.slow) {
+        let ms = speed.write_us / 1000;
+        let what = match speed.has_stalled() {
+            true => format!("has stalled: a write takes {}", human_duration(ms)),
+            false => format!("is slow: a write takes {ms} ms now"),
+        };
+        verdict.find(Severity::Degraded, format!("the disk of {name} {what}"));
+        verdict.advise(format!(
+            "check the disk of {name}, and what else uses it; meanwhile pushes and pulls use the other nodes' disks"
+        ));
+    }
+}

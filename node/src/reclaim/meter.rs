@@ -1,0 +1,83 @@
+//! Metrics of reclaiming: what went, and what waits.
+//!
+//! What waits is counted by the leader now and then, and never by a scrape: that takes as long as there is garbage.
+
+use std::time::Duration;
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use tokio::time::{Instant, sleep};
+use trow_raft::Metadata;
+
+use super::report::Report;
+use super::{LOOK, Settings};
+use crate::blobs::store::blocking;
+
+/// The least time between two counts, unless `gc.interval` is shorter.
+const EVERY: Duration = Duration::from_secs(60);
+/// After a count it rests at least so many times as long as that took.
+const REST: u32 = 20;
+
+type ByFate = Family<[(&'static str, &'static str); 1], Gauge>;
+
+/// The metrics of one node. Clones share them.
+#[derive(Clone, Default)]
+pub struct Meter {
+    blobs: Counter,
+    bytes: Counter,
+    unused_blobs: ByFate,
+    unused_bytes: ByFate,
+}
+
+impl Meter {
+    /// Adds the metrics to `registry`, which has no prefix of its own.
+    pub fn register(&self, registry: &mut Registry) {
+        self.show(&Report::default());
+        let this = self.clone();
+        registry.register(
+            "trow_gc_reclaimed_blobs",
+            "Blobs that this node reclaimed for the cluster",
+            this.blobs,
+        );
+        registry.register("trow_gc_reclaimed_bytes", "Their bytes, each counted once", this.bytes);
+        let help =
+            "Blobs that a repository has no use for, by what becomes of them; 0 unless this node leads";
+        registry.register("trow_gc_unused_blobs", help, this.unused_blobs);
+        registry.register("trow_gc_unused_bytes", "Their bytes, each counted once", this.unused_bytes);
+    }
+
+    /// A blob of `bytes` was reclaimed.
+    pub(super) fn reclaimed(&self, bytes: u64) {
+        self.blobs.inc();
+        self.bytes.inc_by(bytes);
+    }
+
+    /// Counts what waits while this node leads. Never returns.
+    pub(super) async fn count_unused(&self, metadata: &Metadata, settings: Settings) {
+        let every = if settings.interval.is_zero() { EVERY } else { settings.interval.min(EVERY) };
+        let mut next = Instant::now();
+        loop {
+            sleep(LOOK).await;
+            let began = Instant::now();
+            if metadata.leadership().leader != Some(metadata.id()) {
+                self.show(&Report::default());
+                next = began;
+            } else if next <= began {
+                let view = metadata.local();
+                // A state that cannot be read ends the process elsewhere.
+                self.show(&blocking(move || Report::of(&view, settings)).await.unwrap_or_default());
+                next = Instant::now() + every.max(began.elapsed() * REST);
+            }
+        }
+    }
+
+    fn show(&self, report: &Report) {
+        let Report { due, undo, waiting, shared, .. } = report;
+        for (fate, amount) in [("due", due), ("undo", undo), ("waiting", waiting), ("shared", shared)] {
+            self.unused_blobs.get_or_create(&[("fate", fate)]).set(amount.blobs.cast_signed());
+            self.unused_bytes.get_or_create(&[("fate", fate)]).set(amount.bytes.cast_signed());
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! How long writes to the disk take, those that have not ended included.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// So many writes are remembered. Their median counts, so that one or two long ones say nothing.
+const RECENT: usize = 5;
+
+/// The times of one kind of write. Clones share them.
+#[derive(Clone, Default)]
+pub struct WriteTimes(Arc<Mutex<Inner>>);
+
+#[derive(Default)]
+struct Inner {
+    begun: u64,
+    /// When each began that has not ended, by its number.
+    under_way: BTreeMap<u64, Instant>,
+    recent: VecDeque<Duration>,
+    last_ended: Option<Instant>,
+}
+
+impl WriteTimes {
+    /// Runs `write`, and notes how long it takes.
+    pub fn time<T>(&self, write: impl FnOnce() -> T) -> T {
+        let (mut inner, began) = (self.lock(), Instant::now());
+        inner.begun += 1;
+        let number = inner.begun;
+        inner.under_way.insert(number, began);
+        drop(inner);
+        let written = write();
+        let mut inner = self.lock();
+        inner.under_way.remove(&number);
+        if inner.recent.len() == RECENT {
+            inner.recent.pop_front();
+        }
+        inner.recent.push_back(began.elapsed());
+        inner.last_ended = Some(Instant::now());
+        written
+    }
+
+    /// How long the last few took as a rule; zero before the first.
+    pub fn usual(&self) -> Duration {
+        let mut recent: Vec<Duration> = self.lock().recent.iter().copied().collect();
+        recent.sort_unstable();
+        recent.get(recent.len().saturating_sub(1) / 2).copied().unwrap_or_default()
+    }
+
+    /// For how long the oldest that has not ended is under way; zero if there is none.
+    pub fn waiting(&self) -> Duration {
+        self.lock().under_way.values().next().map_or(Duration::ZERO, Instant::elapsed)
+    }
+
+    /// Whether none is under way, and none ended within `time`.
+    pub fn is_idle_for(&self, time: Duration) -> bool {
+        let inner = self.lock();
+        inner.under_way.is_empty() && inner.last_ended.is_none_or(|ended| ended.elapsed() >= time)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LONG: Duration = Duration::from_millis(20);
+
+    #[test]
+    fn a_write_counts_before_it_has_ended() {
+        let times = WriteTimes::default();
+        times.time(|| {
+            std::thread::sleep(LONG);
+            times.time(|| assert!(times.waiting() >= LONG, "the oldest counts"));
+            assert!(!times.is_idle_for(Duration::ZERO));
+        });
+        assert_eq!(times.waiting(), Duration::ZERO);
+        assert!(times.is_idle_for(Duration::ZERO) && !times.is_idle_for(Duration::MAX));
+    }
+
+    #[test]
+    fn it_takes_most_of_the_last_writes_to_change_what_is_usual() {
+        let (times, hour) = (WriteTimes::default(), Duration::from_secs(3600));
+        times.lock().recent = [hour; RECENT].into();
+        (0..2).for_each(|_| times.time(|| ()));
+        assert_eq!(times.usual(), hour);
+        times.time(|| ());
+        assert!(times.usual() < hour);
+    }
+}
