@@ -7,6 +7,10 @@ use crate::level_rise::{NOTED_FROM, Note, supported};
 /// Raises the feature level if every member supports a higher one, also those that are silent, and the delay
 /// since the last upgrade is over. Notes when that delay began, or that it has to begin anew.
 pub(super) fn raise(seen: &Observed<'_>) -> Option<Step> {
+    // While a cluster is founded, its voters get their rows one by one.
+    if !seen.voters.iter().all(|voter| seen.members.iter().any(|member| member.id == *voter)) {
+        return None;
+    }
     let level = supported(seen.members).min(seen.supported);
     let note = seen.noted.note.as_ref();
     if level <= seen.level {

@@ -241,6 +241,14 @@ fn the_level_waits_for_members_that_are_down() {
 }
 
 #[test]
+fn the_level_waits_for_founders_that_have_no_row_yet() {
+    let mut world = world(3);
+    world.members.iter_mut().for_each(|member| member.max_level = 2);
+    world.members.pop();
+    assert!(!matches!(world.next(), Some(Step { command: Some(Command::SetLevel { .. }), .. })));
+}
+
+#[test]
 fn a_leader_does_not_raise_the_level_above_its_own_program() {
     let mut world = world(3);
     world.members.iter_mut().for_each(|member| member.max_level = 2);
