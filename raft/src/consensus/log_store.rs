@@ -12,6 +12,7 @@ mod table;
 mod writer;
 
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::{fs, io};
 
@@ -38,6 +39,8 @@ use writer::{Op, Writer};
 pub(crate) enum LogError {
     #[error("file: {0}")]
     Database(Box<redb::Error>),
+    #[error("it is damaged ({0}); empty the data directory, so that the node joins again under a new id")]
+    Damaged(String),
     #[error("content: {0}")]
     Content(#[from] wire::WireError),
 }
@@ -45,7 +48,10 @@ pub(crate) enum LogError {
 // An I/O error is one of redb's too.
 impl<E: Into<redb::Error>> From<E> for LogError {
     fn from(error: E) -> Self {
-        LogError::Database(Box::new(error.into()))
+        match error.into() {
+            redb::Error::Corrupted(how) => LogError::Damaged(how),
+            other => LogError::Database(Box::new(other)),
+        }
     }
 }
 
@@ -86,7 +92,15 @@ impl LogStore {
         let backend = Synced { inner: file, syncs: syncs.clone() };
         // A small page cache is enough, because readers mostly want the newest entries, which are kept in
         // memory.
-        let db = Database::builder().set_cache_size(8 << 20).create_with_backend(backend)?;
+        let mut builder = Database::builder();
+        let is_checked = Arc::new(AtomicBool::new(false));
+        let note = is_checked.clone();
+        builder.set_cache_size(8 << 20).set_repair_callback(move |_| note.store(true, Ordering::Relaxed));
+        let mut db = builder.create_with_backend(backend)?;
+        // redb looks at its checksums only after a crash. A damaged entry would be applied, and sent to others.
+        if !is_checked.load(Ordering::Relaxed) {
+            db.check_integrity()?;
+        }
         let db = Arc::new(db);
         let memory = Arc::new(Memory::new(table::load(&db)?));
         let writer = Arc::new(Writer::start(db.clone(), memory.clone(), syncs.clone(), planted)?);
@@ -111,7 +125,7 @@ impl LogStore {
 
     /// fsyncs since the start of the process.
     pub(crate) fn fsyncs(&self) -> u64 {
-        self.syncs.count.load(std::sync::atomic::Ordering::Relaxed)
+        self.syncs.count.load(Ordering::Relaxed)
     }
 
     /// Keeps at most this many bytes of the newest entries in memory, and so on disk when the log is cut.

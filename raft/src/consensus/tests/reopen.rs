@@ -36,6 +36,25 @@ async fn a_reopened_log_has_what_it_had() {
 }
 
 #[tokio::test]
+async fn a_log_that_went_bad_after_it_was_closed_is_refused() {
+    let dir = TempDir::new().unwrap();
+    let mut log = open_log(dir.path());
+    append(&mut log, [membership(0), entry(1, 1, 100)]).await;
+    append(&mut log, [entry(1, 2, 10)]).await;
+    log.close();
+    drop(log);
+
+    let path = dir.path().join("log.redb");
+    let mut file = std::fs::read(&path).unwrap();
+    let places: Vec<usize> = (0..file.len()).filter(|at| file[*at..].starts_with(&[b'x'; 100])).collect();
+    places.iter().for_each(|at| file[at + 50] ^= 1);
+    std::fs::write(&path, file).unwrap();
+    let reserve = Reserve::open(&dir.path().join("reserve")).unwrap();
+    let Err(error) = LogStore::open(&path, reserve.into(), Planted::NONE) else { panic!("it is opened") };
+    assert!(error.to_string().contains("empty the data directory"), "{error}");
+}
+
+#[tokio::test]
 async fn a_reopened_log_knows_its_length_and_offers_nothing_new_for_cutting() {
     let dir = TempDir::new().unwrap();
     let mut log = open_log(dir.path());
