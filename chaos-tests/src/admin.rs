@@ -41,6 +41,7 @@ impl Admin {
             .args(arguments)
             .env("TROW_SERVER", format!("http://{server}"))
             .env("TROW_TOKEN_FILE", &self.token_file)
+            .kill_on_drop(true)
             .output()
             .await
             .context("run trow")?;

@@ -26,6 +26,11 @@ impl Image {
     pub fn random(layers: &[u64]) -> Self {
         let contents = std::iter::once(64).chain(layers.iter().copied()).map(Content::random);
         let blobs: Vec<(Digest, Content)> = contents.map(|content| (content.digest(), content)).collect();
+        Image::of(blobs)
+    }
+
+    /// The image of these blobs, the configuration first.
+    pub fn of(blobs: Vec<(Digest, Content)>) -> Self {
         let manifest = Bytes::from(manifest(&blobs).to_string());
         Image { digest: Digest::sha256(&manifest), blobs, manifest }
     }

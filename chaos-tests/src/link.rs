@@ -1,12 +1,14 @@
-//! The way to one listener: it passes bytes, counts those towards the listener, and can stop after some.
+//! The way to one listener: it passes bytes, counts those towards the listener, and can delay them or stop after some.
 //!
 //! What is held stays held, as on a link that went silent; nothing is lost or changed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use anyhow::Result;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
@@ -16,9 +18,17 @@ use tokio::task::{JoinHandle, JoinSet};
 pub struct Link {
     /// Where it is dialled, `host:port`.
     pub address: String,
-    passed: Arc<AtomicU64>,
+    flow: Arc<Flow>,
     most: watch::Sender<u64>,
     serving: JoinHandle<()>,
+}
+
+/// What all connections of a link share.
+#[derive(Debug, Default)]
+struct Flow {
+    passed: AtomicU64,
+    hindered: AtomicU64,
+    delay_ms: AtomicU64,
 }
 
 impl Link {
@@ -29,18 +39,19 @@ impl Link {
     pub async fn to(target: &str) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?.to_string();
-        let (passed, most) = (Arc::new(AtomicU64::new(0)), watch::Sender::new(u64::MAX));
-        let (target, count, limit) = (target.to_owned(), Arc::clone(&passed), most.subscribe());
+        let (flow, most) = (Arc::new(Flow::default()), watch::Sender::new(u64::MAX));
+        let (target, shared, limit) = (target.to_owned(), Arc::clone(&flow), most.subscribe());
         let serving = tokio::spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
-                let (target, count, limit) = (target.clone(), Arc::clone(&count), limit.clone());
+                let (target, flow, limit) = (target.clone(), Arc::clone(&shared), limit.clone());
                 connections.spawn(async move {
                     // Whoever dialled sees a connection that is closed at once.
                     let Ok(there) = TcpStream::connect(&target).await else { return };
+                    let _ = (stream.set_nodelay(true), there.set_nodelay(true));
                     let (mut from, mut to) = stream.into_split();
                     let (mut back, mut forth) = there.into_split();
-                    let forward = pass(&mut from, &mut forth, &count, limit);
+                    let forward = pass(&mut from, &mut forth, &flow, limit);
                     tokio::select! {
                         () = forward => {}
                         _ = tokio::io::copy(&mut back, &mut to) => {}
@@ -48,12 +59,22 @@ impl Link {
                 });
             }
         });
-        Ok(Link { address, passed, most, serving })
+        Ok(Link { address, flow, most, serving })
     }
 
     /// Bytes passed towards the listener since the link began.
     pub fn passed(&self) -> u64 {
-        self.passed.load(Ordering::SeqCst)
+        self.flow.passed.load(Ordering::SeqCst)
+    }
+
+    /// How often bytes had to wait since the link began, because they were held or delayed.
+    pub fn hindered(&self) -> u64 {
+        self.flow.hindered.load(Ordering::SeqCst)
+    }
+
+    /// From now on each piece of at most 16 KiB takes so long towards the listener.
+    pub fn delay(&self, delay: Duration) {
+        self.flow.delay_ms.store(delay.as_millis() as u64, Ordering::SeqCst);
     }
 
     /// From now on passes only until it has passed `bytes` in all.
@@ -68,26 +89,26 @@ impl Link {
 }
 
 async fn pass(
-    from: &mut (impl AsyncReadExt + Unpin),
-    to: &mut (impl AsyncWriteExt + Unpin),
-    count: &AtomicU64,
+    from: &mut OwnedReadHalf,
+    to: &mut OwnedWriteHalf,
+    flow: &Flow,
     mut most: watch::Receiver<u64>,
 ) {
     let mut buffer = vec![0; 16 << 10];
+    let is_open = |most: &u64| *most > flow.passed.load(Ordering::SeqCst);
     loop {
-        // The link may be gone: then nothing more is passed.
-        if most.wait_for(|most| *most > count.load(Ordering::SeqCst)).await.is_err() {
+        let read = from.read(&mut buffer).await.unwrap_or(0);
+        let delay = Duration::from_millis(flow.delay_ms.load(Ordering::SeqCst));
+        if read > 0 && !(delay.is_zero() && is_open(&most.borrow())) {
+            flow.hindered.fetch_add(1, Ordering::SeqCst);
+            tokio::time::sleep(delay).await;
+        }
+        // The end of a connection is held too. The link may be gone: then nothing more is passed.
+        if most.wait_for(is_open).await.is_err() || read == 0 || to.write_all(&buffer[..read]).await.is_err()
+        {
             return;
         }
-        match from.read(&mut buffer).await {
-            Ok(0) | Err(_) => return,
-            Ok(read) => {
-                if to.write_all(&buffer[..read]).await.is_err() {
-                    return;
-                }
-                count.fetch_add(read as u64, Ordering::SeqCst);
-            }
-        }
+        flow.passed.fetch_add(read as u64, Ordering::SeqCst);
     }
 }
 

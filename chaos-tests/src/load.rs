@@ -64,13 +64,18 @@ pub struct Load {
 impl Load {
     /// `count` clients, spread over `nodes`, which may be dead at times.
     pub fn start(count: usize, nodes: &[Client]) -> Self {
+        let nodes: Vec<Client> =
+            nodes.iter().map(|node| node.clone().within(Duration::from_secs(20))).collect();
+        Load::paced(count, &nodes, Duration::ZERO)
+    }
+
+    /// The same with the time limits that `nodes` have, and a `pause` of each client after each operation.
+    pub fn paced(count: usize, nodes: &[Client], pause: Duration) -> Self {
         // Names of its own, so that what an earlier load left under a tag is not taken for wrong.
         let (shared, name) = (Arc::new(Shared::default()), format!("load-{:08x}", rand::random::<u32>()));
         let mut clients = JoinSet::new();
-        let nodes: Vec<Client> =
-            nodes.iter().map(|node| node.clone().within(Duration::from_secs(20))).collect();
         for index in 0..count {
-            clients.spawn(work(index, name.clone(), nodes.clone(), Arc::clone(&shared)));
+            clients.spawn(work(index, name.clone(), nodes.to_vec(), pause, Arc::clone(&shared)));
         }
         Load { shared, clients }
     }
@@ -84,7 +89,7 @@ impl Load {
 }
 
 /// One client: pushes and reads, through each node in turn.
-async fn work(index: usize, name: String, nodes: Vec<Client>, shared: Arc<Shared>) {
+async fn work(index: usize, name: String, nodes: Vec<Client>, pause: Duration, shared: Arc<Shared>) {
     let mut turn = index;
     let mut proc = shared.history.proc();
     while !shared.stopped() {
@@ -105,6 +110,8 @@ async fn work(index: usize, name: String, nodes: Vec<Client>, shared: Arc<Shared
             proc = shared.history.proc();
             // A node that is dead answers at once; do not spend the machine on asking it.
             tokio::time::sleep(Duration::from_millis(50)).await;
+        } else if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
         }
     }
 }

@@ -230,6 +230,12 @@ impl Node {
         entries(&self.data_dir.join("staging"))
     }
 
+    /// Where the blob is, if the node has it.
+    pub fn file_of(&self, digest: &trow_raft::Digest) -> PathBuf {
+        let hex = digest.hex();
+        self.data_dir.join("blobs").join(digest.algorithm().as_str()).join(&hex[..2]).join(hex)
+    }
+
     /// The files under `blobs/` of the data directory: the hex digest of each.
     pub fn held(&self) -> Vec<String> {
         let mut found = Vec::new();

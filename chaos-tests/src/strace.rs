@@ -67,6 +67,12 @@ impl Strace {
         let text = std::fs::read_to_string(&self.log).unwrap_or_default();
         text.lines().filter(|line| line.contains("(INJECTED)")).count()
     }
+
+    /// How many calls were delayed so far.
+    pub fn delayed(&self) -> usize {
+        let text = std::fs::read_to_string(&self.log).unwrap_or_default();
+        text.lines().filter(|line| line.contains("(DELAYED)")).count()
+    }
 }
 
 /// Whether every thread of `pid` is traced by `tracer`.
