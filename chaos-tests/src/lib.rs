@@ -18,7 +18,8 @@
 //! - [`fault`], [`standstill`], [`disk`], [`powered`], [`strace`], [`steps`], [`link`], [`away`]: what is
 //!   done to it;
 //! - [`kubernetes`]: a real Kubernetes, and Trow on it;
-//! - [`report`]: what a scenario found.
+//! - [`report`]: what a scenario found;
+//! - [`release`]: every fault with every other, until each has happened often enough.
 //!
 //! Invariant: whatever a scenario starts or mounts is gone when its handle is dropped.
 //! Invariant: an outcome that is not known counts as unknown, never as success or failure.
@@ -67,6 +68,7 @@ pub mod strace;
 
 pub mod kubernetes;
 
+pub mod release;
 pub mod report;
 
 mod shutdown;

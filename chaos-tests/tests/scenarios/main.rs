@@ -33,6 +33,7 @@ mod pull_survives;
 mod pull_through;
 mod reclaim;
 mod recover;
+mod release_run;
 mod released;
 mod rolling;
 mod scrub;

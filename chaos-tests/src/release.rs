@@ -1,0 +1,142 @@
+//! The run before a release: every class of fault with every other, in rounds, until the counts are reached.
+//!
+//! A round strikes a settled cluster with several faults that are in force together, lifts them, does what the manual
+//! asks of an operator, and judges all that clients saw. `RELEASE.md` says what each fault is.
+//!
+//! Invariant: a fault counts only with evidence that it took effect, and a pair only if one of its faults was still in
+//! force when the other struck.
+//! Invariant: a round that is not judged to its end is a failure.
+
+mod backup;
+mod cast;
+mod chores;
+mod class;
+mod clock;
+mod fault;
+mod heal;
+mod plan;
+mod progress;
+mod round;
+mod shelf;
+mod site;
+mod text;
+mod verdict;
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, anyhow, ensure};
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+use trow_raft::Digest;
+
+pub use class::Class;
+pub use progress::{Goal, Progress};
+
+use crate::{binary, require};
+use progress::Failure;
+use round::Round;
+use site::Site;
+
+/// How long anything may take that must happen. The run judges no speed, so this is only for what never does.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// Whether the machine has all that the run needs; says `not run` if it has not.
+pub fn can_run() -> bool {
+    require::loop_disks()
+        && require::tools(&["strace"])
+        && clock::is_installed()
+        && binary::released().is_some()
+}
+
+/// Does rounds until `goal` is reached, beginning with what `dir` has of an earlier run.
+///
+/// # Errors
+/// The run cannot be made or noted. What is wrong with the registry is in the result.
+pub async fn run(dir: &Path, seed: Option<u64>, goal: Goal) -> Result<Progress> {
+    ensure!(can_run(), "this machine lacks something");
+    std::fs::create_dir_all(dir.join("histories")).with_context(|| format!("make {}", dir.display()))?;
+    let mut progress =
+        Progress::load(dir)?.unwrap_or_else(|| Progress::new(seed.unwrap_or_else(rand::random)));
+    ensure!(
+        seed.is_none_or(|seed| seed == progress.seed),
+        "the run in this directory has the seed {}",
+        progress.seed
+    );
+    progress.goal = goal;
+    let program =
+        format!("{}, {}", binary::trow().display(), Digest::sha256(&std::fs::read(binary::trow())?));
+    progress.programs.insert(progress.rounds + 1, program);
+    progress.save(dir)?;
+    let mut kept: Option<Site> = None;
+    while !progress.is_complete() && progress.rounds < progress.goal.max_rounds {
+        let (began, number) = (Instant::now(), progress.rounds + 1);
+        let mut rng = StdRng::seed_from_u64(progress.seed.wrapping_mul(1_000_003).wrapping_add(number));
+        let classes = plan::choose(&progress, kept.as_ref().is_none_or(Site::has_spare), &mut rng);
+        let names: Vec<String> = classes.iter().map(Class::to_string).collect();
+        eprintln!("round {number}: {}", names.join(", "));
+        // A cluster can be upgraded only once.
+        let upgrades = classes.contains(&Class::Upgrade);
+        if let Some(site) = kept.take_if(|_| upgrades) {
+            site.done();
+        }
+        let site = match kept.take() {
+            Some(site) => Ok(site),
+            None => Site::found(upgrades).await,
+        };
+        let failures = match site {
+            Ok(mut site) => {
+                let restores = progress.is_restore_due();
+                let history = dir.join(format!("histories/{number}.jsonl"));
+                let round = Round::new(&mut site, &mut progress, rng);
+                let failures = round.run(&classes, restores, &history).await;
+                if failures.is_empty() {
+                    kept = Some(site);
+                } else {
+                    site.keep_logs(&dir.join(format!("failed/{number}")))?;
+                }
+                failures
+            }
+            Err(error) => vec![("a cluster starts", format!("{error:#}"))],
+        };
+        for (rule, what) in failures {
+            eprintln!("round {number} FAILED: {rule}: {what}");
+            progress.violations.push(Failure {
+                round: number,
+                faults: classes.clone(),
+                rule: rule.to_owned(),
+                what,
+            });
+        }
+        progress.rounds = number;
+        progress.seconds += began.elapsed().as_secs_f64();
+        progress.save(dir)?;
+        eprintln!("round {number} took {:.0?}; {}", began.elapsed(), progress.summary());
+    }
+    if let Some(site) = kept {
+        if let Err(error) = site.cluster.settled(PATIENCE).await {
+            let (rule, what) = ("needless copies go".to_owned(), format!("{error:#}"));
+            progress.violations.push(Failure { round: progress.rounds, faults: Vec::new(), rule, what });
+            progress.save(dir)?;
+        }
+        site.done();
+    }
+    Ok(progress)
+}
+
+/// Asks until there is an answer.
+///
+/// # Errors
+/// The last reason why there was none, after `limit`.
+async fn until<T>(what: &str, limit: Duration, mut ask: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+    let end = Instant::now() + limit;
+    loop {
+        match ask().await {
+            Ok(answer) => return Ok(answer),
+            Err(why) if Instant::now() > end => {
+                return Err(anyhow!("waited {limit:?} until {what}: {why:#}"));
+            }
+            Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! What a cluster must have and must not have, and whether one that is restored from a backup does.
+
+use anyhow::{Context, Result, ensure};
+use futures::{StreamExt, TryStreamExt, stream};
+
+use super::shelf::{self, Item, State};
+use super::site::{KEPT, Site};
+use super::{PATIENCE, verdict};
+use crate::audit;
+use crate::client::Client;
+use crate::cluster::{Cluster, Plan};
+use crate::history::{Event, Kind, Op};
+use crate::image::Image;
+use crate::load::{Acked, Shared};
+
+/// What was acknowledged up to some moment.
+#[derive(Debug)]
+pub(super) struct Contents {
+    /// With their repositories.
+    images: Vec<(String, Image)>,
+    /// What the clients of the round had done.
+    events: Vec<Event>,
+    shelf: Vec<Item>,
+}
+
+impl Contents {
+    pub(super) fn now(site: &Site, load: &Shared) -> Contents {
+        let mut images = vec![(KEPT.to_owned(), site.layers.clone()), (KEPT.to_owned(), site.canary.clone())];
+        images.extend(load.acked().into_iter().filter_map(|acked| match acked {
+            Acked::Manifest(repo, image) => Some((repo, image)),
+            Acked::Blob(..) => None,
+        }));
+        Contents { images, events: load.history.events(), shelf: site.shelf.lock().items.clone() }
+    }
+
+    /// Reads every byte of every image through each of `nodes`.
+    pub(super) async fn are_found(&self, nodes: &[Client]) -> Result<()> {
+        let shelf = self.shelf.iter().filter(|item| item.state == State::Present);
+        let images = self.images.iter().map(|(repo, image)| (repo.as_str(), image));
+        let mut all = Vec::new();
+        for (repo, image) in images.chain(shelf.clone().map(|item| (shelf::REPO, &item.image))) {
+            all.extend(image.blobs.iter().map(|(digest, _)| Acked::Blob(repo.to_owned(), *digest)));
+            all.push(Acked::Manifest(repo.to_owned(), image.clone()));
+        }
+        audit::everything(nodes, &all).await?;
+        for (item, node) in shelf.zip(nodes.iter().cycle()) {
+            let answer = node.manifest(shelf::REPO, &item.tag).await?;
+            ensure!(
+                answer.body == item.image.manifest,
+                "{} through {}: {}",
+                item.tag,
+                node.node,
+                answer.status
+            );
+        }
+        Ok(())
+    }
+
+    /// Asks each of `nodes` for what was deleted, by digest, and one of them by tag.
+    pub(super) async fn deleted_are_gone(&self, nodes: &[Client]) -> Result<()> {
+        let gone = self.shelf.iter().filter(|item| item.is_gone()).zip(nodes.iter().cycle());
+        let checks = gone.map(async |(item, one)| {
+            let digest = item.image.digest.to_string();
+            for (node, reference) in nodes.iter().map(|node| (node, &digest)).chain([(one, &item.tag)]) {
+                let status = node.manifest(shelf::REPO, reference).await?.status;
+                ensure!(status == 404, "the deleted {reference} through {}: {status}", node.node);
+            }
+            Ok(())
+        });
+        stream::iter(checks).buffer_unordered(8).try_collect().await
+    }
+
+    /// No tag is further back than it was. A new cluster has other log ids, so `later`, the whole history, tells.
+    async fn tags_are_no_older(&self, node: &Client, later: &[Event]) -> Result<()> {
+        let is_move = |event: &&Event| event.f == Op::PutTag && event.kind == Kind::Ok;
+        let mut moves: Vec<&Event> = self.events.iter().filter(is_move).collect();
+        moves.sort_by_key(|event| (&event.tag, std::cmp::Reverse(event.log_id)));
+        moves.dedup_by_key(|event| &event.tag);
+        for last in moves {
+            let answer = node.manifest(&last.repo, last.tag.as_deref().context("a tag")?).await?;
+            ensure!(answer.status == 200, "{}:{:?}: {}", last.repo, last.tag, answer.status);
+            let digest = Some(trow_raft::Digest::sha256(&answer.body).to_string());
+            let seen: Vec<&Event> =
+                later.iter().filter(|event| event.tag == last.tag && event.digest == digest).collect();
+            let is_older = seen.iter().any(|event| event.log_id.is_some() && event.log_id < last.log_id);
+            ensure!(
+                !seen.is_empty() && !is_older,
+                "{}:{:?} is {digest:?}, after {last:?}",
+                last.repo,
+                last.tag
+            );
+        }
+        Ok(())
+    }
+}
+
+/// Where the backups of this cluster go.
+pub(super) fn dir(site: &Site) -> String {
+    site.cluster.root().join("backup").display().to_string()
+}
+
+/// Restores the backup into a new cluster of `size` nodes, which must have `contents` but for what was deleted since.
+pub(super) async fn restore(
+    site: &Site,
+    mut contents: Contents,
+    history: &[Event],
+    size: usize,
+) -> Result<()> {
+    let now = site.shelf.lock().items.clone();
+    let stayed = |item: &Item| now.iter().any(|other| other.tag == item.tag && other.state == State::Present);
+    contents.shelf.retain(|item| item.is_gone() || stayed(item));
+    let mut cluster = Cluster::start(Plan::of(size)).await?;
+    let restore = ["restore", &dir(site)];
+    let restored =
+        tokio::time::timeout(PATIENCE, cluster.admin.run(&cluster.nodes[0].client, &restore)).await;
+    let (code, out, err) = restored.context("trow restore does not end")??;
+    ensure!(code == 0, "trow restore ends with {code}: {out}{err}");
+    let nodes = &cluster.clients()[size - 1..];
+    verdict::read(async || contents.are_found(nodes).await).await?;
+    verdict::read(async || contents.deleted_are_gone(nodes).await).await?;
+    verdict::read(async || contents.tags_are_no_older(&nodes[0], history).await).await?;
+    cluster.done();
+    Ok(())
+}

@@ -1,0 +1,93 @@
+//! Which node each fault of a round strikes, and in which order.
+//!
+//! A blob has two copies when it is acknowledged and three when the cluster is settled. So one disk may be lost at any
+//! time, and a second one only before the clients begin.
+
+use rand::Rng;
+use rand::rngs::StdRng;
+use rand::seq::{IndexedRandom, SliceRandom};
+
+use super::Class;
+
+/// The faults of a round with their nodes.
+#[derive(Debug)]
+pub(super) struct Cast {
+    /// What strikes before the clients begin.
+    pub early: Option<(Class, usize)>,
+    /// What strikes while they work, in order.
+    pub later: Vec<(Class, usize)>,
+    /// The nodes that may not be members afterwards.
+    pub doomed: Vec<usize>,
+}
+
+/// What there is to choose from.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Nodes<'a> {
+    pub members: &'a [usize],
+    /// The member of the released version.
+    pub old: Option<usize>,
+    /// A node that may join.
+    pub spare: Option<usize>,
+}
+
+impl Cast {
+    pub(super) fn of(classes: &[Class], nodes: Nodes, rng: &mut StdRng) -> Cast {
+        let mut order = classes.to_vec();
+        order.shuffle(rng);
+        order.sort_by_key(|class| class.rank());
+        let present: Vec<usize> =
+            nodes.members.iter().copied().filter(|node| Some(*node) != nodes.old).collect();
+        let mut free = present.clone();
+        free.shuffle(rng);
+        let mut cast: Vec<(Class, usize)> = Vec::new();
+        for class in order.iter().copied().filter(|class| class.takes_node()) {
+            let node = if class == Class::Upgrade { nodes.old } else { free.pop() };
+            cast.push((class, node.expect("the plan has a node for each")));
+        }
+        let doomed: Vec<usize> =
+            cast.iter().filter(|(class, _)| class.ends_member()).map(|(_, node)| *node).collect();
+        let staying: Vec<usize> = present.into_iter().filter(|node| !doomed.contains(node)).collect();
+        for class in order.iter().copied().filter(|class| !class.takes_node()) {
+            // A process has one tracer at most, and a 507 must have one cause.
+            let rival = match class {
+                Class::SlowDisk => Some(Class::FsyncError),
+                Class::DiskFull => Some(Class::NoInodes),
+                Class::NoInodes => Some(Class::DiskFull),
+                _ => None,
+            };
+            let is_free = |node: &usize| rival.is_none_or(|rival| !cast.contains(&(rival, *node)));
+            let choice: Vec<usize> = staying.iter().copied().filter(is_free).collect();
+            let node = if class == Class::Join { nodes.spare } else { choice.choose(rng).copied() };
+            cast.push((class, node.expect("two members stay, and the plan has a spare one")));
+        }
+        cast.sort_by_key(|(class, _)| order.iter().position(|other| other == class));
+
+        let losses: Vec<usize> = (0..cast.len()).filter(|at| cast[*at].0.loses_disk()).collect();
+        // A damaged state may cost the disk long after it struck.
+        let early = match losses[..] {
+            [one, other] if cast[one].0 == Class::DamagedState => Some(other),
+            [one, other] => Some(if rng.random() { one } else { other }),
+            _ => None,
+        };
+        Cast { early: early.map(|at| cast.remove(at)), later: cast, doomed }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::SeedableRng;
+
+    use super::*;
+
+    #[test]
+    fn only_one_disk_is_lost_while_clients_push() {
+        let nodes = Nodes { members: &[0, 1, 2, 3, 4], old: None, spare: Some(5) };
+        for seed in 0..50 {
+            let classes = [Class::Remove, Class::DamagedState, Class::Kill, Class::DamagedBlob];
+            let cast = Cast::of(&classes, nodes, &mut StdRng::seed_from_u64(seed));
+            assert_eq!(cast.early.map(|(class, _)| class), Some(Class::Remove));
+            let on_doomed = cast.later.iter().filter(|(_, node)| cast.doomed.contains(node));
+            assert_eq!(on_doomed.map(|(class, _)| *class).collect::<Vec<_>>(), [Class::DamagedState]);
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! What an administrator has the cluster do while faults strike: reclaim, scrub, back up.
+//!
+//! Any of it may fail then. Only its outcome is counted, and what a backup that succeeded must have is noted.
+
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+
+use super::backup::{self, Contents};
+use super::site::Site;
+use crate::history::Kind;
+use crate::load::Shared;
+
+/// A command that takes longer is killed, which each must bear.
+const LIMIT: Duration = Duration::from_secs(15);
+
+/// Commands that are under way.
+#[derive(Debug, Default)]
+pub(super) struct Chores {
+    /// Each gives its name and its outcome.
+    others: JoinSet<(&'static str, Kind)>,
+    backup: JoinSet<(Kind, Contents)>,
+}
+
+impl Chores {
+    /// Runs `trow ARGUMENTS` through `node`.
+    pub(super) fn begin(&mut self, site: &Site, node: usize, name: &'static str, arguments: &[&str]) {
+        let command = run(site, node, arguments);
+        self.others.spawn(async move { (name, command.await) });
+    }
+
+    /// Once in a round, since all backups of a cluster go to one directory.
+    pub(super) fn begin_backup(&mut self, site: &Site, node: usize, load: &Shared) {
+        let contents = Contents::now(site, load);
+        let command = run(site, node, &["backup", &backup::dir(site)]);
+        self.backup.spawn(async move { (command.await, contents) });
+    }
+
+    /// Waits for all; their outcomes, and what the backup must have if it succeeded.
+    pub(super) async fn finish(self) -> (Vec<(&'static str, Kind)>, Option<Contents>) {
+        let (mut outcomes, backup) = (self.others.join_all().await, self.backup.join_all().await.pop());
+        outcomes.extend(backup.as_ref().map(|(kind, _)| ("backup", *kind)));
+        (outcomes, backup.filter(|(kind, _)| *kind == Kind::Ok).map(|(_, contents)| contents))
+    }
+}
+
+fn run(site: &Site, node: usize, arguments: &[&str]) -> impl Future<Output = Kind> + use<> {
+    let (admin, server) = (site.cluster.admin.clone(), site.cluster.nodes[node].client.clone());
+    let arguments: Vec<String> = arguments.iter().map(ToString::to_string).collect();
+    async move {
+        let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+        match tokio::time::timeout(LIMIT, admin.run(&server, &arguments)).await {
+            Ok(Ok((0, ..))) => Kind::Ok,
+            Ok(Ok((code, _, said))) => {
+                eprintln!(
+                    "  trow {} ends with {code}: {}",
+                    arguments[0],
+                    said.lines().next().unwrap_or_default()
+                );
+                Kind::Fail
+            }
+            _ => Kind::Info,
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! One fault: how it strikes, whether it is still in force, and how it is lifted.
+//!
+//! Invariant: a fault has evidence only when something was seen that would not have been so without it.
+
+mod damage;
+mod disk;
+mod member;
+mod network;
+mod process;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Result;
+use rand::rngs::StdRng;
+use rustix::process::Pid;
+use serde_json::Value;
+
+use super::site::Site;
+use super::{Class, clock};
+use crate::content::Content;
+use crate::image::Image;
+use crate::strace::Strace;
+pub(super) use damage::differs;
+
+/// How long a fault may take to show.
+const EFFECT: Duration = Duration::from_secs(45);
+
+/// A fault that is about to strike.
+#[derive(Debug)]
+pub(super) struct Strike<'a> {
+    pub site: &'a mut Site,
+    pub rng: &'a mut StdRng,
+    pub node: usize,
+    /// The nodes that may not be members after the round.
+    pub doomed: &'a [usize],
+    /// An image that was pushed just before the round.
+    pub mark: &'a Image,
+}
+
+/// A fault that has struck.
+#[derive(Debug)]
+pub(super) struct Fault {
+    pub class: Class,
+    pub node: usize,
+    /// What showed that it took effect. Of a change of the members that shows only when the cluster is settled.
+    pub evidence: Option<String>,
+    hold: Hold,
+}
+
+/// What lasts of a fault.
+#[derive(Debug)]
+enum Hold {
+    /// These nodes are dead.
+    Dead(Vec<usize>),
+    Paused,
+    /// These links are cut.
+    Cut(Vec<(usize, usize)>),
+    /// These are slow.
+    Slow(Vec<(usize, usize)>),
+    /// The disk has no room.
+    Filled,
+    /// The syncs of this process are slow.
+    SlowSyncs(Pid, Strace),
+    /// The clock is off.
+    Clock,
+    /// This file has other bytes than these, until somebody reads it.
+    Rotten(PathBuf, Content),
+    /// The state is wrong until it is fetched anew.
+    WrongState,
+    /// The node cannot start, and must be replaced.
+    Broken,
+    /// The node has started and is not ready yet.
+    Starting,
+    Draining,
+    /// The member is gone, and its partitions are on their way. Its node may start again with what it had.
+    Removed {
+        comes_back: bool,
+    },
+}
+
+type Struck = (Hold, Option<String>);
+
+impl Strike<'_> {
+    /// # Errors
+    /// It has no effect.
+    pub(super) async fn with(mut self, class: Class) -> Result<Fault> {
+        let (hold, evidence) = match class {
+            Class::Kill => self.kill(),
+            Class::Pause => self.pause().await,
+            Class::PowerOne => self.cut_power(vec![self.node]),
+            Class::PowerAll => self.cut_all_power(),
+            Class::ClockMoved => self.move_clock().await,
+            Class::CutOneWay | Class::CutBothWays | Class::SlowLink => self.hinder(class).await,
+            Class::DiskFull | Class::NoInodes => self.fill(class).await,
+            Class::ReadOnly => self.turn_read_only().await,
+            Class::SlowDisk => self.slow_syncs().await,
+            Class::FsyncError => self.fail_syncs().await,
+            Class::DamagedBlob => self.damage_blobs().await,
+            Class::DamagedLog => self.damage_log().await,
+            Class::DamagedState => self.damage_state().await,
+            Class::EmptiedDisk | Class::Join => self.start_empty(),
+            Class::Drain => self.drain().await,
+            Class::Remove => self.remove().await,
+            Class::Upgrade => self.upgrade(),
+        }?;
+        Ok(Fault { class, node: self.node, evidence, hold })
+    }
+}
+
+impl Fault {
+    /// Whether it lasts now; it has not been lifted yet.
+    pub(super) async fn is_in_force(&self, site: &mut Site) -> bool {
+        let node = self.node;
+        match &self.hold {
+            Hold::Dead(_) | Hold::Paused | Hold::Cut(_) | Hold::Slow(_) | Hold::Broken | Hold::Clock => true,
+            Hold::Filled => disk::is_exhausted(site.node(node)),
+            Hold::SlowSyncs(pid, _) => site.runs(node) && site.node(node).pid() == Some(*pid),
+            Hold::Rotten(file, right) => differs(file, *right),
+            Hold::WrongState => !damage::fetched(site.node(node)).exists(),
+            Hold::Starting => !member::is_ready(site, node).await,
+            Hold::Draining => site.runs(node),
+            Hold::Removed { .. } => member::partitions_move(site).await,
+        }
+    }
+
+    /// Ends it, as far as that is up to the harness; whether anything is.
+    pub(super) fn lift(&mut self, site: &mut Site) -> Result<bool> {
+        let node = self.node;
+        match std::mem::replace(&mut self.hold, Hold::Dead(Vec::new())) {
+            Hold::Dead(nodes) => nodes.into_iter().try_for_each(|node| site.start(node))?,
+            Hold::Paused => site.node(node).resume(),
+            Hold::Cut(links) => network::mend(site, &links),
+            Hold::Slow(links) => network::speed_up(site, &links),
+            Hold::Filled => disk::make_room(site, node)?,
+            Hold::SlowSyncs(_, strace) => drop(strace),
+            Hold::Clock => clock::set(&site.machines[node].clock, 0)?,
+            Hold::Broken => site.wipe(node).and_then(|()| site.start(node))?,
+            Hold::Removed { comes_back: true } => {
+                site.kill(node);
+                site.start(node)?;
+            }
+            Hold::Removed { comes_back: false } => site.wipe(node)?,
+            Hold::Rotten(..) | Hold::WrongState | Hold::Starting | Hold::Draining => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// Takes the evidence that is still missing from the status of the settled cluster and the one before the round.
+    ///
+    /// # Errors
+    /// It had no effect.
+    pub(super) fn confirm(&mut self, site: &Site, before: &Value, after: &Value) -> Result<()> {
+        if self.evidence.is_none() {
+            self.evidence = Some(member::evidence(self.class, self.node, site, before, after)?);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,128 @@
+//! Files that go bad: blobs, the log, the state.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail, ensure};
+use rand::Rng;
+use rand::seq::{IndexedRandom, SliceRandom};
+
+use super::{EFFECT, Hold, Strike, Struck, member};
+use crate::content::Content;
+use crate::fault::{Damage, damage};
+use crate::process::Node;
+use crate::release::site::KEPT;
+use crate::release::{PATIENCE, until};
+
+impl Strike<'_> {
+    /// Two blobs of which a node that stays has a copy too. One is read at once; the other waits for whoever comes.
+    pub(super) async fn damage_blobs(&mut self) -> Result<Struck> {
+        let (site, node) = (&*self.site, &self.site.cluster.nodes[self.node]);
+        let stay = site.members.keys().filter(|other| **other != self.node && !self.doomed.contains(other));
+        let elsewhere: Vec<String> = stay.flat_map(|other| site.cluster.nodes[*other].held()).collect();
+        let mut blobs = site.layers.blobs[1..].to_vec();
+        blobs.retain(|(digest, _)| node.file_of(digest).exists() && elsewhere.contains(&digest.hex()));
+        // A fourth copy is one that may go at any moment.
+        blobs.retain(|(digest, _)| {
+            site.cluster.nodes.iter().filter(|node| node.file_of(digest).exists()).count() <= 3
+        });
+        blobs.shuffle(self.rng);
+        let [(read, _), (unread, content), ..] = blobs[..] else { bail!("the node has too few blobs") };
+        let at = self.rng.random_range(0..content.len() - 4096);
+        let how = *[Damage::Flip(at), Damage::Truncate(at), Damage::Zero(at, 4096)]
+            .choose(self.rng)
+            .context("how")?;
+        let put_aside = || {
+            let files =
+                std::fs::read_dir(node.data_dir.join("quarantine/sha256")).into_iter().flatten().flatten();
+            files
+                .map(|file| file.file_name())
+                .filter(|name| name.to_string_lossy().starts_with(&read.hex()))
+                .max()
+        };
+        let before = put_aside();
+        [read, unread].iter().try_for_each(|digest| damage(&node.file_of(digest), how))?;
+        let mut wrong = None;
+        let found = until("the file is in quarantine", EFFECT, async || {
+            let pulled = site.machines[self.node].client.pull_blob(KEPT, &read).await;
+            if let Some(pulled) =
+                pulled.as_ref().ok().filter(|pulled| pulled.status == 200 && pulled.digest != read)
+            {
+                wrong = Some(format!("{} gave {pulled:?} for {read} after {how:?}", node.name));
+            }
+            ensure!(put_aside() > before, "a pull gives {pulled:?}");
+            Ok(())
+        })
+        .await;
+        let hold = Hold::Rotten(node.file_of(&unread), content);
+        self.site.surprises.extend(wrong);
+        found.map(|()| (hold, Some(format!("the file is in quarantine after {how:?}"))))
+    }
+
+    /// The node crashes, and an entry that it had acknowledged before the round has another bit when it starts again.
+    pub(super) async fn damage_log(&mut self) -> Result<Struck> {
+        let (site, node) = (&mut *self.site, self.node);
+        site.kill(node);
+        let log = site.node(node).data_dir.join("raft/log.redb");
+        flip_each(&log, &self.mark.manifest, self.rng.random_range(0..self.mark.manifest.len()))?;
+        site.start(node)?;
+        site.machines[node].may_end = true;
+        let ends = until("the node ends or is ready", EFFECT, async || {
+            ensure!(!site.runs(node) || member::is_ready(site, node).await, "it is neither");
+            Ok(!site.runs(node))
+        });
+        ensure!(ends.await?, "the node is ready with a damaged log");
+        let (ended, said) = (site.machines[node].ended, site.node(node).log_tail(1));
+        ensure!(ended.and_then(|status| status.code()) == Some(1), "it ended with {ended:?}: {said}");
+        ensure!(said.contains("log"), "it ended for another reason: {said}");
+        Ok((Hold::Broken, Some("the node refuses to start, and names its log".to_owned())))
+    }
+
+    /// The node is stopped, so that its state is in the file, and a manifest has another bit when it starts again.
+    pub(super) async fn damage_state(&mut self) -> Result<Struck> {
+        let (site, node) = (&mut *self.site, self.node);
+        member::stop(site, node)?;
+        let (manifest, digest) = (site.canary.manifest.clone(), site.canary.digest.to_string());
+        let dir = site.node(node).data_dir.join("raft/state");
+        let file = dir.join(std::fs::read_to_string(dir.join("CURRENT"))?.trim());
+        flip_each(&file, &manifest, self.rng.random_range(0..manifest.len()))?;
+        // As the manual has it, for a node that is to fetch its state once more.
+        let fetched = fetched(site.node(node));
+        if fetched.exists() {
+            std::fs::remove_file(&fetched)?;
+        }
+        site.start(node)?;
+        let evidence = until("the damage shows", PATIENCE, async || {
+            if fetched.exists() {
+                return Ok("the node fetched its state anew");
+            }
+            let answer = site.machines[node].client.manifest(KEPT, &digest).await?;
+            match answer.status {
+                200 if answer.body != manifest => Ok("the node has other bytes for the manifest"),
+                503 if answer.to_string().contains("metadata differs") => {
+                    Ok("the node says that its metadata differs")
+                }
+                _ => bail!("the manifest is answered {answer}"),
+            }
+        });
+        Ok((Hold::WrongState, Some(evidence.await?.to_owned())))
+    }
+}
+
+/// Flips a bit of the byte at `offset` in `bytes`, wherever the file has them: old pages have copies.
+fn flip_each(file: &Path, bytes: &[u8], offset: usize) -> Result<()> {
+    let all = std::fs::read(file)?;
+    let places: Vec<usize> =
+        (0..all.len()).filter(|at| all[*at] == bytes[0] && all[*at..].starts_with(bytes)).collect();
+    ensure!(!places.is_empty(), "{} does not have the manifest", file.display());
+    places.into_iter().try_for_each(|at| damage(file, Damage::Flip((at + offset) as u64)))
+}
+
+/// The file that says that the state was fetched anew.
+pub(super) fn fetched(node: &Node) -> PathBuf {
+    node.data_dir.join("raft/state-fetched")
+}
+
+/// Whether the file is there with other bytes.
+pub(in crate::release) fn differs(file: &Path, right: Content) -> bool {
+    std::fs::read(file).is_ok_and(|bytes| trow_raft::Digest::sha256(&bytes) != right.digest())
+}

@@ -1,0 +1,115 @@
+//! Changes of the members: one joins, is drained, removed, replaced by an empty disk, or upgraded.
+//!
+//! They go on by themselves, so their evidence is what the settled cluster says of its members.
+
+use anyhow::{Context, Result, bail, ensure};
+use rand::Rng;
+use reqwest::Method;
+use rustix::process::Signal;
+use serde_json::Value;
+
+use super::{Hold, Strike, Struck};
+use crate::release::site::Site;
+use crate::release::{Class, PATIENCE, until};
+use crate::{binary, metrics};
+
+impl Strike<'_> {
+    pub(super) fn start_empty(&mut self) -> Result<Struck> {
+        self.site.wipe(self.node)?;
+        self.site.start(self.node)?;
+        Ok((Hold::Starting, None))
+    }
+
+    pub(super) async fn drain(&mut self) -> Result<Struck> {
+        self.site.machines[self.node].is_leaving = true;
+        self.change(Method::POST, "/drain").await?;
+        Ok((Hold::Draining, None))
+    }
+
+    /// The member is dead by then, or learns of it while it runs.
+    pub(super) async fn remove(&mut self) -> Result<Struck> {
+        self.site.machines[self.node].is_leaving = true;
+        if self.rng.random() {
+            self.site.kill(self.node);
+        }
+        self.change(Method::DELETE, "").await?;
+        Ok((Hold::Removed { comes_back: self.rng.random() }, None))
+    }
+
+    pub(super) fn upgrade(&mut self) -> Result<Struck> {
+        stop(self.site, self.node)?;
+        let command = &mut self.site.node(self.node).command;
+        let serve = command.iter().position(|word| word == "serve").context("the node's command")?;
+        command[serve - 1] = binary::trow().display().to_string();
+        self.site.old = None;
+        self.site.start(self.node)?;
+        Ok((Hold::Starting, None))
+    }
+
+    /// Asks one node after the other. After an answer that was lost, the member may be gone already.
+    async fn change(&mut self, method: Method, suffix: &str) -> Result<()> {
+        let path = format!("/-/trow/v1/members/{}{suffix}", self.site.members[&self.node]);
+        let nodes = self.site.clients();
+        let mut nodes = nodes.iter().cycle().skip(self.rng.random_range(0..5));
+        until("the change is taken", PATIENCE, async || {
+            let node = nodes.next().context("a member")?.clone().authorized(&self.site.authorization);
+            let answer = node.send("change a member", node.request(method.clone(), &path)).await?;
+            ensure!(answer.ok() || answer.status == 404, "{answer}");
+            Ok(())
+        })
+        .await
+    }
+}
+
+/// SIGTERM, and waits for the end.
+pub(super) fn stop(site: &mut Site, node: usize) -> Result<()> {
+    ensure!(site.runs(node), "the node does not run");
+    site.node(node).signal(Signal::TERM);
+    let ended = site.node(node).wait(PATIENCE)?;
+    ensure!(ended.is_some_and(|status| status.success()), "on SIGTERM the node ends with {ended:?}");
+    Ok(())
+}
+
+/// Whether `/readyz` is 200.
+pub(super) async fn is_ready(site: &Site, node: usize) -> bool {
+    let ops = &site.machines[node].ops;
+    ops.send("GET readyz", ops.request(Method::GET, "/readyz")).await.is_ok_and(|answer| answer.ok())
+}
+
+pub(super) async fn partitions_move(site: &mut Site) -> bool {
+    for node in site.awake() {
+        let moving = metrics::read(site.node(node), "trow_partitions", &[r#"state="moving""#]).await;
+        if moving.is_ok_and(|moving| moving > 0.0) {
+            return true;
+        }
+    }
+    false
+}
+
+/// What the status `after` the round has of a change.
+pub(super) fn evidence(
+    class: Class,
+    node: usize,
+    site: &Site,
+    before: &Value,
+    after: &Value,
+) -> Result<String> {
+    let (was, is) = (site.members_of(before)?.remove(&node), site.members_of(after)?.remove(&node));
+    let blobs = site.cluster.nodes[node].held().len();
+    let (from, to) = (before["level"].as_u64(), after["level"].as_u64());
+    Ok(match (class, was, is) {
+        (Class::Join, None, Some(id)) if blobs > 0 => format!("{id} is a member, with {blobs} blobs"),
+        (Class::EmptiedDisk, Some(old), Some(id)) if old != id && blobs > 0 => {
+            format!("{id} has the place of {old}, and {blobs} blobs")
+        }
+        (Class::Drain | Class::Remove, Some(old), is) if is.as_ref() != Some(&old) => {
+            format!("{old} is no member")
+        }
+        (Class::Upgrade, was, is) if was == is && from < to => {
+            format!("the level rose from {} to {}", before["level"], after["level"])
+        }
+        (_, was, is) => {
+            bail!("the member was {was:?} and is {is:?} with {blobs} blobs; level {from:?}, then {to:?}")
+        }
+    })
+}

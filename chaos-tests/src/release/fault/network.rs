@@ -1,0 +1,59 @@
+//! Faults of the links between nodes. Clients reach every node all the time.
+//!
+//! A link carries the calls of one node to another, so with one way cut the other node still calls and is answered.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use rand::Rng;
+use rand::seq::SliceRandom;
+
+use super::{EFFECT, Hold, Strike, Struck};
+use crate::release::site::Site;
+use crate::release::{Class, until};
+
+impl Strike<'_> {
+    pub(super) async fn hinder(&mut self, class: Class) -> Result<Struck> {
+        let awake = self.site.awake();
+        // The node may have been struck by now, and a link to a dead node carries nothing.
+        let is_sound = |node: &usize| self.site.members.contains_key(node) && !self.doomed.contains(node);
+        let mut nodes: Vec<usize> = (0..self.site.machines.len()).collect();
+        nodes.shuffle(self.rng);
+        nodes.sort_by_key(|node| (!awake.contains(node), !is_sound(node), *node != self.node));
+        self.node = nodes.remove(0);
+        let node = self.node;
+        // Half of the cuts leave some nodes that reach both sides. With too few nodes left, all are needed.
+        if class != Class::SlowLink && awake.len() > 3 && self.rng.random() {
+            nodes.truncate(self.rng.random_range(2..awake.len() - 1));
+        }
+        let (from, to) = (nodes.iter().map(|other| (node, *other)), nodes.iter().map(|other| (*other, node)));
+        let links: Vec<(usize, usize)> = match class {
+            Class::CutOneWay if self.rng.random() => from.collect(),
+            Class::CutOneWay => to.collect(),
+            _ => from.chain(to).collect(),
+        };
+        let delay = Duration::from_millis(self.rng.random_range(20..200));
+        let all = &self.site.links;
+        let hindered = || links.iter().map(|link| all[link].hindered()).sum::<u64>();
+        let before = hindered();
+        for link in &links {
+            if class == Class::SlowLink { all[link].delay(delay) } else { all[link].hold_at(0) }
+        }
+        let waiting = until("bytes wait on the links", EFFECT, async || {
+            ensure!(hindered() > before, "none came to {links:?}");
+            Ok(hindered() - before)
+        });
+        let how = if class == Class::SlowLink { format!("for {delay:?}") } else { "for good".to_owned() };
+        let evidence = format!("{} pieces wait {how} on {} links", waiting.await?, links.len());
+        Ok((if class == Class::SlowLink { Hold::Slow(links) } else { Hold::Cut(links) }, Some(evidence)))
+    }
+}
+
+/// What was held arrives now.
+pub(super) fn mend(site: &Site, links: &[(usize, usize)]) {
+    links.iter().for_each(|link| site.links[link].release());
+}
+
+pub(super) fn speed_up(site: &Site, links: &[(usize, usize)]) {
+    links.iter().for_each(|link| site.links[link].delay(Duration::ZERO));
+}

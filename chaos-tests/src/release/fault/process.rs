@@ -1,0 +1,73 @@
+//! Faults of a process or its whole machine: it is killed, stands still, loses its power, or has the wrong time.
+
+use std::os::unix::process::ExitStatusExt;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use rand::seq::IndexedRandom;
+
+use super::{EFFECT, Hold, Strike, Struck};
+use crate::release::{clock, until};
+
+impl Strike<'_> {
+    pub(super) fn kill(&mut self) -> Result<Struck> {
+        ensure!(self.site.runs(self.node), "the node does not run");
+        self.site.kill(self.node);
+        let ended = self.site.machines[self.node].ended;
+        ensure!(ended.and_then(|status| status.signal()) == Some(9), "it ended with {ended:?}");
+        Ok((Hold::Dead(vec![self.node]), Some("the process ended by signal 9".to_owned())))
+    }
+
+    pub(super) async fn pause(&mut self) -> Result<Struck> {
+        ensure!(self.site.runs(self.node), "the node does not run");
+        let node = self.site.node(self.node);
+        node.pause();
+        let stands = async || {
+            ensure!(node.stands_still(), "some thread goes on");
+            Ok(())
+        };
+        until("it stands still", Duration::from_secs(5), stands).await?;
+        Ok((Hold::Paused, Some("every thread is stopped".to_owned())))
+    }
+
+    pub(super) fn cut_all_power(&mut self) -> Result<Struck> {
+        let running = (0..self.site.machines.len()).filter(|node| self.site.runs(*node)).collect();
+        self.cut_power(running)
+    }
+
+    /// All disks first and then the processes, so that nothing is written in between.
+    pub(super) fn cut_power(&mut self, nodes: Vec<usize>) -> Result<Struck> {
+        let site = &mut *self.site;
+        ensure!(!nodes.is_empty(), "no node runs");
+        for node in &nodes {
+            let machine = &mut site.machines[*node];
+            (machine.may_end, machine.is_off) = (true, true);
+            machine.disk.cut(&site.room)?;
+        }
+        for node in &nodes {
+            site.kill(*node);
+            let made = std::fs::File::create(site.node(*node).data_dir.join("witness"));
+            let error = made.err().and_then(|error| error.raw_os_error());
+            ensure!(
+                error == Some(rustix::io::Errno::IO.raw_os_error()),
+                "a write to its disk gives {error:?}"
+            );
+        }
+        let evidence = format!("EIO from the disks of the {} that died", nodes.len());
+        Ok((Hold::Dead(nodes), Some(evidence)))
+    }
+
+    /// By less than the day for which the nodes' certificates are valid before they are made.
+    pub(super) async fn move_clock(&mut self) -> Result<Struck> {
+        let hours = *[-11, -1, 1, 11].choose(self.rng).expect("there are some");
+        clock::set(&self.site.machines[self.node].clock, hours)?;
+        // The `Date` of its replies would not tell: that never goes back.
+        until("the node logs another time", EFFECT, async || {
+            let off = clock::read(self.site.node(self.node))?;
+            ensure!(off == hours, "it is off by {off} h");
+            Ok(())
+        })
+        .await?;
+        Ok((Hold::Clock, Some(format!("the time in its log is off by {hours:+} h"))))
+    }
+}

@@ -1,0 +1,93 @@
+//! What a supervisor and an operator do once all faults are lifted, and no more than that.
+//!
+//! A member that does not run is started. A node that has left is emptied, and a spare one joins while there are fewer
+//! than five. The cluster must then settle by itself.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use reqwest::Method;
+use serde_json::Value;
+
+use super::PATIENCE;
+use super::site::{FOUNDERS, Site};
+
+/// A node is started so often at most.
+const STARTS: usize = 3;
+
+/// Waits until the cluster is settled without the present ids of those that leave; its status then.
+///
+/// # Errors
+/// It does not settle.
+pub(super) async fn settle(site: &mut Site) -> Result<Value> {
+    let leaving: Vec<usize> =
+        (0..site.machines.len()).filter(|node| site.machines[*node].is_leaving).collect();
+    let (end, mut starts) = (Instant::now() + PATIENCE, vec![0; site.machines.len()]);
+    for turn in 0.. {
+        let why = match step(site, &leaving, &mut starts, turn).await {
+            Ok(status) => {
+                site.members = site.members_of(&status)?;
+                site.machines
+                    .iter_mut()
+                    .for_each(|machine| (machine.may_end, machine.is_leaving) = (false, false));
+                return Ok(status);
+            }
+            Err(why) => why,
+        };
+        if Instant::now() > end {
+            let asked = site.awake().pop().context("no node runs")?;
+            let status = site.cluster.admin.status(&site.machines[asked].client).await.unwrap_or_default();
+            bail!("not settled after {PATIENCE:?}: {why:#}\n{status}");
+        }
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    unreachable!("the time is up before")
+}
+
+async fn step(site: &mut Site, leaving: &[usize], starts: &mut [usize], turn: usize) -> Result<Value> {
+    let mut start = |site: &mut Site, node: usize| {
+        if site.runs(node) || starts[node] == STARTS {
+            return Ok(());
+        }
+        starts[node] += 1;
+        site.start(node)
+    };
+    let all = 0..site.machines.len();
+    let staying: Vec<usize> = site.members.keys().copied().filter(|node| !leaving.contains(node)).collect();
+    staying.iter().try_for_each(|node| start(site, *node))?;
+    // Looked at before the status is, so that a node which has ended cannot have joined since.
+    let ended: Vec<usize> = all.clone().filter(|node| !site.runs(*node)).collect();
+    let asked = staying[turn % staying.len()];
+    let members = site.members_of(&site.status(asked).await?)?;
+    for node in ended {
+        if members.contains_key(&node) {
+            start(site, node)?;
+        } else if site.node(node).data_dir.join("VERSION").exists() {
+            site.wipe(node)?;
+        }
+    }
+    let is_leaving =
+        |site: &Site, node: &usize| leaving.contains(node) && members.get(node) == site.members.get(node);
+    let awake = site.awake();
+    let lasting = awake.iter().filter(|node| !is_leaving(site, node)).count();
+    if let Some(spare) = all.filter(|_| lasting < FOUNDERS).find(|node| !awake.contains(node)) {
+        start(site, spare)?;
+    }
+    ensure!(!leaving.iter().any(|node| is_leaving(site, node)), "a member has not left");
+    ensure!(members.keys().eq(&site.awake()), "the members are {members:?}, and {awake:?} run");
+
+    let client = site.machines[asked].client.clone().authorized(&site.authorization);
+    let health =
+        client.send("GET health", client.request(Method::GET, "/-/trow/v1/health?for=settled")).await?;
+    let status = site.status(asked).await?;
+    // Copies that are too many may take a minute to go, and no promise rests on that. The end of a run waits for them.
+    let only_surplus = health.to_string().contains("belong on")
+        && ["under_replicated", "away", "lost"].iter().all(|wrong| status["blobs"][wrong] == 0)
+        && status["blobs"]["counted"] == true;
+    ensure!(only_surplus || serde_json::from_slice::<Value>(&health.body)?["met"] == true, "{health}");
+    ensure!(site.members_of(&status)? == members && members.len() >= FOUNDERS, "the members change");
+    let rows = status["members"].as_array().context("members")?;
+    let may_rise = rows.iter().all(|member| member["max_level"].as_u64() > status["level"].as_u64());
+    ensure!(!may_rise, "the feature level has not risen");
+    Ok(status)
+}

@@ -1,0 +1,82 @@
+//! Which classes the next round has: those that the counts lack most, as many as a cluster of five can bear.
+//!
+//! Invariant: at most two members go for good in a round, so that a majority of the voters and a copy of each blob stay.
+
+use rand::Rng;
+use rand::rngs::StdRng;
+
+use super::site::FOUNDERS;
+use super::{Class, Progress};
+
+/// The most faults in a round.
+const FAULTS: usize = 10;
+/// The most members that are silent at once. With three the quorum is gone, and two nodes are left to answer wrongly.
+const SILENT: usize = 3;
+
+/// The classes of the next round. A cluster that has no spare node is drained of one.
+pub(super) fn choose(progress: &Progress, has_spare: bool, rng: &mut StdRng) -> Vec<Class> {
+    let mut chosen = if has_spare { Vec::new() } else { vec![Class::Drain] };
+    let all: Vec<Class> = progress.goal.classes();
+    let lacks_pair =
+        |one: Class, other: Class| progress.goal.pairs.saturating_sub(progress.together(one, other));
+    loop {
+        let mut best: Option<(u64, Class)> = None;
+        for class in all.iter().copied().filter(|class| fits(&chosen, *class)) {
+            let with = |others: &[Class]| -> u64 {
+                others.iter().filter(|other| **other != class).map(|other| lacks_pair(class, *other)).sum()
+            };
+            let need = progress.lacks(class) + if chosen.is_empty() { with(&all) } else { with(&chosen) };
+            // Each upgrade takes a new cluster, so those come first and one cluster lives through the rest.
+            let urge = match class {
+                Class::Upgrade => 4,
+                _ if class.ends_member() => 2,
+                _ => 1,
+            };
+            let score = need * urge * rng.random_range(100..150);
+            if score > best.map_or(0, |(most, _)| most) && (has_spare || class != Class::Join) {
+                best = Some((score, class));
+            }
+        }
+        match best {
+            Some((_, class)) => chosen.push(class),
+            None => return chosen,
+        }
+    }
+}
+
+fn fits(chosen: &[Class], class: Class) -> bool {
+    let count = |is: fn(Class) -> bool| chosen.iter().chain([&class]).filter(|class| is(**class)).count();
+    !chosen.contains(&class)
+        && chosen.len() < FAULTS
+        && count(Class::ends_member) <= 2
+        && count(Class::silences) <= SILENT
+        && count(Class::takes_node) <= FOUNDERS
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::SeedableRng;
+
+    use super::super::Goal;
+    use super::*;
+
+    #[test]
+    fn rounds_that_a_cluster_can_bear_reach_the_counts_of_a_release() {
+        for seed in 0..3 {
+            let (mut progress, mut rng) = (Progress::new(seed), StdRng::seed_from_u64(seed));
+            progress.goal = Goal { each: 30, pairs: 3, ..Goal::default() };
+            for _ in 0..85 {
+                let round = choose(&progress, true, &mut rng);
+                assert!(round.iter().filter(|class| class.ends_member()).count() <= 2, "{round:?}");
+                for (at, class) in round.iter().enumerate() {
+                    progress.faults.entry(*class).or_default().effective += 1;
+                    round[..at]
+                        .iter()
+                        .for_each(|other| *progress.pairs.entry(class.with(*other)).or_default() += 1);
+                }
+            }
+            let [classes, pairs, _] = progress.missing();
+            assert_eq!((classes, pairs), (vec![], vec![]));
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! What a run is to reach, and how far it is. It is written after each round, and is the report in JSON.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use clap::{Args, ValueEnum};
+use serde::{Deserialize, Serialize};
+
+use super::Class;
+use crate::history::Kind;
+
+const FILE: &str = "report.json";
+/// Each of these must have succeeded, or the faults have not met it.
+const OPERATIONS: [&str; 8] =
+    ["push-blob", "put-tag", "pull-blob", "get-tag", "get-manifest", "delete", "reclaimed", "scrub"];
+
+/// The counts that end a run.
+#[derive(Clone, Debug, Default, Args, Serialize, Deserialize)]
+pub struct Goal {
+    /// How often each class of fault must take effect
+    #[arg(long, default_value_t = 30)]
+    pub each: u64,
+    /// How often each pair of classes must be in force together
+    #[arg(long, default_value_t = 3)]
+    pub pairs: u64,
+    /// How many backups must be restored; with 0 none is taken
+    #[arg(long, default_value_t = 15)]
+    pub restores: u64,
+    /// Only these classes, separated by commas [default: all]
+    #[arg(long, value_delimiter = ',')]
+    pub only: Vec<Class>,
+    /// Give up after so many rounds
+    #[arg(long, default_value_t = 300)]
+    pub max_rounds: u64,
+}
+
+impl Goal {
+    pub(super) fn classes(&self) -> Vec<Class> {
+        let all = Class::value_variants().iter().copied();
+        all.filter(|class| self.only.is_empty() || self.only.contains(class)).collect()
+    }
+}
+
+/// What a run has done and found.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Progress {
+    /// What the rounds follow from.
+    pub seed: u64,
+    /// What it is to reach.
+    pub goal: Goal,
+    /// The program under test, by the first round of each time that the run was started.
+    pub programs: BTreeMap<u64, String>,
+    /// How many rounds are over.
+    pub rounds: u64,
+    /// How long they took.
+    pub seconds: f64,
+    /// By class.
+    pub faults: BTreeMap<Class, Count>,
+    /// How often two classes were in force together.
+    pub pairs: BTreeMap<String, u64>,
+    /// By kind.
+    pub operations: Operations,
+    /// Broken promises, faults without effect, and rounds without a verdict.
+    pub violations: Vec<Failure>,
+}
+
+/// The faults of one class.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Count {
+    /// How many took effect.
+    pub effective: u64,
+    /// How many of those struck the node that led when the round began.
+    pub on_leader: u64,
+    /// Blobs and manifests that were acknowledged between their striking and their lifting.
+    pub acknowledged: u64,
+    /// The evidence of the last one.
+    pub evidence: String,
+}
+
+/// Something that must not have happened.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Failure {
+    /// In which round.
+    pub round: u64,
+    /// The faults that were planned for it.
+    pub faults: Vec<Class>,
+    /// Which rule was broken.
+    pub rule: String,
+    /// How.
+    pub what: String,
+}
+
+/// Operations by kind: how many succeeded, were refused, and have no known outcome.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Operations(pub BTreeMap<String, Outcomes>);
+
+/// How the operations of one kind ended.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Outcomes {
+    /// As wished.
+    pub ok: u64,
+    /// Without effect.
+    pub refused: u64,
+    /// With a timeout, a broken connection or a 5xx.
+    pub unknown: u64,
+}
+
+impl Operations {
+    pub(super) fn count(&mut self, operation: &str, kind: Kind) {
+        let outcomes = self.0.entry(operation.to_owned()).or_default();
+        match kind {
+            Kind::Invoke => (),
+            Kind::Ok => outcomes.ok += 1,
+            Kind::Fail => outcomes.refused += 1,
+            Kind::Info => outcomes.unknown += 1,
+        }
+    }
+
+    fn ok(&self, operation: &str) -> u64 {
+        self.0.get(operation).map_or(0, |outcomes| outcomes.ok)
+    }
+}
+
+impl Progress {
+    pub(super) fn new(seed: u64) -> Self {
+        Progress { seed, ..Progress::default() }
+    }
+
+    /// That of the run in `dir`, if there is one.
+    ///
+    /// # Errors
+    /// It cannot be read.
+    pub fn load(dir: &Path) -> Result<Option<Self>> {
+        let file = dir.join(FILE);
+        match std::fs::read(&file) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            read => serde_json::from_slice(&read?).with_context(|| format!("read {}", file.display())),
+        }
+    }
+
+    pub(super) fn save(&self, dir: &Path) -> Result<()> {
+        let fresh = dir.join(FILE).with_extension("new");
+        std::fs::write(&fresh, serde_json::to_vec_pretty(self)?)?;
+        std::fs::rename(fresh, dir.join(FILE))?;
+        Ok(std::fs::write(dir.join("report.txt"), format!("{self}\n"))?)
+    }
+
+    /// How many more faults of this class are needed.
+    pub(super) fn lacks(&self, class: Class) -> u64 {
+        self.goal.each.saturating_sub(self.faults.get(&class).map_or(0, |count| count.effective))
+    }
+
+    /// How often these two were in force together.
+    pub(super) fn together(&self, one: Class, other: Class) -> u64 {
+        self.pairs.get(&one.with(other)).copied().unwrap_or(0)
+    }
+
+    /// The classes, the pairs and the operations of which there are too few.
+    pub(super) fn missing(&self) -> [Vec<String>; 3] {
+        let classes = self.goal.classes();
+        let pairs = classes.iter().flat_map(|one| classes.iter().map(move |other| (*one, *other)));
+        let pairs = pairs.filter(|(one, other)| one < other && self.together(*one, *other) < self.goal.pairs);
+        let operations = OPERATIONS.iter().map(|name| (*name, 1)).chain([("restore", self.goal.restores)]);
+        let operations = operations.filter(|(name, least)| self.operations.ok(name) < *least);
+        [
+            classes.iter().filter(|class| self.lacks(**class) > 0).map(Class::to_string).collect(),
+            pairs.map(|(one, other)| one.with(other)).collect(),
+            operations.map(|(name, _)| name.to_owned()).collect(),
+        ]
+    }
+
+    /// Whether restores are behind the faults, each measured by its goal.
+    pub(super) fn is_restore_due(&self) -> bool {
+        let most_lacking = self.goal.classes().into_iter().map(|class| self.lacks(class)).max().unwrap_or(0);
+        let lacking = self.goal.restores.saturating_sub(self.operations.ok("restore"));
+        lacking > 0 && lacking * self.goal.each >= most_lacking * self.goal.restores
+    }
+
+    /// Whether all counts are reached.
+    pub fn is_complete(&self) -> bool {
+        self.missing().iter().all(Vec::is_empty)
+    }
+
+    /// Whether all counts are reached and nothing was found.
+    pub fn has_passed(&self) -> bool {
+        self.is_complete() && self.violations.is_empty()
+    }
+}

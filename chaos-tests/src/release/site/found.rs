@@ -1,0 +1,115 @@
+//! Makes the machines, founds a cluster on five of them, and pushes what stays in it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use futures::future::join_all;
+
+use super::{FOUNDERS, KEPT, MACHINES, Machine, Site};
+use crate::binary;
+use crate::client::Client;
+use crate::cluster::{Cluster, Plan};
+use crate::disk::{Disk, Room};
+use crate::image::{Image, MANIFEST};
+use crate::link::Link;
+use crate::release::shelf::Shelf;
+use crate::release::{PATIENCE, clock, until};
+
+const DISK: u64 = 256 << 20;
+/// A client gives up after so long, or all of them would soon wait for a node that is paused.
+const REQUEST: Duration = Duration::from_millis(2500);
+/// What takes hours and days by default happens within a round, and the log is cut every few rounds.
+const CONFIG: &str = r#"
+raft.log_limit = "1MiB"
+repair.grace = "10s"
+gc.grace = "5s"
+gc.interval = "2s"
+scrub.rate = "100MiB/s"
+"#;
+
+impl Site {
+    /// A settled cluster. `with_old`: one of its members is of the released version, and holds the feature level back.
+    pub(in crate::release) async fn found(with_old: bool) -> Result<Site> {
+        let (mut cluster, room) = (Cluster::prepare(Plan::of(FOUNDERS).config(CONFIG)).await?, Room::new()?);
+        for _ in FOUNDERS..MACHINES {
+            cluster.add()?;
+        }
+        let old = with_old.then_some(0);
+        if let Some(old) = old {
+            cluster.nodes[old].command[0] =
+                binary::released().context("the released program")?.display().to_string();
+        }
+        let (root, mut machines, mut links) = (cluster.root().to_owned(), Vec::new(), BTreeMap::new());
+        let peers: Vec<(String, String)> =
+            cluster.nodes.iter().map(|node| (node.name.clone(), node.peer.clone())).collect();
+        for (from, node) in cluster.nodes.iter_mut().enumerate() {
+            let mut dial = Vec::new();
+            for (to, (name, peer)) in peers.iter().enumerate().filter(|(to, _)| *to != from) {
+                let link = Link::to(peer).await?;
+                dial.push(format!("{name} = {:?}", link.address));
+                links.insert((from, to), link);
+            }
+            node.env.push(("TROW_CLUSTER_DIAL".to_owned(), format!("{{ {} }}", dial.join(", "))));
+            if Some(from) != old {
+                // The released version does not know the setting.
+                node.env.push(("TROW_CLUSTER_LEVEL_DELAY".to_owned(), "3s".to_owned()));
+            }
+            let (image, clock) =
+                (root.join(format!("{}.img", node.name)), root.join(format!("{}.clock", node.name)));
+            let disk = Disk::with_flags(&room, &image, DISK, &node.data_dir, &["-b", "4096", "-N", "4096"])?;
+            node.command = [room.enter(), clock::prefix(&clock)?, std::mem::take(&mut node.command)].concat();
+            node.data_dir = room.seen(&node.data_dir);
+            let (client, ops) =
+                (node.client().within(REQUEST), Client::new(&node.name, &node.ops).within(REQUEST));
+            machines.push(Machine {
+                disk,
+                is_off: false,
+                filler: None,
+                may_end: false,
+                pid: None,
+                is_leaving: false,
+                ended: None,
+                clock,
+                client,
+                ops,
+            });
+        }
+        let authorization = format!("Bearer {}", std::fs::read_to_string(&cluster.admin.token_file)?.trim());
+        let mut site = Site {
+            cluster,
+            room,
+            machines,
+            links,
+            members: BTreeMap::new(),
+            old,
+            layers: Image::random(&[270_000; 20]),
+            canary: Image::random(&[]),
+            shelf: Shelf::default(),
+            authorization,
+            surprises: Vec::new(),
+        };
+        (0..FOUNDERS).try_for_each(|node| site.start(node))?;
+        site.cluster.healthy(PATIENCE).await?;
+        tokio::try_join!(site.push(&site.layers, "layers"), site.push(&site.canary, "canary"))?;
+        site.cluster.settled(PATIENCE).await?;
+        site.members =
+            site.members_of(&until("it has a status", PATIENCE, async || site.status(1).await).await?)?;
+        ensure!(site.members.len() == FOUNDERS, "it is settled with the members {:?}", site.members);
+        Ok(site)
+    }
+
+    /// Pushes an image that stays, while no fault is in force.
+    pub(in crate::release) async fn push(&self, image: &Image, tag: &str) -> Result<()> {
+        let client = &self.machines[self.members.keys().next_back().copied().unwrap_or(1)].client;
+        until("a cluster without faults takes a push", PATIENCE, async || {
+            let blobs = image.blobs.iter().map(|(digest, content)| client.push_blob(KEPT, *content, digest));
+            // If one of them was not taken, the manifest is not either.
+            join_all(blobs).await;
+            let answer = client.put_manifest(KEPT, tag, MANIFEST, image.manifest.clone()).await?;
+            ensure!(answer.status == 201, "{answer}");
+            Ok(())
+        })
+        .await
+    }
+}

@@ -1,0 +1,104 @@
+//! What must hold after a round: of its history, and of the cluster once it is settled.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, Result, ensure};
+
+use super::backup::Contents;
+use super::fault::differs;
+use super::shelf::State;
+use super::site::Site;
+use super::{PATIENCE, until};
+use crate::audit;
+use crate::check::{Expect, check};
+use crate::client::Unknown;
+use crate::history::{Kind, Op};
+use crate::load::{Acked, Shared};
+
+/// The rule that was broken, and how.
+pub(super) type Finding = (&'static str, String);
+
+/// What the checker says. A history with too little in it, or that is not well-formed, is among its findings.
+pub(super) fn of_history(load: &Shared, faults: usize) -> Vec<Finding> {
+    let mut used = BTreeSet::new();
+    for acked in load.acked() {
+        if let Acked::Manifest(_, image) = acked {
+            used.extend(image.blobs.iter().map(|(digest, _)| Some(digest.to_string())));
+        }
+    }
+    // A blob whose manifest never came is rightly reclaimed. What is read of it must still be right.
+    let mut events = load.history.events();
+    events.retain(|event| event.f != Op::PushBlob || used.contains(&event.digest));
+    let found = check(&events, Expect { no_failed_reads: false, faults, acknowledged: 1 });
+    found.into_iter().take(10).map(|violation| (violation.rule, violation.what)).collect()
+}
+
+/// What is wrong with the settled cluster.
+pub(super) async fn of_cluster(site: &Site, load: &Shared) -> Vec<Finding> {
+    let (nodes, contents, events) = (site.clients(), Contents::now(site, load), load.history.events());
+    // First, since a damaged row may be served until the scrub has found it.
+    let scrubbed = scrub(site).await;
+    site.shelf.lock().done.extend(scrubbed.is_ok().then_some(("scrub", Kind::Ok)));
+    let checks = [
+        ("damage is healed", scrubbed),
+        ("nothing acknowledged is lost", read(async || contents.are_found(&nodes).await).await),
+        ("nothing deleted comes back", read(async || contents.deleted_are_gone(&nodes).await).await),
+        ("all nodes have the last tags", read(async || audit::tags(&nodes, &events).await).await),
+        (
+            "all nodes have one state",
+            read(async || audit::same_state(&site.cluster.admin, &nodes).await).await,
+        ),
+        ("each blob has three sound copies", until("it is so", PATIENCE, async || copies(site)).await),
+    ];
+    checks.into_iter().filter_map(|(rule, result)| Some((rule, format!("{:#}", result.err()?)))).collect()
+}
+
+/// Does a check again while it ends in a timeout or a 503, which say nothing. Any other answer stands.
+pub(super) async fn read(check: impl AsyncFn() -> Result<()>) -> Result<()> {
+    let says_nothing = |error: &anyhow::Error| error.is::<Unknown>() || error.to_string().ends_with(": 503");
+    until("there is a verdict", PATIENCE, async || match check().await {
+        Err(error) if says_nothing(&error) => Err(error),
+        verdict => Ok(verdict),
+    })
+    .await?
+}
+
+/// A pass that began before the damage was done may be still under way, so only files tell whether all is found.
+async fn scrub(site: &Site) -> Result<()> {
+    let asked = &site.cluster.nodes[*site.members.keys().next().context("a member")?].client;
+    until("a scrub finds all whole", PATIENCE, async || {
+        let scrub = site.cluster.admin.run(asked, &["scrub", "--output", "json"]);
+        let (code, out, err) = tokio::time::timeout(PATIENCE, scrub).await??;
+        ensure!(code == 0, "it ends with {code}: {err}{out}");
+        ensure!(!out.contains("not_compared"), "a state was not compared: {out}");
+        for node in site.members.keys().map(|node| &site.cluster.nodes[*node]) {
+            let rotten =
+                site.layers.blobs.iter().find(|(digest, right)| differs(&node.file_of(digest), *right));
+            ensure!(rotten.is_none(), "{} has a damaged file of {rotten:?}", node.name);
+        }
+        Ok(())
+    })
+    .await
+}
+
+fn copies(site: &Site) -> Result<()> {
+    let items = site.shelf.lock().items.clone();
+    let present = items.iter().filter(|item| item.state == State::Present).map(|item| &item.image);
+    for (digest, _) in present.chain([&site.layers]).flat_map(|image| &image.blobs) {
+        let copies =
+            site.members.keys().filter(|node| site.cluster.nodes[**node].file_of(digest).exists()).count();
+        ensure!(copies >= 3, "{digest} is on {copies} disks");
+    }
+    Ok(())
+}
+
+/// Counts the deleted images whose configuration has left every disk since the last look.
+pub(super) fn count_reclaimed(site: &Site) {
+    let items = site.shelf.lock().items.clone();
+    for item in items.iter().filter(|item| item.state == State::Gone) {
+        if !site.cluster.nodes.iter().any(|node| node.file_of(&item.image.blobs[0].0).exists()) {
+            site.shelf.set(item, State::Reclaimed);
+            site.shelf.lock().done.push(("reclaimed", Kind::Ok));
+        }
+    }
+}
