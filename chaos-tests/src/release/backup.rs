@@ -1,7 +1,10 @@
 //! What a cluster must have and must not have, and whether one that is restored from a backup does.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context, Result, ensure};
 use futures::{StreamExt, TryStreamExt, stream};
+use reqwest::Method;
 
 use super::shelf::{self, Item, State};
 use super::site::{KEPT, Site};
@@ -97,6 +100,20 @@ impl Contents {
 /// Where the backups of this cluster go.
 pub(super) fn dir(site: &Site) -> String {
     site.cluster.root().join("backup").display().to_string()
+}
+
+/// Ends the holds of backups that were cut off, each of which would keep twenty rounds from reclaiming.
+pub(super) async fn end_holds(site: &Site) -> Result<()> {
+    let logs: String =
+        site.cluster.nodes.iter().filter_map(|node| std::fs::read_to_string(&node.log).ok()).collect();
+    let ids = |words: &str| {
+        logs.lines().filter_map(|line| Some(line.split_once(words)?.1.trim())).collect::<BTreeSet<_>>()
+    };
+    let node = site.clients().pop().context("a member")?.authorized(&site.authorization);
+    for id in ids("a backup begins backup=").difference(&ids("a backup has ended backup=")) {
+        node.send("end a hold", node.request(Method::DELETE, &format!("/-/trow/v1/backups/{id}"))).await?;
+    }
+    Ok(())
 }
 
 /// Restores the backup into a new cluster of `size` nodes, which must have `contents` but for what was deleted since.

@@ -101,6 +101,7 @@ impl<'a> Round<'a> {
             self.progress.operations.count("restore", if restored.is_ok() { Kind::Ok } else { Kind::Fail });
             self.found.extend(restored.err().map(|error| ("a backup has all", format!("{error:#}"))));
         }
+        verdict::read(async || backup::end_holds(self.site).await).await?;
         self.delete_repositories(&load).await
     }
 

@@ -58,10 +58,14 @@ impl Strike<'_> {
         found.map(|()| (hold, Some(format!("the file is in quarantine after {how:?}"))))
     }
 
-    /// The node crashes, and an entry that it had acknowledged before the round has another bit when it starts again.
+    /// The node stops or crashes, and an entry from before the round has another bit when it starts again.
     pub(super) async fn damage_log(&mut self) -> Result<Struck> {
         let (site, node) = (&mut *self.site, self.node);
-        site.kill(node);
+        if self.rng.random() {
+            member::stop_soon(site, node)
+        } else {
+            site.kill(node)
+        }
         let log = site.node(node).data_dir.join("raft/log.redb");
         flip_each(&log, &self.mark.manifest, self.rng.random_range(0..self.mark.manifest.len()))?;
         site.start(node)?;

@@ -2,6 +2,8 @@
 //!
 //! They go on by themselves, so their evidence is what the settled cluster says of its members.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, bail, ensure};
 use rand::Rng;
 use reqwest::Method;
@@ -37,7 +39,8 @@ impl Strike<'_> {
     }
 
     pub(super) fn upgrade(&mut self) -> Result<Struck> {
-        stop(self.site, self.node)?;
+        ensure!(self.site.runs(self.node), "the node does not run");
+        stop_soon(self.site, self.node);
         let command = &mut self.site.node(self.node).command;
         let serve = command.iter().position(|word| word == "serve").context("the node's command")?;
         command[serve - 1] = binary::trow().display().to_string();
@@ -58,6 +61,14 @@ impl Strike<'_> {
             Ok(())
         })
         .await
+    }
+}
+
+/// SIGTERM, and SIGKILL after two seconds: without a quorum a node tries for ten to hand over.
+pub(super) fn stop_soon(site: &mut Site, node: usize) {
+    site.node(node).signal(Signal::TERM);
+    if site.node(node).wait(Duration::from_secs(2)).is_err() {
+        site.kill(node);
     }
 }
 

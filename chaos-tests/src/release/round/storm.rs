@@ -18,11 +18,12 @@ use crate::release::fault::Strike;
 use crate::release::{Class, PATIENCE, heal, until};
 
 /// Many, since at times most of them wait for a node that does not answer.
-const CLIENTS: usize = 16;
+const CLIENTS: usize = 12;
 /// Of each client after each operation, so that the nodes have most of a small machine.
 const PAUSE: Duration = Duration::from_millis(400);
-/// The next step comes when so many writes were acknowledged, or after this time if the faults allow none.
-const STEP: (usize, Duration) = (4, Duration::from_millis(2500));
+/// The next step comes when so many writes were acknowledged, or after this time if the faults allow none;
+/// after half of it when they are being lifted.
+const STEP: (usize, Duration) = (3, Duration::from_millis(2400));
 /// All faults are in force together for a time in this range, in ms: longer than an election takes.
 const PEAK: std::ops::Range<u64> = 1500..3000;
 
@@ -149,7 +150,11 @@ impl Round<'_> {
         let lasting =
             self.struck.iter().filter(|struck| struck.lifted.is_none() && hinders(struck.fault.class));
         // Three such faults seldom leave a quorum.
-        let patience = if lasting.count() < 3 { STEP.1 } else { STEP.1 / 10 };
+        let patience = match lasting.count() {
+            3.. => STEP.1 / 10,
+            _ if self.struck.iter().any(|struck| struck.lifted.is_some()) => STEP.1 / 2,
+            _ => STEP.1,
+        };
         let (enough, end) = (load.acked().len() + STEP.0, Instant::now() + patience);
         while load.acked().len() < enough && Instant::now() < end && self.site.awake().len() >= 3 {
             tokio::time::sleep(Duration::from_millis(30)).await;
