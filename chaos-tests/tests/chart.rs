@@ -3,6 +3,8 @@
 //!
 //! With `TROW_WRITE_DOCS` set, version, renderings, table, copies and schema are written in place of being compared.
 
+#[path = "chart/backup.rs"]
+mod backup;
 #[path = "chart/policy.rs"]
 mod policy;
 #[path = "chart/rendering.rs"]
@@ -119,6 +121,10 @@ fn wrong_values_are_refused_by_name() {
         ("webhook.timeoutSeconds=60", "timeoutSeconds"),
         ("zone=rack", "zone"),
         ("mirror.runtime=docker", "runtime"),
+        ("backup.keep=0", "keep"),
+        ("backup.size=50GB", "size"),
+        ("backup.schedule=daily", "schedule"),
+        ("backup.claim=nfs", "claim"),
         ("config=a = [b", "config"),
         ("kubernetes.enabled=false", "cluster.existingSecret"),
         ("ingress.enabled=true", "ingress.host"),

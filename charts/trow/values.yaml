@@ -81,6 +81,18 @@ scrub:
 retention:
   running: true              # images that run are not deleted; `false`: nodes get no right to read Pods and their templates
 
+backup:
+  enabled: false             # back up the cluster to a volume on a schedule, and have a Job ready that restores from it
+  schedule: "17 2 * * *"     # as cron reads it
+  timeZone: ""               # of the schedule, such as `Europe/Berlin`; that of the controller manager if empty
+  keep: 7                    # how many backups stay; they share their layers
+  verify: false              # read all that the volume has again each time
+  deadlineSeconds: 72000     # a backup that takes longer fails, so that one that hangs does not hold up the next
+  size: 50Gi                 # of the volume: all images once, and what the older backups have besides
+  storageClass: ""           # one that is not lost with the nodes' volumes; the cluster's default if empty
+  existingClaim: ""          # a claim of your own instead
+  resources: { requests: { cpu: 100m, memory: 128Mi }, limits: { memory: 1Gi } } # of the Pods that back up and restore
+
 kubernetes:
   enabled: true              # `false`: nodes do not use the Kubernetes API; this takes `cluster.existingSecret`
   expect: 3                  # without the API: how many nodes the cluster begins with

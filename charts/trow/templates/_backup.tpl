@@ -1,0 +1,112 @@
+{{/* The names of the Jobs begin with this. A CronJob's has room for 52 characters, and `-restore` needs some of them. */}}
+{{- define "trow.jobName" -}}
+{{ include "trow.name" . | trunc 44 | trimSuffix "-" }}
+{{- end }}
+
+{{- define "trow.backupClaim" -}}
+{{ default (printf "%s-backup" (include "trow.name" .)) .Values.backup.existingClaim }}
+{{- end }}
+
+{{/*
+The template of a Pod that runs `trow` with `args`, and has the volume of backups at /backup, perhaps `readOnly`.
+With `server` it calls that as the administrator.
+*/}}
+{{- define "trow.backupPod" -}}
+{{- $values := .root.Values -}}
+{{- $tls := and .server $values.tls.existingSecret -}}
+metadata:
+  # Not those of nodes: no Service and no budget may count this Pod.
+  labels:
+    app.kubernetes.io/name: {{ default .root.Chart.Name $values.nameOverride }}
+    app.kubernetes.io/instance: {{ .root.Release.Name }}
+    app.kubernetes.io/component: {{ .component }}
+spec:
+  # Each attempt keeps its log.
+  restartPolicy: Never
+  automountServiceAccountToken: false
+  enableServiceLinks: false
+  {{- with $values.nodeSelector }}
+  nodeSelector:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+  {{- with $values.tolerations }}
+  tolerations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+  {{- with $values.image.pullSecrets }}
+  imagePullSecrets:
+    {{- range . }}
+    - name: {{ . }}
+    {{- end }}
+  {{- end }}
+  securityContext:
+    runAsNonRoot: true
+    runAsUser: 65532
+    runAsGroup: 65532
+    fsGroup: 65532
+    fsGroupChangePolicy: OnRootMismatch
+    seccompProfile:
+      type: RuntimeDefault
+  containers:
+    - name: {{ .component }}
+      image: {{ include "trow.image" .root }}
+      imagePullPolicy: {{ $values.image.pullPolicy }}
+      args: {{ toJson .args }}
+      {{- with .server }}
+      env:
+        - name: TROW_SERVER
+          value: {{ . }}
+        - name: TROW_TOKEN_FILE
+          value: /cluster/admin.token
+        {{- if $tls }}
+        - name: TROW_CA_FILE
+          value: /tls/tls.crt
+        {{- end }}
+      {{- end }}
+      terminationMessagePolicy: FallbackToLogsOnError
+      securityContext:
+        allowPrivilegeEscalation: false
+        readOnlyRootFilesystem: true
+        capabilities:
+          drop: [ALL]
+      {{- with $values.backup.resources }}
+      resources:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+      volumeMounts:
+        - name: backup
+          mountPath: /backup
+          {{- if .readOnly }}
+          readOnly: true
+          {{- end }}
+        {{- if .server }}
+        - name: cluster
+          mountPath: /cluster
+          readOnly: true
+        {{- end }}
+        {{- if $tls }}
+        - name: tls
+          mountPath: /tls
+          readOnly: true
+        {{- end }}
+  volumes:
+    - name: backup
+      persistentVolumeClaim:
+        claimName: {{ include "trow.backupClaim" .root }}
+    {{- if .server }}
+    - name: cluster
+      secret:
+        secretName: {{ include "trow.clusterSecret" .root }}
+        items:
+          - key: admin.token
+            path: admin.token
+    {{- end }}
+    {{- if $tls }}
+    - name: tls
+      secret:
+        secretName: {{ $values.tls.existingSecret }}
+        items:
+          - key: tls.crt
+            path: tls.crt
+    {{- end }}
+{{- end }}

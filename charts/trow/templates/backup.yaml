@@ -1,0 +1,85 @@
+{{- if (.Values.backup).enabled }}
+{{- $backup := .Values.backup }}
+{{- $name := include "trow.name" . }}
+{{- $scheme := include "trow.scheme" . }}
+{{- $service := printf "%s://%s.%s.svc:%v" $scheme $name .Release.Namespace .Values.service.port }}
+{{- $first := printf "%s://%s-0.%s-peers.%s.svc:5000" $scheme $name $name .Release.Namespace }}
+{{- $args := list "backup" "/backup" (printf "--keep=%d" (int $backup.keep)) }}
+{{- if $backup.verify }}{{ $args = append $args "--verify" }}{{ end }}
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: {{ include "trow.jobName" . }}-backup
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "trow.labels" . | nindent 4 }}
+spec:
+  schedule: {{ quote $backup.schedule }}
+  {{- with $backup.timeZone }}
+  timeZone: {{ quote . }}
+  {{- end }}
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 3
+      activeDeadlineSeconds: {{ int $backup.deadlineSeconds }}
+      template:
+        {{- include "trow.backupPod" (dict "root" . "component" "backup" "args" $args "server" $service) | nindent 8 }}
+---
+# It never runs by itself: people make a Job from it.
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: {{ include "trow.jobName" . }}-restore
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "trow.labels" . | nindent 4 }}
+spec:
+  suspend: true
+  # 31 February, for whoever resumes all CronJobs.
+  schedule: "0 0 31 2 *"
+  jobTemplate:
+    spec:
+      # Somebody is watching, and reads why it failed.
+      backoffLimit: 0
+      template:
+        {{- /* Nodes without a cluster are not ready, so the Service for clients leads nowhere. */}}
+        {{- include "trow.backupPod" (dict "root" . "component" "restore" "args" (list "restore" "/backup") "server" $first "readOnly" true) | nindent 8 }}
+{{- if not $backup.existingClaim }}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: {{ include "trow.backupClaim" . }}
+  namespace: {{ .Release.Namespace }}
+  # Without `instance`, by which people delete and grow the claims of the nodes.
+  labels:
+    {{- omit (include "trow.labels" . | fromYaml) "app.kubernetes.io/instance" | toYaml | nindent 4 }}
+    app.kubernetes.io/component: backup
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+spec:
+  accessModes: [ReadWriteOnce]
+  {{- with $backup.storageClass }}
+  storageClassName: {{ . }}
+  {{- end }}
+  resources:
+    requests:
+      storage: {{ $backup.size }}
+---
+{{- $pod := include "trow.backupPod" (dict "root" . "component" "bind" "args" (list "--version")) }}
+# Most storage classes bind a claim only when a Pod uses it, and `helm --wait` would wait for the first backup.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  # A Job cannot be changed: with another Pod it is another Job.
+  name: {{ include "trow.jobName" . }}-bind-{{ sha256sum $pod | trunc 8 }}
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "trow.labels" . | nindent 4 }}
+spec:
+  template:
+    {{- $pod | nindent 4 }}
+{{- end }}
+{{- end }}
