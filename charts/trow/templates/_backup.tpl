@@ -61,6 +61,8 @@ spec:
         {{- if $tls }}
         - name: TROW_CA_FILE
           value: /tls/tls.crt
+        - name: TROW_TLS_SERVER_NAME
+          value: {{ include "trow.certificateName" $.root }}
         {{- end }}
       {{- end }}
       terminationMessagePolicy: FallbackToLogsOnError

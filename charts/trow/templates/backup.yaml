@@ -3,7 +3,8 @@
 {{- $name := include "trow.name" . }}
 {{- $scheme := include "trow.scheme" . }}
 {{- $service := printf "%s://%s.%s.svc:%v" $scheme $name .Release.Namespace .Values.service.port }}
-{{- $first := printf "%s://%s-0.%s-peers.%s.svc:5000" $scheme $name $name .Release.Namespace }}
+{{- /* For a restore: nodes without a cluster are not ready, so the Service leads nowhere. */}}
+{{- $firstPod := printf "%s://%s-0.%s-peers.%s.svc:5000" $scheme $name $name .Release.Namespace }}
 {{- $args := list "backup" "/backup" (printf "--keep=%d" (int $backup.keep)) }}
 {{- if $backup.verify }}{{ $args = append $args "--verify" }}{{ end }}
 apiVersion: batch/v1
@@ -43,8 +44,7 @@ spec:
       # Somebody is watching, and reads why it failed.
       backoffLimit: 0
       template:
-        {{- /* Nodes without a cluster are not ready, so the Service for clients leads nowhere. */}}
-        {{- include "trow.backupPod" (dict "root" . "component" "restore" "args" (list "restore" "/backup") "server" $first "readOnly" true) | nindent 8 }}
+        {{- include "trow.backupPod" (dict "root" . "component" "restore" "args" (list "restore" "/backup") "server" $firstPod "readOnly" true) | nindent 8 }}
 {{- if not $backup.existingClaim }}
 ---
 apiVersion: v1

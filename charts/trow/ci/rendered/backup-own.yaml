@@ -527,6 +527,8 @@ spec:
                   value: /cluster/admin.token
                 - name: TROW_CA_FILE
                   value: /tls/tls.crt
+                - name: TROW_TLS_SERVER_NAME
+                  value: trow.internal
               terminationMessagePolicy: FallbackToLogsOnError
               securityContext:
                 allowPrivilegeEscalation: false
@@ -625,6 +627,8 @@ spec:
                   value: /cluster/admin.token
                 - name: TROW_CA_FILE
                   value: /tls/tls.crt
+                - name: TROW_TLS_SERVER_NAME
+                  value: trow.internal
               terminationMessagePolicy: FallbackToLogsOnError
               securityContext:
                 allowPrivilegeEscalation: false
