@@ -5,6 +5,7 @@
 
 mod api;
 mod app;
+mod disaster;
 mod place;
 mod release;
 mod reviews;

@@ -39,7 +39,7 @@ async fn the_administrator_pushes_through_an_ingress_with_tls() {
 
 async fn run(kubernetes: Kubernetes) -> Result<()> {
     let (trow, scratch) = (Release::new(&kubernetes)?, kubernetes.scratch());
-    let certificates = certificates(&scratch)?;
+    let certificates = certificates(&scratch, &["localhost"])?;
     kubernetes.kubectl("create namespace trow").await?;
     let files = format!("--cert={certificates}/tls.crt --key={certificates}/tls.key");
     trow.kubectl(&format!("create secret tls registry-tls {files}")).await?;
@@ -73,15 +73,15 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
     Ok(())
 }
 
-/// An authority, `trusted/ca.crt`, and what it signed for `localhost`, in a folder of their own.
-fn certificates(scratch: &Path) -> Result<String> {
+/// An authority, `trusted/ca.crt`, and what it signed for these names, in a folder of their own.
+pub fn certificates(scratch: &Path, names: &[&str]) -> Result<String> {
     let dir = scratch.join("certificates");
     std::fs::create_dir_all(dir.join("trusted"))?;
     let (ca_key, key) = (KeyPair::generate()?, KeyPair::generate()?);
     let mut ca = CertificateParams::default();
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     std::fs::write(dir.join("trusted/ca.crt"), ca.self_signed(&ca_key)?.pem())?;
-    let certificate = CertificateParams::new(vec!["localhost".to_owned()])?;
+    let certificate = CertificateParams::new(names.iter().map(ToString::to_string).collect::<Vec<_>>())?;
     let certificate = certificate.signed_by(&key, &Issuer::new(ca, &ca_key))?;
     std::fs::write(dir.join("tls.crt"), certificate.pem())?;
     std::fs::write(dir.join("tls.key"), key.serialize_pem())?;

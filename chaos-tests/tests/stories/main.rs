@@ -3,6 +3,7 @@
 //! They take an hour or two together, so `cargo test` without their name leaves them out; the target `kubernetes` is short.
 
 mod away;
+mod backup;
 mod bad_input;
 mod drain;
 mod gitops;
@@ -13,6 +14,7 @@ mod newcomer;
 mod outage;
 mod pods;
 mod policy;
+mod recover;
 mod retention;
 mod rollback;
 mod scale;

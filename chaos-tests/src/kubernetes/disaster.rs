@@ -1,0 +1,59 @@
+//! Volumes that are lost, and what shows that a cluster was made anew afterwards.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+
+use super::{Release, until};
+
+const SOON: Duration = Duration::from_secs(120);
+
+impl Release {
+    /// Deletes the claims and Pods of these nodes, and waits until Pods of their names run with empty volumes.
+    ///
+    /// # Errors
+    /// They do not.
+    pub async fn lose_volumes(&self, pods: &[&str]) -> Result<()> {
+        let before = self.pods().await?;
+        let claims: Vec<String> = pods.iter().map(|pod| format!("data-{pod}")).collect();
+        self.kubectl(&format!("delete pvc {} --wait=false", claims.join(" "))).await?;
+        self.kubectl(&format!("delete pod {}", pods.join(" "))).await?;
+        let others = async || {
+            let mut now = self.pods().await?;
+            now.retain(|pod| pod.phase == "Running" && before.iter().all(|old| old.uid != pod.uid));
+            Ok(now.len() == pods.len())
+        };
+        until("Pods run with empty volumes", SOON, others).await?;
+        self.kubernetes().saw(format_args!("{} run with empty volumes", pods.join(", ")));
+        Ok(())
+    }
+
+    /// The ids that the cluster's Secret has as `birth`.
+    ///
+    /// # Errors
+    /// It has none.
+    pub async fn birth(&self) -> Result<Vec<String>> {
+        let path = format!("/api/v1/namespaces/{0}/secrets/{0}-cluster", self.name);
+        let secret = self.kubernetes().api.get(&path).await?;
+        let birth = secret["data"]["birth"].as_str().context("the Secret has no birth")?;
+        Ok(String::from_utf8(BASE64_STANDARD.decode(birth)?)?.split(',').map(str::to_owned).collect())
+    }
+
+    /// Waits until `birth` is not what it was, and names only members of the cluster that runs now.
+    ///
+    /// # Errors
+    /// It does not come to that.
+    pub async fn birth_is_replaced(&self, before: &[String]) -> Result<()> {
+        let replaced = async || {
+            let (birth, status) = (self.birth().await?, self.status().await?);
+            let members = status["members"].as_array().context("the status has members")?;
+            let is_member = |id: &String| members.iter().any(|member| member["id"] == *id);
+            Ok(birth != before && birth.iter().all(is_member))
+        };
+        until("birth names the members of the new cluster", SOON, replaced).await?;
+        self.kubernetes().saw(format_args!("birth was {before:?}, and is {:?}", self.birth().await?));
+        Ok(())
+    }
+}
