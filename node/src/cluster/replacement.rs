@@ -54,6 +54,14 @@ pub fn discard_next(data_dir: &Path) -> io::Result<()> {
     remove_dir(&next_dir(data_dir))
 }
 
+/// Deletes the log and the state of the cluster before this one.
+///
+/// # Errors
+/// They may still be there.
+pub fn discard_before(data_dir: &Path) -> io::Result<()> {
+    remove_dir(&data_dir.join(BEFORE))
+}
+
 impl Replacement {
     /// Notes it durably. From here on this node belongs to the old cluster no more.
     ///
@@ -83,7 +91,7 @@ impl Replacement {
         let (raft, next) = (data_dir.join(RAFT), next_dir(data_dir));
         let is_old = self.role != Role::Founder || next.exists();
         if is_old && raft.exists() {
-            remove_dir(&data_dir.join(BEFORE))?;
+            discard_before(data_dir)?;
             atomic_file::remove(&raft, "reserve")?;
             fs::rename(&raft, data_dir.join(BEFORE))?;
         }

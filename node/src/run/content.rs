@@ -128,7 +128,7 @@ pub(super) fn build(
     );
     let repair = Repair::new(store.clone(), agreed.clone(), others.clone(), config.repair_rate.0);
     let manifest_cache = ManifestCache::default();
-    let forget = wiring::forget(metadata.clone(), manifest_cache.clone(), cache.clone());
+    let forget = wiring::forget(disk.data.path(), metadata.clone(), manifest_cache.clone(), cache.clone());
     let removal = Removal::new(store.clone(), agreed.clone(), others, planted).forgetting(forget);
     let evictor = Evictor::new(store.clone(), agreed, settings::watermarks(config));
     (

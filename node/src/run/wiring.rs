@@ -20,6 +20,7 @@ use crate::blobs::store::{Store, blocking};
 use crate::cluster::peers::{
     PeerAudit, PeerCounts, PeerDisk, PeerInodes, PeerStatus, PeerUploads, Peers, StatusFn, poll,
 };
+use crate::cluster::replacement;
 use crate::proxy::cache::Cache;
 use crate::scrub::Scrub;
 use crate::server::admin::distinct;
@@ -44,11 +45,21 @@ pub(super) fn others(peers: &PeerBlobs) -> OtherNodes {
     }
 }
 
-/// Drops purged manifests from consensus and from the caches in memory.
-pub(super) fn forget(metadata: Metadata, pushed: ManifestCache, cache: Cache) -> Forget {
+/// Drops purged manifests from consensus, from the metadata of a cluster before this one, and from the caches in memory.
+pub(super) fn forget(
+    data_dir: &std::path::Path,
+    metadata: Metadata,
+    pushed: ManifestCache,
+    cache: Cache,
+) -> Forget {
+    let data_dir = data_dir.to_owned();
     Arc::new(move |index| {
-        let (metadata, pushed, cache) = (metadata.clone(), pushed.clone(), cache.clone());
+        let (metadata, pushed, cache, data_dir) =
+            (metadata.clone(), pushed.clone(), cache.clone(), data_dir.clone());
         Box::pin(async move {
+            blocking(move || replacement::discard_before(&data_dir))
+                .await
+                .map_err(|error| format!("raft.before: {error}"))?;
             let forgotten = metadata.forget_through(index).await;
             // Last, since a request that began before the purge may still have put one there.
             pushed.drop_outdated();
