@@ -27,6 +27,7 @@ pub mod retention;
 pub mod router;
 pub mod signature;
 pub mod size;
+pub mod upstream_name;
 mod yaml;
 
 pub use admission::{Admission, AdmissionMetrics};

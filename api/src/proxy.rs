@@ -7,7 +7,6 @@
 
 pub mod fake;
 pub mod image;
-pub mod name;
 pub mod pattern;
 pub mod prefixes;
 pub mod upstreams;
@@ -19,8 +18,8 @@ mod manifest;
 pub(crate) mod repository_resolver;
 mod request;
 
+pub use crate::upstream_name::{Host, InvalidHost, Repository, UpstreamName};
 pub use image::{Image, ImageName, InvalidImage};
-pub use name::{Host, InvalidHost, Repository, UpstreamName};
 pub use prefixes::Prefixes;
 pub(crate) use request::UpstreamRequest;
 pub use upstreams::{Content, PullError, Pulled, Relayed, Upstreams};

@@ -15,7 +15,7 @@
 //!   and what may lie before it;
 //! - [`exposed`]: every metric there is;
 //! - [`history`], [`check`], [`load`], [`kept`], [`mixed`], [`audit`]: what clients saw, and whether it was right;
-//! - [`fault`], [`standstill`], [`disk`], [`powered`], [`strace`], [`steps`], [`link`], [`away`]: what is
+//! - [`fault`], [`failpoint`], [`disk`], [`powered`], [`strace`], [`steps`], [`link`], [`away`]: what is
 //!   done to it;
 //! - [`kubernetes`]: a real Kubernetes, and Trow on it;
 //! - [`report`]: what a scenario found;
@@ -59,10 +59,10 @@ pub mod mixed;
 
 pub mod away;
 pub mod disk;
+pub mod failpoint;
 pub mod fault;
 pub mod link;
 pub mod powered;
-pub mod standstill;
 pub mod steps;
 pub mod strace;
 

@@ -1,6 +1,6 @@
 //! Points at which a test can hold a node, to cause a fault at exactly that moment.
 //!
-//! If `TROW_STANDSTILL` names a directory with a file named like the point, a node that comes to the point writes
+//! If `TROW_FAILPOINTS` names a directory with a file named like the point, a node that comes to the point writes
 //! `<point>.<process id>.<turn>` beside it and waits until the point's file is gone, for at most a minute. Nothing else
 //! changes. Only debug builds do this; in a release nothing happens at a point.
 
@@ -53,7 +53,7 @@ pub async fn reached(_point: Point) {}
 pub async fn reached(point: Point) {
     static DIR: OnceLock<Option<PathBuf>> = OnceLock::new();
     static TURN: AtomicU64 = AtomicU64::new(0);
-    let dir = DIR.get_or_init(|| std::env::var_os("TROW_STANDSTILL").map(PathBuf::from));
+    let dir = DIR.get_or_init(|| std::env::var_os("TROW_FAILPOINTS").map(PathBuf::from));
     let Some(dir) = dir.as_ref().filter(|dir| dir.join(point.as_str()).exists()) else { return };
     let turn = TURN.fetch_add(1, Ordering::Relaxed);
     let reached = dir.join(format!("{}.{}.{turn}", point.as_str(), std::process::id()));

@@ -23,6 +23,7 @@ mod scrub;
 mod server;
 mod text;
 mod tls;
+mod traces;
 mod watch;
 
 #[cfg(any(test, feature = "fuzzing"))]
@@ -35,7 +36,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer};
 
 use cli::{Cli, Collector, LogFormat};
-use server::traces::{self, TraceConfig};
+use traces::TraceConfig;
 
 /// Runs the command that the arguments name.
 pub fn main() -> ExitCode {

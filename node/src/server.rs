@@ -7,6 +7,5 @@ pub mod admin;
 pub mod listener;
 pub mod metrics;
 pub mod ops;
-pub mod traces;
 pub mod users;
 pub mod webhook_tls;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use trow_raft::RepoName;
 
 use super::rights::Action;
-use crate::proxy::name::normalized;
+use crate::upstream_name::normalized;
 
 /// What a scope is for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

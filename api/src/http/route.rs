@@ -10,8 +10,8 @@ use trow_raft::{Digest, RepoName};
 
 use crate::http::error::{Error, Problem};
 use crate::http::text::{decode, excerpt, parse_digest};
-use crate::proxy::name::normalized;
 use crate::registry::storage::{UploadError, UploadToken};
+use crate::upstream_name::normalized;
 
 /// What a path below `/v2` names. Its parts are parsed, but nothing is looked up.
 #[derive(Clone, Debug, PartialEq, Eq)]

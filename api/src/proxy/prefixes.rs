@@ -6,7 +6,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use trow_raft::RepoName;
 
-use super::name::Host;
+use crate::upstream_name::Host;
 
 /// The configured prefixes, each with its registry. Cheap to clone; clones share them.
 #[derive(Clone, Debug, Default)]

@@ -12,10 +12,10 @@ use std::iter;
 use serde_json::json;
 use trow_raft::RepoName;
 
-use super::name::{Host, ROOT, Repository, UpstreamName};
 use super::prefixes::Prefixes;
 use crate::http::error::{Error, Problem};
 use crate::http::text::excerpt;
+use crate::upstream_name::{Host, ROOT, Repository, UpstreamName};
 
 /// The settings that decide whether a repository is ours or an upstream's.
 #[derive(Clone, Debug, Default)]

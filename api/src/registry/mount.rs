@@ -15,9 +15,9 @@ use crate::http::error::{Error, Problem};
 use crate::http::headers;
 use crate::http::query::Query;
 use crate::http::text::parse_digest;
-use crate::proxy::name::normalized;
 use crate::proxy::repository_resolver::{Namespace, RepositoryResolver};
 use crate::proxy::{Repository, UpstreamName, Upstreams};
+use crate::upstream_name::normalized;
 
 /// Where blobs can be mounted from: our own repositories, and what is cached of upstreams.
 pub(crate) struct MountSources {

@@ -226,7 +226,7 @@ async fn uploads_survive_the_kill_of_the_leader() {
 mod planted {
     use super::*;
     use chaos_tests::binary;
-    use chaos_tests::standstill::{Armed, Standstill, node_of};
+    use chaos_tests::failpoint::{Armed, Failpoints, node_of};
 
     const REACHED: Duration = Duration::from_secs(60);
 
@@ -252,7 +252,7 @@ mod planted {
         cluster: &mut Cluster,
         nodes: &[Client],
         (cast, victim): (Cast, Victim),
-        stand: &Standstill,
+        stand: &Failpoints,
     ) -> Result<()> {
         let mut uploads = begin_all(cluster, nodes, cast).await?;
         let all: Vec<&Client> = nodes.iter().collect();
@@ -276,7 +276,7 @@ mod planted {
         cluster: &mut Cluster,
         nodes: &[Client],
         (cast, victim): (Cast, Victim),
-        stand: &Standstill,
+        stand: &Failpoints,
         point: &'static str,
     ) -> Result<()> {
         let mut uploads = begin_all(cluster, nodes, cast).await?;
@@ -303,7 +303,7 @@ mod planted {
     }
 
     async fn rows(victim: Victim) -> Result<()> {
-        let stand = Standstill::new()?;
+        let stand = Failpoints::new()?;
         let plan = stand.plan(Plan::of(3).program(binary::planted()));
         let mut cluster = Cluster::start(plan).await?;
         row(&mut cluster, victim, "before a chunk is told", async |cluster, nodes, cast| {

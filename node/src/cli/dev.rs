@@ -51,7 +51,7 @@ impl Dev {
     /// Runs the nodes until SIGINT or SIGTERM, each with the flags `logging`.
     pub(super) fn run(self, logging: &[String]) -> Result<(), Failure> {
         if let Some(endpoint) = self.collector.endpoint().filter(|endpoint| !endpoint.is_empty()) {
-            crate::server::traces::parse_endpoint(endpoint)
+            crate::traces::parse_endpoint(endpoint)
                 .map_err(|why| Failure::Usage(Collector::invalid(&why)))?;
         }
         let common_flags: Vec<String> = logging.iter().cloned().chain(self.collector.arguments()).collect();

@@ -13,7 +13,7 @@ use crate::proxy::upstream::{HostSettings, Repositories, UpstreamSettings, crede
 use crate::tls::trusted_certificates;
 
 /// The first component of the names of upstreams' repositories. No prefix can have this name.
-const ROOT: &str = trow_api::proxy::name::ROOT;
+const ROOT: &str = trow_api::upstream_name::ROOT;
 /// The highest limit of requests at once.
 const CONCURRENCY_MAX: u64 = 10_000;
 

@@ -24,9 +24,9 @@ use crate::recovery::restore::Restore;
 use crate::scrub;
 use crate::server::admin::{self, Admin};
 use crate::server::listener::{self, Limits};
-use crate::server::traces;
 use crate::server::webhook_tls::Trust;
 use crate::tls::certificate::ServerTls;
+use crate::traces;
 
 /// Connections that may wait in the kernel to be accepted.
 pub(super) const BACKLOG: u32 = 1024;

@@ -23,8 +23,8 @@ use super::health::ApiMetrics;
 use super::ready;
 use crate::config::Config;
 use crate::server::listener;
-use crate::server::traces;
 use crate::server::webhook_tls::{self, ServerNames, Settings, Trust, WebhookTls};
+use crate::traces;
 
 /// How often it is checked whether there is a certificate.
 const POLL: Duration = Duration::from_millis(20);

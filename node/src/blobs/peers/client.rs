@@ -23,7 +23,7 @@ use super::PeerError;
 use super::wire::{Fault, REPLY_MAX};
 use crate::blobs::slow_disks::SlowDisks;
 use crate::cluster::peers::Peers;
-use crate::server::traces;
+use crate::traces;
 
 /// The limit for a small question. A peer that has said nothing for this long, on any connection, is not
 /// waited for either.

@@ -10,7 +10,7 @@ use trow_api::http::request_id::{self, RequestId};
 use trow_raft::NodeId;
 
 use super::traffic::Kind;
-use crate::server::traces;
+use crate::traces;
 
 /// [`request_id::HEADER`] as a key of gRPC metadata.
 const KEY: &str = "x-request-id";

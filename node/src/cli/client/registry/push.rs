@@ -20,7 +20,7 @@ use crate::image_layout::{Blob, LayoutError, Manifest};
 /// How much of a file is read at once, in bytes.
 const PIECE: usize = 256 << 10;
 /// How long an upload may stand still. After its last byte, several nodes write all of it to their disks.
-const STANDSTILL_MAX: Duration = Duration::from_secs(300);
+const STALL_MAX: Duration = Duration::from_secs(300);
 
 impl Registry {
     /// Brings a blob into `repo`. True if `file` had to be sent, false if another repository had the blob.
@@ -74,7 +74,7 @@ impl Registry {
             tokio::select! {
                 reply = &mut sending => break reply.map_err(|error| self.client.no_server(&error))?,
                 Ok(()) = sent.changed() => on_progress(*sent.borrow()),
-                () = sleep(STANDSTILL_MAX) => return Err(self.client.silent().into()),
+                () = sleep(STALL_MAX) => return Err(self.client.silent().into()),
             }
         };
         self.successful(reply).await.map(drop)

@@ -17,7 +17,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio_rustls::TlsAcceptor;
 
 use super::*;
-use crate::server::traces::settings;
+use crate::traces::settings;
 
 /// How a batch came: its path over HTTP, and the header `x-team`.
 type Seen = (String, String);

@@ -11,26 +11,26 @@ use crate::cluster::{Cluster, Plan};
 
 /// The points of one cluster, armed one at a time.
 #[derive(Debug)]
-pub struct Standstill {
+pub struct Failpoints {
     dir: tempfile::TempDir,
 }
 
 /// An armed point.
 #[derive(Debug)]
 pub struct Armed<'a> {
-    stand: &'a Standstill,
+    stand: &'a Failpoints,
     point: &'static str,
 }
 
-impl Standstill {
+impl Failpoints {
     /// None armed.
     pub fn new() -> Result<Self> {
-        Ok(Standstill { dir: tempfile::tempdir()? })
+        Ok(Failpoints { dir: tempfile::tempdir()? })
     }
 
     /// `plan` with nodes that can be held here.
     pub fn plan(&self, plan: Plan) -> Plan {
-        plan.env("TROW_STANDSTILL", &self.dir.path().display().to_string())
+        plan.env("TROW_FAILPOINTS", &self.dir.path().display().to_string())
     }
 
     /// From now on whoever comes to `point` stands still.
@@ -73,7 +73,7 @@ impl Armed<'_> {
     }
 }
 
-impl Standstill {
+impl Failpoints {
     fn clear(&self) {
         for entry in std::fs::read_dir(self.dir.path()).into_iter().flatten().flatten() {
             let _ = std::fs::remove_file(entry.path());
