@@ -15,13 +15,14 @@ use crate::http::headers;
 use crate::http::page::{PAGE_MAX, Page};
 use crate::http::query::Query;
 use crate::http::range::{self, ByteRanges};
-use crate::http::route::{Reference, Route};
+use crate::http::route::Route;
 use crate::policy::{self, Facts, Labels, Policy, Verdict};
 use crate::proxy::ImageName;
 use crate::registry::manifest::parse::{Parsed, parse};
 use crate::registry::storage::UploadToken;
 use crate::registry::upload;
 use crate::signature;
+use trow_raft::Reference;
 
 /// The path of a request, after a byte for the method. What is read from it must be the same when it is written
 /// as a path and read again.

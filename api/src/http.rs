@@ -16,5 +16,6 @@ pub mod request_id;
 pub mod route;
 pub mod task;
 pub mod text;
+pub(crate) mod upload_token;
 
 pub use body::drain_on_drop;

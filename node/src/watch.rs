@@ -30,7 +30,7 @@ pub fn read(path: &Path) -> Content {
 }
 
 /// Calls `changed` whenever the content of the files has changed, until `closing`. `held` is their content at first.
-pub async fn follow<const N: usize>(
+pub async fn on_change<const N: usize>(
     files: [PathBuf; N],
     mut held: [Content; N],
     closing: CancellationToken,
@@ -67,7 +67,7 @@ mod tests {
     fn watched(path: &Path) -> mpsc::UnboundedReceiver<Content> {
         let (send, contents) = mpsc::unbounded_channel();
         let (path, held) = (path.to_owned(), read(path));
-        tokio::spawn(follow([path], [held], CancellationToken::new(), move |[content]| {
+        tokio::spawn(on_change([path], [held], CancellationToken::new(), move |[content]| {
             let _ = send.send(content.clone());
         }));
         contents

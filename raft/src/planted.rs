@@ -48,7 +48,7 @@ variants! {
     /// C3: a table change keeps `ready` of kept owners.
     C3KeepReady = "c3-keep-ready",
     /// C4: a node initialises with the peers that happened to answer.
-    C4BirthWithoutAll = "c4-birth-without-all",
+    C4BootstrapWithoutAll = "c4-birth-without-all",
     /// C4: an answer does not bind; a node may agree to two sets.
     C4UnboundAnswer = "c4-unbound-answer",
     /// C5: the state is checkpointed beyond the flushed log.

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use futures::{StreamExt, stream};
 use trow_raft::{Digest, Metadata, NodeId, RepoName, StateError, View};
 
-use crate::http::route::Reference;
 use crate::policy::Copies;
 use crate::registry::storage::{Blobs, Held};
+use trow_raft::Reference;
 
 /// How many blobs are looked for at the same time.
 const BLOBS_AT_ONCE: usize = 16;

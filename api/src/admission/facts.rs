@@ -13,11 +13,11 @@ use super::copies;
 use super::current_policy::PolicyInForce;
 use super::image_names::ResolvedImage;
 use super::namespaces::Namespaces;
-use crate::http::route::Reference;
 use crate::policy::{Copies, Fact, Facts, Labels, Needs, Policy};
 use crate::proxy::{ImageName, PullError, Repository, UpstreamName, Upstreams};
 use crate::registry::storage::Blobs;
 use crate::signature::{Purpose, Verifier};
+use trow_raft::Reference;
 
 /// How long the labels of a namespace are looked up. Facts about images come after them.
 const LABELS_TIME: Duration = Duration::from_secs(2);

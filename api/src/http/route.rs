@@ -5,12 +5,11 @@
 //! slash does not separate segments.
 
 use http::Method;
-pub use trow_raft::Reference;
-use trow_raft::{Digest, RepoName};
+use trow_raft::{Digest, Reference, RepoName};
 
 use crate::http::error::{Error, Problem};
 use crate::http::text::{decode, excerpt, parse_digest};
-use crate::registry::storage::{UploadError, UploadToken};
+use crate::http::upload_token::{self, UploadToken};
 use crate::upstream_name::normalized;
 
 /// What a path below `/v2` names. Its parts are parsed, but nothing is looked up.
@@ -139,7 +138,7 @@ fn upload(name: &[&str], id: &str) -> Result<Route, Error> {
     let repo = repo(name)?;
     // An id that no session can have.
     let token = UploadToken::new(id, "").ok_or_else(|| {
-        Error::from(UploadError::Unknown).detail(serde_json::json!({ "name": &repo, "upload": excerpt(id) }))
+        upload_token::unknown().detail(serde_json::json!({ "name": &repo, "upload": excerpt(id) }))
     })?;
     Ok(Route::Upload(repo, token.id().to_owned()))
 }

@@ -15,8 +15,8 @@ use trow_raft::{Digest, Evidence, Tag};
 
 use super::UpstreamName;
 use super::upstreams::{Content, PullError, Pulled, Relayed, Upstreams};
-use crate::http::route::Reference;
 use crate::registry::storage::ByteStream;
+use trow_raft::Reference;
 
 /// Blobs come in pieces of this size, so that tests see more than one.
 const CHUNK: usize = 64 * 1024;

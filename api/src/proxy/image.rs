@@ -9,7 +9,7 @@ use std::str::FromStr;
 use trow_raft::{Digest, RepoName, Tag};
 
 use super::{Host, UpstreamName};
-use crate::http::route::Reference;
+use trow_raft::Reference;
 
 /// The name of an image as it stands in a Pod, whichever registry it is of.
 ///

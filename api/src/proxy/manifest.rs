@@ -11,8 +11,8 @@ use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use super::request::UpstreamRequest;
 use super::upstreams::{PullError, Pulled};
 use crate::http::error::{Error, Problem};
-use crate::http::route::Reference;
 use crate::http::{etag, headers};
+use trow_raft::Reference;
 
 /// GET and HEAD.
 pub(super) async fn get(

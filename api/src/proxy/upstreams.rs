@@ -16,8 +16,8 @@ use std::time::Duration;
 use trow_raft::{Digest, Evidence};
 
 use super::UpstreamName;
-use crate::http::route::Reference;
 use crate::registry::storage::ByteStream;
+use trow_raft::Reference;
 
 /// The content of upstream registries, from the cluster's cache if it is there.
 #[async_trait]

@@ -98,10 +98,7 @@ impl From<Refusal> for Error {
 impl From<UploadError> for Error {
     fn from(error: UploadError) -> Self {
         match error {
-            UploadError::Unknown => Error::new(
-                Problem::UploadUnknown,
-                "there is no such upload: it never was, is closed, or expired; begin again with POST",
-            ),
+            UploadError::Unknown => crate::http::upload_token::unknown(),
             UploadError::OutOfOrder { have, .. } => {
                 Error::new(Problem::UploadOutOfOrder, "the chunk does not begin where the upload ends")
                     .detail(json!({ "have": have }))

@@ -17,12 +17,12 @@ use trow_raft::{Command, Metadata, RepoName, View};
 use cache::{ManifestCache, ManifestKey};
 
 use crate::http::error::{Error, Problem};
-use crate::http::route::Reference;
 use crate::http::{etag, headers};
 use crate::registry::metadata_reader::{Lookup, MetadataReader};
 use crate::registry::propose::propose_everywhere;
 use crate::retention::pulls::Pulls;
 use crate::retention::running;
+use trow_raft::Reference;
 
 /// GET and HEAD.
 pub(crate) async fn get(

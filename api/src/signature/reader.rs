@@ -15,10 +15,10 @@ use super::bundle::{BUNDLE, says_that_it_signs};
 use super::signed::{Descriptor, SIGNATURES_MAX};
 use super::simple_signing::ARTIFACT;
 use crate::http::page::Page;
-use crate::http::route::Reference;
 use crate::proxy::{PullError, UpstreamName, Upstreams};
 use crate::registry::referrers::{self, ReferrersPage};
 use crate::registry::storage::{Blobs, ByteStream};
+use trow_raft::Reference;
 
 /// Longest manifest, in bytes.
 const MANIFEST_MAX: u64 = 1 << 20;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use serde_json::json;
 use tokio::sync::{Semaphore, mpsc};
-use trow_api::http::route::Reference;
 use trow_api::proxy::{Content, PullError, Pulled, Relayed, UpstreamName, Upstreams};
+use trow_raft::Reference;
 use trow_raft::{Digest, Evidence};
 
 use crate::reviews;

@@ -1,10 +1,10 @@
-//! A blob becomes durable: a write quorum of members holds it, and then the cluster commits it.
+//! Makes a pushed blob durable: a write quorum of members holds it, and then the cluster commits it.
 //!
-//! The node that takes an upload (its *home*) and those that write the same bytes (its *mirrors*) are such a
-//! quorum already. Further members are asked only when one
-//! of these failed (`missing_holders`).
-//! Nothing is committed without the evidence of W members, each in the current generation of its store. That
-//! goes for a blob that the state knows already too: the copies just made may be all that is left of it.
+//! The node that takes an upload (its *home*) and those that write the same bytes (its *mirrors*) are such a quorum
+//! already. Other members are asked only if one of these failed (`missing_holders`).
+//!
+//! A commit needs the evidence of W members, each in the current generation of its store. That is so even for a blob
+//! that the state knows: the copies just made may be the only ones left.
 
 mod evidence;
 mod local;

@@ -1,11 +1,12 @@
 //! Brings missing copies back: fetches the blobs that this node should hold and does not have.
 //!
-//! The node compares the partitions that it owns with its files: all of them at the start and every hour, and
-//! after each change of the state what that change touched. So the copies that a new blob lacks are made
-//! right after its commit, and those that went with a lost node as soon as its partitions have other owners.
-//! It also reports partitions that are complete, records that a blob has reached its owners, so that others need
-//! not keep it (*settling*), and records as lost what every member denies having. Always holds: a partition is reported ready only for a change that
-//! was applied before the comparison that found nothing missing. Nothing is removed here.
+//! The node compares the partitions that it owns with its files: all of them at the start and every hour, and in
+//! between whatever a change of the state touched. So a new blob gets its last copies right after its commit, and
+//! the copies of a lost node come back as soon as its partitions have new owners.
+//!
+//! It tells the cluster three things: that a partition is complete here, that a blob has reached its owners so that
+//! others need not keep it (*settling*), and that no member has a blob (*lost*). A partition is reported complete
+//! only for a change that was applied before the comparison began. Nothing is removed here.
 
 mod compare;
 mod fetch;

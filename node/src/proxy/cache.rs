@@ -33,8 +33,8 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use axum::Router;
 use prometheus_client::registry::Registry;
-use trow_api::http::route::Reference;
 use trow_api::proxy::{Content, PullError, Pulled, Relayed, UpstreamName, Upstreams};
+use trow_raft::Reference;
 use trow_raft::{Digest, Evidence, NodeId};
 
 use crate::blobs::peers::PeerBlobs;

@@ -44,15 +44,15 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use http::HeaderMap;
 use tokio_util::sync::CancellationToken;
-use trow_api::http::route::Reference;
 use trow_api::proxy::{Prefixes, UpstreamName};
 use trow_raft::Digest;
+use trow_raft::Reference;
 
 pub use blobs::BlobStream;
 pub use dns::{Lookup, System};
 pub use error::UpstreamError;
 pub use lists::ListPage;
-pub use login_history::{KnownLogins, LoginHistory};
+pub use login_history::LoginHistory;
 pub use manifests::{Manifest, ManifestInfo};
 pub use pages::last_entry;
 pub use proxies::Proxies;

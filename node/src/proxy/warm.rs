@@ -16,11 +16,11 @@ use futures::{Stream, StreamExt as _, stream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
-use trow_api::http::route::Reference;
 pub use trow_api::proxy::Image;
 use trow_api::proxy::{PullError, Pulled, UpstreamName, Upstreams};
 use trow_api::registry::manifest::parse::parse;
 use trow_raft::Digest;
+use trow_raft::Reference;
 
 pub use event::Event;
 pub use platform::{Platform, Platforms};

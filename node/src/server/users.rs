@@ -46,7 +46,7 @@ pub fn serve(path: PathBuf, closing: CancellationToken) -> Result<Users, Vec<Str
     }
     let users = Users::new(file);
     let current = users.clone();
-    tokio::spawn(watch::follow([path.clone()], [content], closing, move |[content]| {
+    tokio::spawn(watch::on_change([path.clone()], [content], closing, move |[content]| {
         match parse(&path, content) {
             Ok(file) => {
                 tracing::info!(file = %path.display(), users = file.len(), "the users were read again");

@@ -95,7 +95,7 @@ pub fn follow(files: &CertificateFiles, closing: CancellationToken) -> Result<Se
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     let (of, paths) = (files.of, [files.cert.clone(), files.key.clone()]);
     let (served, files) = (current.clone(), files.clone());
-    tokio::spawn(watch::follow(paths, held, closing.clone(), move |contents| {
+    tokio::spawn(watch::on_change(paths, held, closing.clone(), move |contents| {
         match parse(&files, contents) {
             Ok(pair) => {
                 tracing::info!(file = %files.cert.display(), expires = %pair.expiry, "{} was read again", of.description());

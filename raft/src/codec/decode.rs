@@ -16,7 +16,9 @@ type Decoded<T> = Result<T, CodecError>;
 
 pub(super) fn command(coded: Coded) -> Decoded<Command> {
     Ok(match coded {
-        Coded::Birth(it) => Command::Bootstrap { cluster: ClusterId(it.cluster), rf: it.rf, level: it.level },
+        Coded::Bootstrap(it) => {
+            Command::Bootstrap { cluster: ClusterId(it.cluster), rf: it.rf, level: it.level }
+        }
         Coded::CommitBlob(it) => Command::CommitBlob {
             repo: repo(&it.repo)?,
             digest: digest(&it.digest)?,

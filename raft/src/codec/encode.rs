@@ -12,7 +12,7 @@ use crate::proto::entry::envelope::Command as Coded;
 pub(super) fn command(command: &Command) -> Coded {
     match command {
         Command::Bootstrap { cluster, rf, level } => {
-            Coded::Birth(proto::Birth { cluster: cluster.0, rf: *rf, level: *level })
+            Coded::Bootstrap(proto::Bootstrap { cluster: cluster.0, rf: *rf, level: *level })
         }
         Command::CommitBlob { repo, digest, size, evidence: of } => Coded::CommitBlob(proto::CommitBlob {
             repo: repo.to_string(),

@@ -11,10 +11,10 @@ use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG};
 use http::{HeaderMap, HeaderValue};
 use trow_raft::{Digest, RepoName, Stamp, StateError, View};
 
-use crate::http::route::Reference;
 use crate::http::{etag, headers};
 use crate::registry::memory_cache::{CacheStats, Equivalent, MemoryCache, Weighter};
 use crate::registry::metadata_reader::Lookup;
+use trow_raft::Reference;
 
 /// Most memory for all manifests, in bytes.
 const LIMIT: u64 = 32 << 20;

@@ -20,12 +20,12 @@ use crate::http::error::{Error, Problem};
 use crate::http::headers;
 use crate::http::memory_budget::MemoryBudget;
 use crate::http::query::Query;
-use crate::http::route::Reference;
 use crate::http::text::excerpt;
 use crate::registry::blob::visible;
 use crate::registry::errors::missing;
 use crate::registry::metadata_reader::MetadataReader;
 use crate::registry::propose::propose;
+use trow_raft::Reference;
 
 /// Most tags that one push may move. The distribution-spec asks for at least 10.
 const TAGS_MAX: usize = 100;

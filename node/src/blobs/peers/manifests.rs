@@ -12,7 +12,7 @@ use super::wire::{
     AskList, AskListedSize, AskManifest, ListAnswer, ListedSizeAnswer, ManifestAnswer, PULLED_MAX,
 };
 use super::{PeerBlobs, PeerError};
-use crate::proxy::upstream::KnownLogins;
+use crate::blobs::peers::wire::KnownLogins;
 
 /// How long the bytes of a manifest or a list may take once the answer has begun.
 const ARRIVES: Duration = Duration::from_secs(10);

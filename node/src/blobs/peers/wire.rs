@@ -37,8 +37,8 @@ use trow_raft::{Algorithm, Digest, Evidence, Generation, NodeId, RepoName};
 
 pub use fault::{Fault, UpstreamSaid};
 pub use pulled::{
-    AskHas, AskList, AskListedSize, AskManifest, Has, List, ListAnswer, ListedSizeAnswer, ManifestAnswer,
-    PULLED_MAX,
+    AskHas, AskList, AskListedSize, AskManifest, Has, KnownLogins, List, ListAnswer, ListedSizeAnswer,
+    ManifestAnswer, PULLED_MAX,
 };
 
 /// The sealed ticket of the upload that a request is about.

@@ -19,9 +19,9 @@ pub(super) struct Search {
     pub(super) planted: Planted,
 }
 
-/// What was found.
+/// Blobs that this node need not keep.
 #[derive(Default)]
-pub(super) struct Found {
+pub(super) struct Removable {
     /// Blobs that may go after a fence.
     pub(super) candidates: Vec<Digest>,
     /// Blobs that are kept only by acknowledgements.
@@ -44,7 +44,7 @@ impl Search {
         worklist: &mut Worklist,
     ) -> Result<(), StateError> {
         let view = (self.state.view)()?;
-        let mut found = Found::default();
+        let mut found = Removable::default();
         for digest in news.blobs.iter().filter(|digest| self.store.has(digest).is_some()) {
             // Those that were reclaimed are in a list of their own.
             if view.blob(digest)?.is_some() {
@@ -66,8 +66,8 @@ impl Search {
     }
 
     /// Looks at all blobs of a portion that are here.
-    pub(super) fn look(&self, portion: &Portion) -> Result<Found, RemovalError> {
-        let mut found = Found::default();
+    pub(super) fn look(&self, portion: &Portion) -> Result<Removable, RemovalError> {
+        let mut found = Removable::default();
         // A new view for each portion: as long as one exists, the state's file cannot reuse old pages.
         let view = (self.state.view)()?;
         match portion {
@@ -85,7 +85,7 @@ impl Search {
         Ok(found)
     }
 
-    fn look_at(&self, view: &View, digest: &Digest, found: &mut Found) -> Result<(), StateError> {
+    fn look_at(&self, view: &View, digest: &Digest, found: &mut Removable) -> Result<(), StateError> {
         let acknowledged = match self.planted.is(Variant::C2NoFence) {
             true => Acknowledged::default(),
             false => self.store.ledger().acknowledged(digest),

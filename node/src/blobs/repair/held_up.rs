@@ -1,7 +1,7 @@
-//! Which partitions are not complete here only for want of blobs that nobody who answers has.
+//! Finds partitions that cannot be completed, because only silent members could have their missing blobs.
 //!
-//! They are told apart from those whose blobs are still on their way, so that a node that joined need not
-//! wait for ever for a machine that is gone. How long a silent member is waited for is decided elsewhere.
+//! A node that joins waits for its blobs, but must not wait for ever for a machine that is gone. How long it waits
+//! for a silent member is decided in `run/initial_sync.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

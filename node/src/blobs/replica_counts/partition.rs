@@ -49,12 +49,12 @@ pub(super) struct Since {
 pub(super) struct PartitionReplicas {
     /// Whether this node was an owner at the last look.
     pub owned: bool,
-    found: Found,
+    found: WrongReplicas,
     sum: Sum,
 }
 
 #[derive(Debug)]
-enum Found {
+enum WrongReplicas {
     /// The partition was not compared yet.
     Nothing,
     /// All wrong replicas, by the first 128 bits of their digests.
@@ -66,28 +66,28 @@ enum Found {
 impl PartitionReplicas {
     /// It was not compared yet.
     pub(super) fn new() -> PartitionReplicas {
-        PartitionReplicas { owned: false, found: Found::Nothing, sum: Sum::default() }
+        PartitionReplicas { owned: false, found: WrongReplicas::Nothing, sum: Sum::default() }
     }
 
     /// It must be compared anew.
     pub(super) fn forget(&mut self) {
-        (self.found, self.sum) = (Found::Nothing, Sum::default());
+        (self.found, self.sum) = (WrongReplicas::Nothing, Sum::default());
     }
 
     /// Whether it was compared.
     pub(super) fn is_known(&self) -> bool {
-        !matches!(self.found, Found::Nothing)
+        !matches!(self.found, WrongReplicas::Nothing)
     }
 
     /// Whether single blobs can be updated. Otherwise the whole partition must be compared again.
     pub(super) fn follows(&self) -> bool {
-        matches!(self.found, Found::Each(_))
+        matches!(self.found, WrongReplicas::Each(_))
     }
 
     /// Updates a blob. If something is wrong now and was not before, it is so since `index` or later. Returns the size of a
     /// blob that was missing and is not any more.
     pub(super) fn note(&mut self, digest: &Digest, wrong: Option<Wrong>, index: u64) -> Option<u64> {
-        let Found::Each(each) = &mut self.found else { return None };
+        let WrongReplicas::Each(each) = &mut self.found else { return None };
         let before = each.remove(&short(digest));
         if let Some(wrong) = wrong {
             let index = before.map_or(index, |before| before.index.min(index));
@@ -97,7 +97,7 @@ impl PartitionReplicas {
             self.sum = sum(each.values());
         }
         if each.len() > FOLLOWED_MAX {
-            self.found = Found::Many;
+            self.found = WrongReplicas::Many;
         }
         match (before.map(|before| before.wrong), wrong) {
             (Some(Wrong::Missing { size }), None) => Some(size),
@@ -118,7 +118,7 @@ impl PartitionReplicas {
             }
         }
         self.sum = all;
-        self.found = if each.len() > FOLLOWED_MAX { Found::Many } else { Found::Each(each) };
+        self.found = if each.len() > FOLLOWED_MAX { WrongReplicas::Many } else { WrongReplicas::Each(each) };
     }
 
     /// The counts.

@@ -107,7 +107,7 @@ pub fn decide(own: &OwnState, answers: &[HelloAnswer]) -> Decision {
         return wait(own.committed.clone(), WaitReason::Consensus);
     }
     let Some(expect) = own.expect else { return wait(None, WaitReason::NoCluster) };
-    if own.planted.is(Variant::C4BirthWithoutAll) {
+    if own.planted.is(Variant::C4BootstrapWithoutAll) {
         let found = answers.iter().map(|answer| answer.node.id);
         return Decision::Initialize(found.chain([own.id]).collect());
     }

@@ -54,7 +54,7 @@ impl Control for ControlService {
         }
         Ok(Response::new(pb::HelloReply {
             node: Some(wire::node_to(&inner.local.me)),
-            birth: Some(wire::bootstrap_to(&inner.bootstrap.load())),
+            bootstrap: Some(wire::bootstrap_to(&inner.bootstrap.load())),
             cluster: self.peers.cluster().map(|cluster| cluster.0),
             removed: membership.removed,
             members: membership.members.iter().map(wire::node_to).collect(),

@@ -65,7 +65,7 @@ pub(crate) fn control(bytes: &[u8]) -> bool {
         if let Some(answer) = claimed.and_then(|id| wire::answer_from(reply, id)) {
             let again = pb::HelloReply {
                 node: Some(wire::node_to(&answer.node)),
-                birth: Some(wire::bootstrap_to(&answer.bootstrap)),
+                bootstrap: Some(wire::bootstrap_to(&answer.bootstrap)),
                 cluster: answer.cluster.map(|cluster| cluster.0),
                 removed: answer.removed,
                 members: answer.members.iter().map(wire::node_to).collect(),

@@ -46,8 +46,8 @@ fn set_from(set: pb::NodeSet) -> BTreeSet<NodeId> {
     set.ids.into_iter().map(NodeId).collect()
 }
 
-pub(super) fn bootstrap_to(state: &BootstrapState) -> pb::Birth {
-    pb::Birth {
+pub(super) fn bootstrap_to(state: &BootstrapState) -> pb::Bootstrap {
+    pb::Bootstrap {
         expect: state.expect.map_or(0, |expect| u32::try_from(expect).unwrap_or(u32::MAX)),
         ever_member: state.ever_member,
         proposal: state.proposal.as_ref().map(set_to),
@@ -55,12 +55,12 @@ pub(super) fn bootstrap_to(state: &BootstrapState) -> pb::Birth {
     }
 }
 
-fn bootstrap_from(birth: pb::Birth) -> BootstrapState {
+fn bootstrap_from(bootstrap: pb::Bootstrap) -> BootstrapState {
     BootstrapState {
-        expect: (birth.expect > 0).then_some(birth.expect as usize),
-        ever_member: birth.ever_member,
-        proposal: birth.proposal.map(set_from),
-        committed: birth.bound.map(set_from),
+        expect: (bootstrap.expect > 0).then_some(bootstrap.expect as usize),
+        ever_member: bootstrap.ever_member,
+        proposal: bootstrap.proposal.map(set_from),
+        committed: bootstrap.bound.map(set_from),
     }
 }
 
@@ -69,7 +69,7 @@ pub(super) fn answer_from(reply: pb::HelloReply, id: NodeId) -> Option<HelloAnsw
     let node = node_from(reply.node?);
     (node.id == id).then(|| HelloAnswer {
         node,
-        bootstrap: reply.birth.map(bootstrap_from).unwrap_or_default(),
+        bootstrap: reply.bootstrap.map(bootstrap_from).unwrap_or_default(),
         cluster: reply.cluster.map(ClusterId),
         removed: reply.removed,
         members: reply.members.into_iter().map(node_from).collect(),

@@ -13,8 +13,9 @@ use trow_raft::{NodeId, StateError};
 use super::errors;
 use crate::blobs::AgreedState;
 use crate::blobs::peers::wire::Fault;
+use crate::blobs::peers::wire::KnownLogins;
 use crate::blobs::peers::{PeerBlobs, PeerError};
-use crate::proxy::upstream::{KnownLogins, Registries};
+use crate::proxy::upstream::Registries;
 
 /// How often the others are asked.
 const EVERY: Duration = Duration::from_secs(10);
@@ -80,7 +81,7 @@ pub fn may_tell(registries: &Registries, name: &UpstreamName, for_user: bool) ->
     }
     if !registries.login_history().is_complete() {
         // This node still treats everything as private. The caller should ask another one.
-        return Err(Fault::unavailable("the node does not know yet what is for users alone"));
+        return Err(Fault::unavailable("the node does not know yet what is private"));
     }
     Err(errors::to_peer(PullError::LoginNeeded))
 }

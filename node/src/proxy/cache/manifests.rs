@@ -17,8 +17,8 @@ use std::time::Instant;
 use bytes::Bytes;
 use prometheus_client::registry::Registry;
 use tracing::debug;
-use trow_api::http::route::Reference;
 use trow_api::proxy::{PullError, Pulled, UpstreamName};
+use trow_raft::Reference;
 use trow_raft::{Digest, RepoName};
 
 use super::errors;

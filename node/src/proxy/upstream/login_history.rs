@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use serde::{Deserialize, Serialize};
 use trow_api::proxy::UpstreamName;
 
 use super::credentials::pattern::{RegistryPattern, WILDCARDS};
+use crate::blobs::peers::wire::KnownLogins;
 use crate::watch;
 
 /// The file's name in the data directory.
@@ -41,15 +41,6 @@ enum Gap {
     New,
     /// Its file cannot be read.
     File,
-}
-
-/// What a node tells the others.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KnownLogins {
-    /// Whether the node knows the whole history.
-    pub is_known: bool,
-    /// Each a registry or a path below one, with or without wildcards.
-    pub places: BTreeSet<String>,
 }
 
 impl LoginHistory {

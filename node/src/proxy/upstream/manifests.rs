@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
-use trow_api::http::route::Reference;
 use trow_api::proxy::UpstreamName;
 use trow_api::registry::manifest::kind;
 use trow_raft::Digest;
+use trow_raft::Reference;
 
 use super::error::UpstreamError;
 use super::meter::RequestKind;

@@ -45,7 +45,7 @@ pub(super) fn verifier(
     let verifier =
         ClientVerifier::new(cas(&path, &held)?, move |certificate| check_name(certificate, &names));
     let (current, file) = (verifier.clone(), path.clone());
-    tokio::spawn(watch::follow([path], [held], closing, move |[content]| match cas(&file, content) {
+    tokio::spawn(watch::on_change([path], [held], closing, move |[content]| match cas(&file, content) {
         Ok(cas) => {
             current.replace(cas);
             epoch.end();

@@ -128,7 +128,7 @@ fn a_restored_state_has_the_content_of_the_backup_and_the_nodes_of_the_new_clust
     successor::restore(&restored, &beginning(64), BackupId(1), &new.view(), &[]).unwrap();
 
     let view = restored.view().unwrap();
-    assert_eq!(check::damage(&view).unwrap(), None);
+    assert_eq!(check::damage(&view, &mut drop).unwrap(), None);
     check_indexes(&view);
     let content = |rows: Vec<(Table, Vec<u8>, Vec<u8>)>| {
         let differs = |table| {
@@ -155,7 +155,7 @@ fn survivors_keep_their_partitions_and_number_their_proposals_anew() {
     bench.ready(1, layer.partition(), added_at);
     successor::recover(&bench.state, &beginning(64), &[node(1)].into()).unwrap();
     let view = bench.view();
-    assert_eq!(check::damage(&view).unwrap(), None);
+    assert_eq!(check::damage(&view, &mut drop).unwrap(), None);
     assert!(view.removed(node(2)).unwrap() && view.removed(node(3)).unwrap());
     let owners = view.partition(layer.partition()).unwrap().owners;
     assert_eq!(owners.iter().map(|owner| (owner.node, owner.ready)).collect::<Vec<_>>(), [(node(1), false)]);

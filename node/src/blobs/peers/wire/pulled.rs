@@ -2,12 +2,23 @@
 //!
 //! A manifest or a list travels as one line of JSON that describes it, with its bytes behind.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use trow_api::http::route::Reference;
+use trow_raft::Reference;
 use trow_raft::limits::MANIFEST_MAX;
 use trow_raft::{Digest, RepoName, Tag};
+
+/// The registries that a node ever had credentials for, as it tells the others.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KnownLogins {
+    /// Whether the node knows the whole history.
+    pub is_known: bool,
+    /// Each a registry or a path below one, with or without wildcards.
+    pub places: BTreeSet<String>,
+}
 
 /// The longest line before a manifest's or a list's bytes.
 const LINE_MAX: usize = 64 << 10;

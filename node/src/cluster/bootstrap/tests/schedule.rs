@@ -186,7 +186,7 @@ fn c4_empty_nodes_that_cannot_reach_each_other_start_nothing() {
 #[cfg(debug_assertions)]
 #[test]
 fn c4_empty_nodes_that_cannot_reach_each_other_is_caught() {
-    let planted = Planted::new(trow_raft::Variant::C4BirthWithoutAll);
+    let planted = Planted::new(trow_raft::Variant::C4BootstrapWithoutAll);
     assert!(three_empty_nodes_cut_off(planted).is_err());
 }
 

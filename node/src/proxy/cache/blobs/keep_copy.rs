@@ -39,7 +39,7 @@ impl CopyKeeper {
         if for_user && !name.is_some_and(|name| self.registries.needs_user(&name)) {
             // This node does not know yet that the repository is private, and would serve the blob to
             // everybody.
-            return Err(Fault::unavailable("the node does not know yet that it is for users alone"));
+            return Err(Fault::unavailable("the node does not know yet that it is private"));
         }
         let _permit = self.at_once.acquire().await.map_err(Fault::unavailable)?;
         let origin = self.local.origins.better(digest, origin);

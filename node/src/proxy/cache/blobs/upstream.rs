@@ -87,7 +87,7 @@ impl Upstream {
         let BlobRequest { name, digest, size, range } = request;
         let busy = || PullError::Unavailable {
             why: format!(
-                "upstream {}: there is no room to keep blobs, and too many are read without",
+                "upstream {}: there is no room to keep blobs, and too many uncached downloads are running",
                 name.host()
             ),
             retry: RETRY,

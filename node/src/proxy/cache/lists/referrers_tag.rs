@@ -8,8 +8,8 @@
 use futures::{StreamExt as _, stream};
 use serde::Deserialize;
 use serde_json::Value;
-use trow_api::http::route::Reference;
 use trow_api::proxy::{PullError, Relayed, UpstreamName};
+use trow_raft::Reference;
 use trow_raft::{Digest, StateError, Tag, View};
 
 use super::index::{descriptors, index};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use trow_api::http::route::Reference;
 use trow_api::proxy::{PullError, Pulled, UpstreamName};
+use trow_raft::Reference;
 use trow_raft::{Digest, Tag};
 
 use crate::proxy::cache::errors;

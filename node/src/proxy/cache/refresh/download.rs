@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use tracing::warn;
-use trow_api::http::route::Reference;
 use trow_api::proxy::{PullError, UpstreamName};
+use trow_raft::Reference;
 use trow_raft::{Digest, RepoName};
 
 use super::freshness::{Answer, LastAnswer, RepoRules, Verdict, decide};

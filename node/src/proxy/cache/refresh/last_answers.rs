@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use tracing::debug;
-use trow_api::http::route::Reference;
 use trow_api::proxy::{PullError, UpstreamName};
+use trow_raft::Reference;
 use trow_raft::{Digest, RepoName, Tag};
 
 use super::freshness::{Answer, Failure, FailureKind, LastAnswer, Memory, NEGATIVE};

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use rand::Rng as _;
 use tracing::info;
-use trow_api::http::route::Reference;
 use trow_api::proxy::{PullError, UpstreamName};
 use trow_api::registry::manifest::kind;
+use trow_raft::Reference;
 use trow_raft::{Digest, RepoName};
 
 use super::download::{ManifestDownloads, supported};

@@ -11,6 +11,7 @@ use trow_api::proxy::UpstreamName;
 use trow_raft::RepoName;
 
 use crate::blobs::peers::answer::{JsonReply, Refused};
+use crate::blobs::peers::wire::KnownLogins;
 use crate::blobs::peers::wire::{
     AskHas, AskList, AskListedSize, AskManifest, CONFIRM_MAX, Fault, Has, ListedSizeAnswer,
 };
@@ -19,7 +20,7 @@ use crate::proxy::cache::local_blobs::LocalBlobs;
 use crate::proxy::cache::local_manifests::LocalManifests;
 use crate::proxy::cache::logins::may_tell;
 use crate::proxy::cache::manifests::Manifests;
-use crate::proxy::upstream::{KnownLogins, Registries};
+use crate::proxy::upstream::Registries;
 
 /// What the questions are answered from.
 #[derive(Clone)]

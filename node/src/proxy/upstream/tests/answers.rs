@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::body::Body;
 use futures::StreamExt as _;
 use tokio::sync::Notify;
-use trow_api::http::route::Reference;
+use trow_raft::Reference;
 use trow_raft::{Algorithm, Digest};
 
 use super::fake::{BOUND, Fake, MANIFEST, host_named, manifest, name, registries, status, tag, with};

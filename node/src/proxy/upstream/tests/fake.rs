@@ -129,8 +129,8 @@ pub fn name(repo: &str) -> UpstreamName {
     UpstreamName::new(host_named("registry.test"), &repo.parse().unwrap()).unwrap()
 }
 
-pub fn tag(text: &str) -> trow_api::http::route::Reference {
-    trow_api::http::route::Reference::Tag(text.parse().unwrap())
+pub fn tag(text: &str) -> trow_raft::Reference {
+    trow_raft::Reference::Tag(text.parse().unwrap())
 }
 
 pub fn status(code: u16) -> Response {

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use http::Uri;
 use serde::Deserialize;
-use trow_api::http::route::Reference;
 use trow_api::registry::manifest::parse::parse;
+use trow_raft::Reference;
 use trow_raft::{Cached, Digest, ManifestRow, Member, Metadata, NodeId, RepoName, StateError, Tag, View};
 
 use super::names::{cursor, image_name, parse_cursor, prefix, repository};

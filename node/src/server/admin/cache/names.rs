@@ -1,7 +1,7 @@
 //! How cached images, and places in their list, are written in requests and replies.
 
-use trow_api::http::route::Reference;
 use trow_api::proxy::{Host, Image, InvalidImage, UpstreamName};
+use trow_raft::Reference;
 use trow_raft::name::CACHED;
 use trow_raft::{Digest, RepoName};
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use http::Uri;
 use serde::Deserialize;
-use trow_api::http::route::Reference;
 use trow_api::proxy::Image;
+use trow_raft::Reference;
 use trow_raft::{Command, Digest, Metadata, RepoName, StateError, View};
 
 use super::names::{cursor, image, parse_cursor, prefix};
