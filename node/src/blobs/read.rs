@@ -1,7 +1,8 @@
 //! Reading a blob of the cluster through this node, wherever its bytes are.
 //!
 //! The copy on this disk comes first, then other nodes in the order of [`candidates::to_read`]; slow disks
-//! come last, also this one. What others send is not kept on this disk; small blobs are read whole and stay in memory for the next reader.
+//! come last, also this one. What others send is not kept on this disk; small blobs are read whole and stay
+//! in memory for the next reader.
 
 pub mod resuming;
 

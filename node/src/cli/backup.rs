@@ -119,8 +119,7 @@ impl Backup {
                 writer: writer.clone(),
                 verify: self.verify,
             };
-            let outcome =
-                "The backup is unfinished, and earlier ones are whole. Run it again, and it goes on.";
+            let outcome = "The backup is unfinished, and earlier ones are whole. Run it again, and it goes on; on a full disk, with a lower --keep.";
             Ok((writer, copier.everything().await.map_err(with_outcome(outcome))?))
         };
         let copied = tokio::select! {

@@ -16,7 +16,7 @@ use trow_raft::{ClusterId, Digest, RepoName};
 
 use super::backup::summary;
 use super::client::registry::{Login, with_retries};
-use super::client::{Client, block_on};
+use super::client::{Client, ClientError, block_on};
 use super::common::Common;
 use super::failure::Failure;
 use super::new_cluster;
@@ -87,7 +87,7 @@ impl Restore {
         let Some(dir) = &self.dir else {
             let _: IgnoredAny = self.common.ask(Method::DELETE, "restore")?;
             return self.common.print(&serde_json::json!({ "cancelled": true }), |_| {
-                "No restore is running any more.".to_owned()
+                "No restore is running, and the cluster accepts pushes.".to_owned()
             });
         };
         let mut report = block_on(self.restore(dir))?;
@@ -127,7 +127,7 @@ impl Restore {
             return Ok(Report { cluster_id: Some(cluster_id), was_restored_before: true, ..report });
         }
         let blobs = self.whole_blobs(&layout, &mut report).await.map_err(&unchanged)?;
-        begin(&client, &path).await.map_err(&unchanged)?;
+        begin(&client, &path, &report.backup).await?;
         self.push(&layout, blobs).await.map_err(with_outcome(UNFINISHED))?;
         let status: StatusDocument = with_retries(async || Ok(client.ask(Method::GET, "status").await?))
             .await
@@ -188,20 +188,33 @@ impl Restore {
     }
 }
 
-async fn begin(client: &Client, path: &str) -> Result<(), Failure> {
+async fn begin(client: &Client, path: &str, backup: &Description) -> Result<(), Failure> {
     let (_at_work, until) =
         (spinner("waiting for the nodes to found a cluster".to_owned()), Instant::now() + FOUNDING);
-    while with_retries(async || Ok(client.ask::<RestoreDocument>(Method::POST, path).await?)).await?
-        == RestoreDocument::NoCluster
-    {
+    let ask = async |method: Method| {
+        with_retries(async || Ok(client.ask::<RestoreDocument>(method.clone(), path).await?)).await
+    };
+    while ask(Method::GET).await? == RestoreDocument::NoCluster {
         if Instant::now() >= until {
             return Err(Failure::Unanswered(
                 "the nodes do not found a cluster: their logs say what they wait for".to_owned(),
             ));
         }
+        let _: IgnoredAny = with_retries(async || Ok(client.ask(Method::POST, "restore").await?)).await?;
         sleep(Duration::from_millis(500)).await;
     }
-    Ok(())
+    // First, or every image could run for as long as the blobs take. It is refused if the cluster has a policy.
+    if let Some(policy) = backup.documents.get("policy") {
+        let set = async || match client
+            .send::<IgnoredAny>(Method::PUT, "policy?revision=0", policy.clone())
+            .await
+        {
+            Ok(_) | Err(ClientError::Refused(_)) => Ok(()),
+            Err(error) => Err(error.into()),
+        };
+        with_retries(set).await?;
+    }
+    ask(Method::POST).await.map(drop)
 }
 
 async fn finish(client: &Client, path: &str, layout: &Layout, report: &Report) -> Result<ClusterId, Failure> {

@@ -75,16 +75,21 @@ impl Restore {
         }
     }
 
-    /// Begins the restore, or goes on with it. Without a cluster, it lets the nodes found one.
+    /// Lets nodes that have no cluster found one.
+    ///
+    /// # Errors
+    /// The Kubernetes API refuses, or does not answer.
+    pub async fn allow_founding(&self) -> Result<(), RecoveryError> {
+        (self.allow_founding)().await.map_err(Unavailable)
+    }
+
+    /// Begins the restore, or goes on with it.
     ///
     /// # Errors
     /// As [`Restore::look`].
     pub async fn begin(&self, backup: BackupId) -> Result<RestoreDocument, RecoveryError> {
         match self.look(backup).await? {
-            RestoreDocument::NoCluster => {
-                (self.allow_founding)().await.map(|()| RestoreDocument::NoCluster).map_err(Unavailable)
-            }
-            done @ RestoreDocument::Done { .. } => Ok(done),
+            other @ (RestoreDocument::NoCluster | RestoreDocument::Done { .. }) => Ok(other),
             _ => take_step(&self.founder.metadata, RestoreStep::Fill).await.map(|()| RestoreDocument::Begun),
         }
     }

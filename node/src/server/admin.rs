@@ -146,6 +146,7 @@ async fn answer(admin: Admin, path: &str, request: Request) -> Result<Response, 
             let RestoreQuery { may_lack } = request::query(uri)?;
             Ok(json(admin.restore.finish(request::parsed(id)?, may_lack, body).await?))
         }
+        (&Method::POST, ["restore"]) => Ok(json(admin.restore.allow_founding().await?)),
         (&Method::DELETE, ["restore"]) => Ok(json(admin.restore.cancel().await?)),
         (&Method::POST, ["recovery"]) => Ok(json(admin.survivors.recover(request::json(body).await?).await?)),
         (&Method::GET, ["cache"]) => cache::list(metadata, holds, uri).await.map(json),

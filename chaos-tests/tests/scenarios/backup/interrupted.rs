@@ -26,6 +26,9 @@ async fn interrupted() -> Result<()> {
     let (old, new) = tokio::try_join!(Site::start(Plan::of(1)), Site::start(Plan::of(1)))?;
     new.says(1, &restore, "there is no backup in").await?;
     old.push("shop", "small").await?;
+    let policy = old.cluster.root().join("policy.yaml");
+    fs::write(&policy, "version: 1\nmode: enforce\ndefault: deny\n")?;
+    old.ends(0, &format!("policy set {}", policy.display())).await?;
     old.ends(0, &backup).await?;
     let big = Image::random(&[SIZE; LAYERS]);
     big.push(&old.nodes[0], "shop", "big").await?;
@@ -44,6 +47,7 @@ async fn interrupted() -> Result<()> {
     let refused = Image::random(&[]).push(&new.nodes[0], "other", "1").await?;
     ensure!(refused.status == 503 && refused.to_string().contains("being restored"), "{refused}");
     new.says(0, "cluster status", "trow restore --cancel").await?;
+    new.says(1, "policy test nginx", "denied").await?;
     new.ends(0, "restore --cancel").await?;
     new.ends(0, "cache pin nginx:1").await?;
     new.says(0, &restore, "is restored").await?;

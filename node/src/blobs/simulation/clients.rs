@@ -146,7 +146,7 @@ impl Request {
         let (members, needed) = (Members::of(&view).unwrap(), view.write_quorum().unwrap());
         drop(view);
         let mut evidence = Vec::new();
-        for node in to_hold(&[], &[], &members, &|node| world.silence(node), below(u64::MAX)) {
+        for node in to_hold(&[], &[], &members, &|node| world.silence(node), &|_| false, below(u64::MAX)) {
             let bytes = bytes.clone();
             let hold = move |store: Store| async move {
                 let mut staged = store.stage(Some(digest.algorithm())).await.unwrap();

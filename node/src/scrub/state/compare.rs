@@ -30,7 +30,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 const CATCH_UP: Duration = Duration::from_secs(2);
 
 /// What a comparison found.
-pub(super) struct Comparison {
+pub(super) struct Finding {
     pub judgement: Judgement,
     /// What is wrong with this node's own rows.
     pub damage: Option<String>,
@@ -51,7 +51,7 @@ impl Comparison {
     }
 
     /// Compares this node's state with the voters'. Rows that were read within `max_age` are not read again.
-    pub(super) async fn compare(&self, max_age: Duration) -> Comparison {
+    pub(super) async fn compare(&self, max_age: Duration) -> Finding {
         let (began, mut give_up) = (Instant::now(), None);
         loop {
             let (found, is_final) = self.once(max_age + began.elapsed()).await;
@@ -64,7 +64,7 @@ impl Comparison {
     }
 
     /// Also returns whether asking again would be of no use.
-    async fn once(&self, max_age: Duration) -> (Comparison, bool) {
+    async fn once(&self, max_age: Duration) -> (Finding, bool) {
         let (me, voters) = (self.metadata.id(), self.metadata.voters());
         let others: Vec<NodeId> = voters.iter().copied().filter(|node| *node != me).collect();
         let path = format!("/scrub/whole/{}", max_age.as_millis());
@@ -92,7 +92,7 @@ impl Comparison {
         let judgement = judge(&own, &votes, voters.len());
         let is_final = matches!(judgement, Judgement::Agrees | Judgement::Differs { .. })
             || may_vote <= voters.len() / 2;
-        (Comparison { judgement, damage, installs }, is_final)
+        (Finding { judgement, damage, installs }, is_final)
     }
 
     async fn ask<T: DeserializeOwned>(

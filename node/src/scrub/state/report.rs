@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::compare::Comparison;
+use super::compare::Finding;
 use super::judge::Judgement;
 
 /// The result of a check.
@@ -38,7 +38,7 @@ pub enum Verdict {
 
 impl StateReport {
     /// The report that follows this one.
-    pub(super) fn after(self, found: &Comparison, was_fetched: bool) -> StateReport {
+    pub(super) fn after(self, found: &Finding, was_fetched: bool) -> StateReport {
         let (verdict, why) = match found.judgement {
             Judgement::Agrees => (Verdict::Sound, String::new()),
             Judgement::Differs { index, .. } => {
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn only_a_majority_lets_a_node_answer_again() {
-        let found = |judgement| Comparison { judgement, damage: None, installs: 0 };
+        let found = |judgement| Finding { judgement, damage: None, installs: 0 };
         let differs = found(Judgement::Differs { index: 7, majority: Vec::new() });
         let refusing = StateReport::default().after(&differs, true);
         for (judgement, refuses) in
