@@ -83,14 +83,20 @@ impl Class {
             SlowDisk, SlowLink, Upgrade,
         };
         match self {
-            SlowLink | DiskFull | NoInodes | SlowDisk | DamagedBlob | DamagedState | ClockMoved => 0,
+            DiskFull | NoInodes | DamagedBlob | DamagedState | ClockMoved => 0,
             Drain | Remove => 1,
-            ReadOnly | FsyncError => 2,
+            SlowLink | SlowDisk => 2,
+            ReadOnly | FsyncError => 3,
             Kill | Pause | PowerOne | CutOneWay | CutBothWays | DamagedLog | EmptiedDisk | Join | Upgrade => {
-                3
+                4
             }
-            PowerAll => 4,
+            PowerAll => 5,
         }
+    }
+
+    /// Whether it cuts links.
+    pub(super) fn cuts(self) -> bool {
+        matches!(self, Class::CutOneWay | Class::CutBothWays)
     }
 
     /// The name of a pair, whichever came first.

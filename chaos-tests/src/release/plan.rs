@@ -51,6 +51,8 @@ fn fits(chosen: &[Class], class: Class) -> bool {
         && count(Class::ends_member) <= 2
         && count(Class::silences) <= SILENT
         && count(Class::takes_node) <= FOUNDERS
+// A link carries nothing unless two members are left.
+&& (count(Class::cuts) == 0 || count(|class| class.silences() || matches!(class, Class::Drain | Class::Remove)) <= FOUNDERS - 2)
 }
 
 #[cfg(test)]
@@ -65,7 +67,7 @@ mod tests {
         for seed in 0..3 {
             let (mut progress, mut rng) = (Progress::new(seed), StdRng::seed_from_u64(seed));
             progress.goal = Goal { each: 30, pairs: 3, ..Goal::default() };
-            for _ in 0..85 {
+            for _ in 0..90 {
                 let round = choose(&progress, true, &mut rng);
                 assert!(round.iter().filter(|class| class.ends_member()).count() <= 2, "{round:?}");
                 for (at, class) in round.iter().enumerate() {

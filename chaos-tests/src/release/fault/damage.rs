@@ -5,28 +5,28 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail, ensure};
 use rand::Rng;
 use rand::seq::{IndexedRandom, SliceRandom};
+use trow_raft::Digest;
 
 use super::{EFFECT, Hold, Strike, Struck, member};
 use crate::content::Content;
 use crate::fault::{Damage, damage};
 use crate::process::Node;
-use crate::release::site::KEPT;
+use crate::release::site::{KEPT, Site};
 use crate::release::{PATIENCE, until};
 
 impl Strike<'_> {
     /// Two blobs of which a node that stays has a copy too. One is read at once; the other waits for whoever comes.
     pub(super) async fn damage_blobs(&mut self) -> Result<Struck> {
         let (site, node) = (&*self.site, &self.site.cluster.nodes[self.node]);
-        let stay = site.members.keys().filter(|other| **other != self.node && !self.doomed.contains(other));
-        let elsewhere: Vec<String> = stay.flat_map(|other| site.cluster.nodes[*other].held()).collect();
-        let mut blobs = site.layers.blobs[1..].to_vec();
-        blobs.retain(|(digest, _)| node.file_of(digest).exists() && elsewhere.contains(&digest.hex()));
-        // A fourth copy is one that may go at any moment.
-        blobs.retain(|(digest, _)| {
-            site.cluster.nodes.iter().filter(|node| node.file_of(digest).exists()).count() <= 3
-        });
+        let are_fit = async || {
+            let mut blobs = site.layers.blobs[1..].to_vec();
+            blobs.retain(|(digest, _)| is_fit(site, self.node, self.doomed, digest));
+            ensure!(blobs.len() >= 2, "it has {}", blobs.len());
+            Ok(blobs)
+        };
+        let mut blobs = until("the node has two such blobs", PATIENCE, are_fit).await?;
         blobs.shuffle(self.rng);
-        let [(read, _), (unread, content), ..] = blobs[..] else { bail!("the node has too few blobs") };
+        let [(read, _), (unread, content)] = [blobs[0], blobs[1]];
         let at = self.rng.random_range(0..content.len() - 4096);
         let how = *[Damage::Flip(at), Damage::Truncate(at), Damage::Zero(at, 4096)]
             .choose(self.rng)
@@ -112,6 +112,17 @@ impl Strike<'_> {
     }
 }
 
+/// Whether `node` has the blob, and another that stays. With four copies, any of them may go at any moment.
+fn is_fit(site: &Site, node: usize, doomed: &[usize], digest: &Digest) -> bool {
+    let has = |other: &usize| {
+        !site.machines[*other].is_leaving && site.cluster.nodes[*other].file_of(digest).exists()
+    };
+    let holders: Vec<usize> = site.members.keys().copied().filter(has).collect();
+    holders.len() <= 3
+        && holders.contains(&node)
+        && holders.iter().any(|other| *other != node && !doomed.contains(other))
+}
+
 /// Flips a bit of the byte at `offset` in `bytes`, wherever the file has them: old pages have copies.
 fn flip_each(file: &Path, bytes: &[u8], offset: usize) -> Result<()> {
     let all = std::fs::read(file)?;
@@ -128,5 +139,5 @@ pub(super) fn fetched(node: &Node) -> PathBuf {
 
 /// Whether the file is there with other bytes.
 pub(in crate::release) fn differs(file: &Path, right: Content) -> bool {
-    std::fs::read(file).is_ok_and(|bytes| trow_raft::Digest::sha256(&bytes) != right.digest())
+    std::fs::read(file).is_ok_and(|bytes| Digest::sha256(&bytes) != right.digest())
 }

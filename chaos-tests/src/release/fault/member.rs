@@ -10,7 +10,7 @@ use reqwest::Method;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::{Hold, Strike, Struck};
+use super::{EFFECT, Hold, Strike, Struck};
 use crate::release::site::Site;
 use crate::release::{Class, PATIENCE, until};
 use crate::{binary, metrics};
@@ -55,7 +55,8 @@ impl Strike<'_> {
         let nodes = self.site.clients();
         let mut nodes = nodes.iter().cycle().skip(self.rng.random_range(0..5));
         until("the change is taken", PATIENCE, async || {
-            let node = nodes.next().context("a member")?.clone().authorized(&self.site.authorization);
+            let node =
+                nodes.next().context("a member")?.clone().within(EFFECT).authorized(&self.site.authorization);
             let answer = node.send("change a member", node.request(method.clone(), &path)).await?;
             ensure!(answer.ok() || answer.status == 404, "{answer}");
             Ok(())

@@ -44,7 +44,11 @@ impl Strike<'_> {
             Ok(hindered() - before)
         });
         let how = if class == Class::SlowLink { format!("for {delay:?}") } else { "for good".to_owned() };
-        let evidence = format!("{} pieces wait {how} on {} links", waiting.await?, links.len());
+        let waiting = waiting.await.inspect_err(|_| {
+            mend(self.site, &links);
+            speed_up(self.site, &links);
+        })?;
+        let evidence = format!("{waiting} pieces wait {how} on {} links", links.len());
         Ok((if class == Class::SlowLink { Hold::Slow(links) } else { Hold::Cut(links) }, Some(evidence)))
     }
 }

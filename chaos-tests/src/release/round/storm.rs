@@ -75,7 +75,7 @@ impl Round<'_> {
         // Nodes come back first, so that they recover under the other faults.
         let mut order: Vec<usize> = (0..self.struck.len()).collect();
         order.shuffle(&mut self.rng);
-        order.sort_by_key(|at| std::cmp::Reverse(self.struck[*at].fault.class.rank().min(2)));
+        order.sort_by_key(|at| std::cmp::Reverse(self.struck[*at].fault.class.rank().min(3)));
         order.sort_by_key(|at| self.struck[*at].fault.class != Class::PowerAll);
         for (step, at) in (cast.later.len()..).zip(order) {
             self.begin_chores(due.map(|due| due == step), &cast, shared);
@@ -144,9 +144,7 @@ impl Round<'_> {
     }
 
     async fn let_clients_work(&mut self, load: &Shared) {
-        let hinders = |class: Class| {
-            class.silences() || matches!(class, Class::Remove | Class::CutOneWay | Class::CutBothWays)
-        };
+        let hinders = |class: Class| class.silences() || class.cuts() || class == Class::Remove;
         let lasting =
             self.struck.iter().filter(|struck| struck.lifted.is_none() && hinders(struck.fault.class));
         // Three such faults seldom leave a quorum.
