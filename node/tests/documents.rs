@@ -15,8 +15,9 @@ use markdown::Document;
 const CRATES: [&str; 4] = ["raft", "api", "node", "chaos-tests"];
 
 /// Variables that are no settings.
-const OTHER_VARIABLES: [&str; 10] = [
+const OTHER_VARIABLES: [&str; 11] = [
     "TROW_CA_FILE",
+    "TROW_TLS_SERVER_NAME",
     "TROW_CONFIG",
     "TROW_LOG",
     "TROW_LOG_FORMAT",
@@ -97,10 +98,10 @@ fn every_command_in_the_documents_is_one_that_the_program_takes() {
 #[test]
 fn a_command_that_the_program_does_not_take_would_be_noticed() {
     let document =
-        Document::of("x.md", "```\nFOO=1 trow serve --nane n1 \\\n    --join a:1\n```\nand `trow recover`");
+        Document::of("x.md", "```\nFOO=1 trow serve --nane n1 \\\n    --join a:1\n```\nand `trow resurrect`");
     let commands = document.commands();
     assert_eq!(commands[0], ["serve", "--nane", "n1", "--join", "a:1"]);
-    assert_eq!(commands[1], ["recover"]);
+    assert_eq!(commands[1], ["resurrect"]);
     assert!(commands.iter().all(|words| refusal(words).is_some()));
     assert!(refusal(&["serve".to_owned(), "--name".to_owned(), "n1".to_owned()]).is_none());
 }
