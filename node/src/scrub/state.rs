@@ -37,6 +37,8 @@ const FETCHED: &str = "state-fetched";
 const AGAIN: Duration = Duration::from_secs(30);
 /// Rows are not read again for that if they were within this time.
 pub(super) const LATELY: Duration = Duration::from_secs(24 * 3600);
+/// The same when a member has refused the state, which it does again and again if it lacks room.
+const AFTER_REFUSAL: Duration = Duration::from_secs(300);
 /// How often each member is asked for its state in one go, and the pause in between.
 const TRIES: usize = 5;
 const PAUSE: Duration = Duration::from_secs(1);
@@ -85,7 +87,7 @@ impl StateScrub {
         self.comparison.router()
     }
 
-    /// Checks again and again while something is open, and gives leadership away while the state is wrong.
+    /// Checks again and again while something is open or a member refuses the state, and gives leadership away while the state is wrong.
     pub async fn run(self) {
         let check_again = async {
             loop {
@@ -102,7 +104,18 @@ impl StateScrub {
                 sleep(PAUSE).await;
             }
         };
-        tokio::join!(check_again, never_lead);
+        // A leader with a damaged row would otherwise keep every newcomer out until the next scrub.
+        let check_when_refused = async {
+            let mut seen = 0;
+            loop {
+                let refusals = self.metadata.refusals_of_state();
+                if std::mem::replace(&mut seen, refusals) < refusals {
+                    self.check(AFTER_REFUSAL).await;
+                }
+                sleep(PAUSE).await;
+            }
+        };
+        tokio::join!(check_again, never_lead, check_when_refused);
     }
 
     /// Checks the state, and fetches it anew if it must and may. Rows that were read within `max_age` are not read again.

@@ -15,6 +15,8 @@ pub(crate) struct Meter {
     snapshots: Family<DirectionLabel, Counter>,
     snapshot_bytes: Family<DirectionLabel, Counter>,
     checkpoint_seconds: Histogram,
+    /// How often a member did not take the state that this node sent.
+    pub(crate) refusals: Counter,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -40,6 +42,7 @@ impl Default for Meter {
         let meter = Meter {
             snapshots: Family::default(),
             snapshot_bytes: Family::default(),
+            refusals: Counter::default(),
             // 1 ms to about 33 s.
             checkpoint_seconds: Histogram::new(exponential_buckets(0.001, 2.0, 16)),
         };

@@ -55,6 +55,11 @@ impl Metadata {
         }
     }
 
+    /// How often a member has refused the state that this node sent it. A damaged row is one of the reasons.
+    pub fn refusals_of_state(&self) -> u64 {
+        self.0.machine.meter().refusals.get()
+    }
+
     /// The state hashes at recent log indexes, for `from` and later. The index that is applied now is among them.
     pub fn state_hashes(&self, from: u64) -> BTreeMap<u64, u64> {
         self.0.machine.hashes(from)

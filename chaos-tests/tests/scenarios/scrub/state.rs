@@ -102,6 +102,28 @@ async fn without_a_majority_all_say_so_and_none_replaces_anything() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_state_a_newcomer_refuses_checks_it_without_a_scrub() {
+    scenario("scrub-newcomer", WHOLE, async {
+        let (mut cluster, image) = with_image().await?;
+        // A purge cuts the log, so that a newcomer needs the state.
+        ensure!(Image::random(&[]).push(&cluster.nodes[0].client(), "other", "1").await?.status == 201);
+        let (code, _, why) =
+            cluster.admin.run(&cluster.nodes[0].client, &["delete", "other", "--purge"]).await?;
+        ensure!(code == 0, "{why}");
+        rot(&mut cluster.nodes[0], &image.manifest)?;
+        first_leads(&mut cluster).await?;
+        eprintln!("n{} leads when the newcomer joins", cluster.leader(LIMIT).await? + 1);
+        let newcomer = cluster.add()?;
+        newcomer.start()?;
+        newcomer.ready(LIMIT).await?;
+        serves(&newcomer.client(), TAG, &image).await?;
+        cluster.done();
+        Ok(())
+    })
+    .await;
+}
+
 async fn with_image() -> Result<(Cluster, Image)> {
     let (cluster, image) = (Cluster::start(Plan::of(3)).await?, Image::random(&[300_000]));
     let client = cluster.nodes[0].client();

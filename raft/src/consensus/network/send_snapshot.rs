@@ -51,6 +51,7 @@ impl Peer {
             Err(error) => {
                 let pause = BACK_OFF.0.saturating_mul(1 << self.failed.min(10)).min(BACK_OFF.1);
                 self.failed = self.failed.saturating_add(1);
+                self.meter.refusals.inc();
                 tracing::warn!(to = %self.target, cause = %error, seconds = pause.as_secs_f32(), "the member did not get the state; it is sent again after a while");
                 tokio::time::sleep(pause).await;
             }
