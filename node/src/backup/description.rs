@@ -12,7 +12,7 @@ use crate::image_layout::{Blob, LayoutError, read_json};
 /// The format of backups that this version writes.
 pub const FORMAT: u32 = 1;
 
-/// What a backup is. A restore needs only `format`, `id` and `metadata`; the rest is for people and their scripts.
+/// What a backup is. A restore goes by `format`, `id`, `metadata` and the policy in `documents`; the rest is for people.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Description {
     /// See [`FORMAT`].
