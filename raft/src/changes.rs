@@ -243,6 +243,12 @@ impl Inner {
             | Command::HoldForBackup { .. }
             | Command::EndBackup { .. }
             | Command::SetRestoring { .. }
+            | Command::SetAccess { .. }
+            | Command::SetRoles { .. }
+            | Command::PutRobot { .. }
+            | Command::RemoveRobot { .. }
+            | Command::LogOut
+            | Command::SetDelivered { .. }
             | Command::Probe => {}
         }
     }

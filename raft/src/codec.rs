@@ -16,6 +16,7 @@ use crate::command::{Applied, Envelope, Outcome, max_level};
 use crate::digest::{Algorithm, Digest, InvalidDigest};
 use crate::id::NodeId;
 use crate::proto::entry as proto;
+use crate::request::{ClientRequest, TagPatterns};
 
 /// The bytes are not an entry that this build can apply.
 #[derive(Debug, thiserror::Error)]
@@ -72,6 +73,8 @@ pub fn encode_envelope(envelope: &Envelope) -> Bytes {
         now: envelope.now,
         actor: envelope.actor.clone(),
         level: envelope.level,
+        origin: encode::origin(&envelope.request.origin),
+        fixed_tags: envelope.request.fixed_tags.0.clone(),
         command: Some(encode::command(&envelope.command)),
     }
     .encode_to_vec()
@@ -96,6 +99,10 @@ pub fn decode_envelope(bytes: Bytes) -> Result<Envelope, CodecError> {
         actor: envelope.actor,
         level: envelope.level,
         command: decode::command(command)?,
+        request: ClientRequest {
+            origin: envelope.origin.map(decode::origin).unwrap_or_default(),
+            fixed_tags: TagPatterns(envelope.fixed_tags),
+        },
     })
 }
 

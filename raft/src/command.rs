@@ -11,16 +11,21 @@ use crate::digest::{Digest, PartitionId};
 use crate::id::{BackupId, ClusterId, Generation, NodeId};
 use crate::member::{Evidence, Member, MemberState};
 use crate::name::{Reference, RepoName, Tag};
+use crate::request::ClientRequest;
+use crate::robot::Robot;
 
 /// The highest feature level whose commands this version can apply. Level 5 has no command of its own: it brought
 /// policies that ask for labels of namespaces.
-pub const LEVEL: u32 = 7;
+pub const LEVEL: u32 = 8;
 
 /// The feature level that brought reclaiming, undo and retention.
 pub const RECLAIM_LEVEL: u32 = 6;
 
 /// The feature level that brought restoring, and backups that keep blobs from being reclaimed.
 pub const BACKUP_LEVEL: u32 = 7;
+
+/// The feature level that brought the access document, robots, events, and [`ClientRequest`] in entries.
+pub const ACCESS_LEVEL: u32 = 8;
 
 /// The highest feature level whose commands this process can apply: [`LEVEL`], but in a debug build with
 /// `TROW_NEXT_LEVEL=1` one more. So upgrades can be tested before there is a next version.
@@ -51,6 +56,8 @@ pub struct Envelope {
     pub level: u32,
     /// What to do.
     pub command: Command,
+    /// The client's request that led to it. Empty below [`ACCESS_LEVEL`], and for what nodes propose by themselves.
+    pub request: ClientRequest,
 }
 
 /// A compare-and-set condition on a tag.
@@ -224,6 +231,18 @@ pub enum Command {
     /// Takes a restore to its next step, for `node`. Meanwhile nothing is accepted that the backup would replace. Refused if
     /// the cluster has images, or another member has taken the last step.
     SetRestoring { node: NodeId, step: RestoreStep },
+    /// Replaces the access document, as [`Command::SetPolicy`] does the policy.
+    SetAccess { base: Option<u64>, document: Bytes },
+    /// Replaces the rules that the Roles of Kubernetes amount to.
+    SetRoles { document: Bytes },
+    /// Stores a robot. `base` is the revision of the one that it replaces, or 0 if there must be none of this name.
+    PutRobot { name: String, base: u64, robot: Robot },
+    /// Removes a robot.
+    RemoveRobot { name: String },
+    /// Voids every token that was made so far.
+    LogOut,
+    /// Replaces the list of receivers of events, each with the log index up to which it has been sent everything.
+    SetDelivered { receivers: Vec<(String, u64)> },
     /// Changes nothing. Belongs to the level after the last, see [`max_level`].
     Probe,
 }
@@ -234,6 +253,12 @@ impl Command {
     pub fn level(&self) -> u32 {
         match self {
             Command::Probe => LEVEL + 1,
+            Command::SetAccess { .. }
+            | Command::SetRoles { .. }
+            | Command::PutRobot { .. }
+            | Command::RemoveRobot { .. }
+            | Command::LogOut
+            | Command::SetDelivered { .. } => ACCESS_LEVEL,
             Command::HoldForBackup { .. } | Command::EndBackup { .. } | Command::SetRestoring { .. } => {
                 BACKUP_LEVEL
             }
@@ -322,4 +347,6 @@ pub enum Refusal {
     RevisionDiffers { current: u64 },
     #[error("the cluster is being restored from a backup: wait until `trow restore` has ended")]
     Restoring,
+    #[error("the tag {tag} stays at {digest}")]
+    TagStays { tag: Tag, digest: Digest },
 }

@@ -30,6 +30,8 @@ pub mod placement;
 pub mod planted;
 pub mod probe;
 pub mod proto;
+pub mod request;
+pub mod robot;
 pub mod state;
 
 pub use changes::{Changes, News, Touched};
@@ -44,6 +46,8 @@ pub use metadata::{
 };
 pub use name::{Reference, RepoName, Tag};
 pub use planted::{Planted, Variant};
+pub use request::{ClientRequest, Origin, TagPatterns};
+pub use robot::{Robot, RobotSecret};
 pub use state::{
     ApplyEntry, BlobRow, Cached, Exported, LinkRow, ManifestRow, PolicyRow, SealedRow, Stamp, State,
     StateError, TagMove, TagRow, View,

@@ -50,5 +50,9 @@ pub const SEALED_MAX: usize = 64 << 10;
 pub const BACKUP_HOLD: u64 = 10 * 60 * 1000;
 /// Most backups at once.
 pub const BACKUPS_MAX: u64 = 64;
+/// Most robots in the cluster.
+pub const ROBOTS_MAX: u64 = if cfg!(test) { 5 } else { 10_000 };
+/// Most receivers of events.
+pub const RECEIVERS_MAX: usize = 256;
 /// Most voters. Further members are learners, which have the full state too.
 pub const VOTERS_MAX: usize = 5;

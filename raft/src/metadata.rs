@@ -68,6 +68,7 @@ use crate::disk::write_times::WriteTimes;
 use crate::id::{ClusterId, NodeId};
 use crate::member::Member;
 use crate::proto::raft::raft_server::RaftServer;
+use crate::request::TagPatterns;
 
 /// The handle. Cheap to clone.
 #[derive(Clone)]
@@ -186,7 +187,20 @@ impl Metadata {
     /// # Errors
     /// See [`ProposeError`].
     pub async fn propose(&self, actor: &str, command: Command) -> Result<Applied, ProposeError> {
-        self.0.proposer.propose(actor, command, leader_client::Purpose::Change).await
+        self.propose_keeping(actor, command, TagPatterns::default()).await
+    }
+
+    /// As [`Metadata::propose`], but the command is refused if it would move or remove one of the `fixed` tags.
+    ///
+    /// # Errors
+    /// See [`ProposeError`].
+    pub async fn propose_keeping(
+        &self,
+        actor: &str,
+        command: Command,
+        fixed: TagPatterns,
+    ) -> Result<Applied, ProposeError> {
+        self.0.proposer.propose(actor, command, fixed, leader_client::Purpose::Change).await
     }
 
     /// Checks that every member understands what a feature level introduced, as [`Metadata::propose`] does for

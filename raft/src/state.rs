@@ -45,11 +45,13 @@ pub(crate) use export::FORMAT;
 pub(crate) use import::Import;
 pub(crate) use incoming::ImportError;
 pub use row::{
-    BlobRow, DeletedManifest, Ending, FormerTag, LinkRow, ManifestRow, Moment, PolicyRow, SealedRow, TagMove,
-    TagRow,
+    BlobRow, DeletedManifest, Ending, FormerTag, LinkRow, ManifestRow, Moment, PolicyRow, RobotRow,
+    SealedRow, TagMove, TagRow,
 };
 pub use versions::Stamp;
-pub use view::{Cached, Page, Position, SeeReferrer, Undoable, UnlinkedBlob, UnusedLink, View};
+pub use view::{
+    AccessVersions, Cached, Page, Position, SeeReferrer, Undoable, UnlinkedBlob, UnusedLink, View,
+};
 
 use crate::command::{Applied, Envelope};
 use crate::digest::Digest;

@@ -11,6 +11,8 @@ use crate::member::{Evidence, Member, MemberState};
 use crate::name::{Reference, RepoName, Tag};
 use crate::proto::entry as proto;
 use crate::proto::entry::envelope::Command as Coded;
+use crate::request::Origin;
+use crate::robot::{Robot, RobotSecret};
 
 type Decoded<T> = Result<T, CodecError>;
 
@@ -138,6 +140,16 @@ pub(super) fn command(coded: Coded) -> Decoded<Command> {
             };
             Command::SetRestoring { node: NodeId(it.node), step }
         }
+        Coded::SetAccess(it) => Command::SetAccess { base: it.base, document: it.document },
+        Coded::SetRoles(it) => Command::SetRoles { document: it.document },
+        Coded::PutRobot(it) => {
+            Command::PutRobot { name: it.name, base: it.base, robot: robot(it.robot.unwrap_or_default())? }
+        }
+        Coded::RemoveRobot(it) => Command::RemoveRobot { name: it.name },
+        Coded::LogOut(_) => Command::LogOut,
+        Coded::SetDelivered(it) => Command::SetDelivered {
+            receivers: it.receivers.into_iter().map(|it| (it.receiver, it.index)).collect(),
+        },
         Coded::Probe(_) if Command::Probe.level() <= max_level() => Command::Probe,
         Coded::Probe(_) => return Err(CodecError::Unknown { what: "a command" }),
     })
@@ -187,6 +199,25 @@ fn manifest(it: proto::PutManifest) -> Decoded<NewManifest> {
         subject: it.subject.as_deref().map(digest).transpose()?,
         descriptor: it.descriptor,
     })
+}
+
+pub(crate) fn robot(it: proto::Robot) -> Decoded<Robot> {
+    let secret = |it: proto::RobotSecret| match it.hash[..].try_into() {
+        Ok(hash) => Ok(RobotSecret { hash, expires_at: it.expires_at }),
+        Err(_) => Err(CodecError::Invalid { what: "robot's secret" }),
+    };
+    Ok(Robot {
+        groups: it.groups,
+        secret: secret(it.secret.unwrap_or_default())?,
+        previous: it.previous.map(secret).transpose()?,
+        life: it.life,
+        created_at: it.created_at,
+        created_by: it.created_by,
+    })
+}
+
+pub(super) fn origin(it: proto::Origin) -> Origin {
+    Origin::new(&it.id, &it.address, &it.agent, &it.registry)
 }
 
 pub(crate) fn running(it: proto::Running) -> Decoded<Running> {

@@ -8,6 +8,8 @@ use crate::member::{Evidence, Member};
 use crate::name::{Reference, RepoName, Tag};
 use crate::proto::entry as proto;
 use crate::proto::entry::envelope::Command as Coded;
+use crate::request::Origin;
+use crate::robot::{Robot, RobotSecret};
 
 pub(super) fn command(command: &Command) -> Coded {
     match command {
@@ -180,6 +182,22 @@ pub(super) fn command(command: &Command) -> Coded {
             };
             Coded::SetRestoring(proto::SetRestoring { node: node.0, step: step.into() })
         }
+        Command::SetAccess { base, document } => {
+            Coded::SetAccess(proto::SetPolicy { base: *base, document: document.clone() })
+        }
+        Command::SetRoles { document } => Coded::SetRoles(proto::SetRoles { document: document.clone() }),
+        Command::PutRobot { name, base, robot: it } => {
+            Coded::PutRobot(proto::PutRobot { name: name.clone(), base: *base, robot: Some(robot(it)) })
+        }
+        Command::RemoveRobot { name } => Coded::RemoveRobot(proto::RemoveRobot { name: name.clone() }),
+        Command::LogOut => Coded::LogOut(proto::Nothing {}),
+        Command::SetDelivered { receivers } => {
+            let one = |(receiver, index): &(String, u64)| proto::Delivered {
+                receiver: receiver.clone(),
+                index: *index,
+            };
+            Coded::SetDelivered(proto::SetDelivered { receivers: receivers.iter().map(one).collect() })
+        }
         Command::Probe => Coded::Probe(proto::Nothing {}),
     }
 }
@@ -205,6 +223,26 @@ fn put_manifest(
         condition: of.map(condition),
         sparse,
     }
+}
+
+pub(crate) fn robot(robot: &Robot) -> proto::Robot {
+    let Robot { groups, secret, previous, life, created_at, created_by } = robot.clone();
+    let coded =
+        |it: RobotSecret| proto::RobotSecret { hash: it.hash.to_vec().into(), expires_at: it.expires_at };
+    proto::Robot {
+        groups,
+        secret: Some(coded(secret)),
+        previous: previous.map(coded),
+        life,
+        created_at,
+        created_by,
+    }
+}
+
+/// None for an empty one, so that the entry is as programs of lower levels know it.
+pub(super) fn origin(origin: &Origin) -> Option<proto::Origin> {
+    let Origin { id, address, agent, registry } = origin.clone();
+    (*origin != Origin::default()).then_some(proto::Origin { id, address, agent, registry })
 }
 
 pub(crate) fn running(running: &Running) -> proto::Running {

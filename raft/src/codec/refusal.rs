@@ -30,6 +30,9 @@ pub(super) fn encode(refusal: &Refusal) -> proto::Refusal {
         Refusal::TooMany { limit } => Why::TooMany(*limit),
         Refusal::RevisionDiffers { current } => Why::RevisionDiffers(*current),
         Refusal::Restoring => Why::Restoring(Nothing {}),
+        Refusal::TagStays { tag, digest } => {
+            Why::TagStays(proto::TagStays { tag: tag.to_string(), digest: digest_bytes(digest) })
+        }
     };
     proto::Refusal { why: Some(why) }
 }
@@ -57,5 +60,9 @@ pub(super) fn decode(refusal: proto::Refusal) -> Result<Refusal, CodecError> {
         Why::TooMany(limit) => Refusal::TooMany { limit },
         Why::RevisionDiffers(current) => Refusal::RevisionDiffers { current },
         Why::Restoring(_) => Refusal::Restoring,
+        Why::TagStays(it) => Refusal::TagStays {
+            tag: it.tag.parse().map_err(|_| CodecError::Invalid { what: "tag" })?,
+            digest: decode::digest(&it.digest)?,
+        },
     })
 }

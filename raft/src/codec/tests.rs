@@ -16,6 +16,7 @@ fn envelope(command: Command) -> Envelope {
         actor: "alice".into(),
         level: 1,
         command,
+        request: ClientRequest::default(),
     }
 }
 
@@ -118,6 +119,23 @@ fn commands() -> Vec<Command> {
         Command::HoldForBackup { backup: crate::BackupId(7), renew: true },
         Command::EndBackup { backup: crate::BackupId(7) },
         Command::SetRestoring { node: NodeId(1), step: crate::command::RestoreStep::Finish },
+        Command::SetAccess { base: None, document: Bytes::from_static(b"version: 1\n") },
+        Command::SetRoles { document: Bytes::from_static(b"[]") },
+        Command::PutRobot {
+            name: "ci".to_owned(),
+            base: 3,
+            robot: crate::Robot {
+                groups: vec!["dev".to_owned()],
+                secret: crate::RobotSecret { hash: [1; 32], expires_at: None },
+                previous: Some(crate::RobotSecret { hash: [2; 32], expires_at: Some(0) }),
+                life: Some(7),
+                created_at: 5,
+                created_by: "alice".to_owned(),
+            },
+        },
+        Command::RemoveRobot { name: "ci".to_owned() },
+        Command::LogOut,
+        Command::SetDelivered { receivers: vec![("flux".to_owned(), 9)] },
     ]
 }
 

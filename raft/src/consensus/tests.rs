@@ -43,8 +43,16 @@ fn entry(term: u64, index: u64, bytes: usize) -> Entry {
 }
 
 fn entry_of(term: u64, index: u64, actor: String, command: Command) -> Entry {
-    let envelope =
-        Envelope { node: NodeId(1), boot: 1, seq: index + 1, now: 0, actor, level: LEVEL, command };
+    let envelope = Envelope {
+        node: NodeId(1),
+        boot: 1,
+        seq: index + 1,
+        now: 0,
+        actor,
+        level: LEVEL,
+        command,
+        request: Default::default(),
+    };
     let envelope = Some(Encoded(Bytes::from(codec::encode_envelope(&envelope).to_vec())));
     Entry::new(log_id(term, index), Payload { envelope, membership: None })
 }

@@ -14,7 +14,7 @@ use super::raft_status::{Place, RaftStatus};
 use super::tasks::Tasks;
 use super::{PeerId, level};
 use crate::codec;
-use crate::command::{Command, Envelope, max_level};
+use crate::command::{ACCESS_LEVEL, Command, Envelope, max_level};
 use crate::consensus::incoming::{self, Forged, Newer};
 use crate::consensus::machine::Machine;
 use crate::consensus::too_old::too_old_for;
@@ -23,6 +23,7 @@ use crate::digest::Digest;
 use crate::id::NodeId;
 use crate::limits::{ACTOR_MAX, ENTRY_MAX};
 use crate::planted::Planted;
+use crate::request::ClientRequest;
 
 /// Checks senders and their requests.
 pub(super) struct Gate {
@@ -150,6 +151,9 @@ fn well_formed(len: usize, envelope: &Envelope) -> Result<(), &'static str> {
     }
     if envelope.actor.len() > ACTOR_MAX {
         return Err("the proposal's actor is longer than a name may be");
+    }
+    if envelope.request != ClientRequest::default() && envelope.level < ACCESS_LEVEL {
+        return Err("the proposal has parts of a higher feature level than it says");
     }
     match &envelope.command {
         Command::PutManifest { manifest, .. } | Command::PutCached { manifest, .. }

@@ -8,6 +8,7 @@ use super::{JoinError, Metadata, ProposeError};
 use crate::command::{Command, Outcome, Refusal, SYSTEM};
 use crate::id::ClusterId;
 use crate::member::Member;
+use crate::request::TagPatterns;
 
 /// See [`Metadata::join`].
 pub(super) async fn join(metadata: &Metadata, member: Member) -> Result<ClusterId, JoinError> {
@@ -16,7 +17,7 @@ pub(super) async fn join(metadata: &Metadata, member: Member) -> Result<ClusterI
     };
     refuse_early(metadata, &member).await?;
     let command = Command::ChangeMember { member };
-    let applied = metadata.0.proposer.propose(SYSTEM, command, Purpose::Join).await?;
+    let applied = metadata.0.proposer.propose(SYSTEM, command, TagPatterns::default(), Purpose::Join).await?;
     match applied.outcome {
         Outcome::Done => Ok(cluster),
         Outcome::Refused(refusal) => Err(JoinError::Refused(refusal)),

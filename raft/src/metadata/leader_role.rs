@@ -20,6 +20,7 @@ use crate::consensus::Raft;
 use crate::consensus::types::{Encoded, LogId, Membership, Payload, TypeConfig};
 use crate::id::NodeId;
 use crate::limits::PROPOSALS_IN_FLIGHT;
+use crate::request::ClientRequest;
 
 /// How long the leader waits for an entry to be committed and applied.
 const COMMIT: Duration = Duration::from_secs(10);
@@ -74,7 +75,7 @@ impl LeaderRole {
     /// Writes a command of this node's own as an entry.
     pub(super) async fn write_own(&self, command: Command) -> Proposed {
         let number = self.numbers.next().await;
-        self.write(codec::encode_envelope(&number.envelope(SYSTEM, command))).await
+        self.write(codec::encode_envelope(&number.envelope(SYSTEM, command, ClientRequest::default()))).await
     }
 
     /// Adds a learner in the same entry as the command in `envelope`.
@@ -102,7 +103,7 @@ impl LeaderRole {
         let envelope = match command {
             Some(command) => {
                 number = self.numbers.next().await;
-                Some(codec::encode_envelope(&number.envelope(SYSTEM, command)))
+                Some(codec::encode_envelope(&number.envelope(SYSTEM, command, ClientRequest::default())))
             }
             None => None,
         };

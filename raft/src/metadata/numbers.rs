@@ -9,9 +9,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use tokio::sync::Notify;
 
-use crate::command::{Command, Envelope};
+use crate::command::{ACCESS_LEVEL, Command, Envelope};
 use crate::id::NodeId;
 use crate::limits::OUTCOMES;
+use crate::request::ClientRequest;
 
 /// Gives out the numbers of one start of this node.
 pub(super) struct Numbers {
@@ -67,15 +68,16 @@ impl Numbers {
 
 impl Number<'_> {
     /// `command` under this number.
-    pub(super) fn envelope(&self, actor: &str, command: Command) -> Envelope {
+    pub(super) fn envelope(&self, actor: &str, command: Command, request: ClientRequest) -> Envelope {
         Envelope {
             node: self.numbers.node,
             boot: self.numbers.boot,
             seq: self.seq,
             now: SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_millis() as u64),
             actor: actor.to_owned(),
-            level: command.level(),
+            level: command.level().max(if request == ClientRequest::default() { 0 } else { ACCESS_LEVEL }),
             command,
+            request,
         }
     }
 }

@@ -16,10 +16,11 @@ use super::numbers::Numbers;
 use super::quorum::QuorumWatch;
 use super::{ProposeError, level};
 use crate::codec;
-use crate::command::{Applied, Command};
+use crate::command::{ACCESS_LEVEL, Applied, Command};
 use crate::consensus::machine::Machine;
 use crate::limits::{ENTRY_MAX, PROPOSALS_IN_FLIGHT};
 use crate::planted::{Planted, Variant};
+use crate::request::{ClientRequest, Origin, TagPatterns};
 
 /// How long a proposal waits for a leader or for room.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -57,10 +58,11 @@ impl Proposer {
         &self,
         actor: &str,
         command: Command,
+        fixed_tags: TagPatterns,
         purpose: Purpose,
     ) -> Result<Applied, ProposeError> {
         let began = Instant::now();
-        let result = self.try_propose(actor, command, purpose).await;
+        let result = self.try_propose(actor, command, fixed_tags, purpose).await;
         self.meter.proposed(&result, began.elapsed());
         result
     }
@@ -69,13 +71,21 @@ impl Proposer {
         &self,
         actor: &str,
         command: Command,
+        fixed_tags: TagPatterns,
         purpose: Purpose,
     ) -> Result<Applied, ProposeError> {
         level::check(&self.machine, self.planted, command.level())?;
+        let mut request = ClientRequest { fixed_tags, ..ClientRequest::default() };
+        if !request.fixed_tags.0.is_empty() {
+            level::check(&self.machine, self.planted, ACCESS_LEVEL)?;
+        }
+        // Programs of lower levels refuse an entry that has an origin.
+        let has_level = |_: &Origin| self.machine.view().level().is_ok_and(|level| level >= ACCESS_LEVEL);
+        request.origin = Origin::current().filter(has_level).unwrap_or_default();
         let deadline = Instant::now() + PATIENCE;
         let number = tokio::time::timeout_at(deadline, self.numbers.next());
         let number = number.await.map_err(|_| ProposeError::Busy)?;
-        let envelope = codec::encode_envelope(&number.envelope(actor, command));
+        let envelope = codec::encode_envelope(&number.envelope(actor, command, request));
         if envelope.len() > ENTRY_MAX && !self.planted.is(Variant::C7Unbounded) {
             return Err(ProposeError::TooLarge(envelope.len()));
         }

@@ -4,10 +4,13 @@
 //! command checks everything before it writes anything, so a refused one changes nothing; only its outcome is
 //! remembered.
 
+mod access;
 mod backup;
 mod blobs;
 mod cached;
+mod document;
 mod evidence;
+mod fixed_tags;
 mod links;
 mod manifests;
 mod members;
@@ -123,7 +126,10 @@ fn once(
     let above = u64::from(level) > agreed.max(1);
     let effect = match above {
         true => Err(Refusal::LevelUnsupported),
-        false => command(writer, &context, &envelope.command)?,
+        false => match fixed_tags::refusal(writer, &envelope.request.fixed_tags, &envelope.command)? {
+            Some(refusal) => Err(refusal),
+            None => command(writer, &context, &envelope.command)?,
+        },
     };
     let applied = match effect {
         Ok(index) => Applied { index, outcome: Outcome::Done },
@@ -198,7 +204,9 @@ fn command(writer: &mut Writer<'_>, cx: &Context<'_>, command: &Command) -> Effe
         Command::GiveUpUndo { through } => undo::give_up(writer, cx, *through),
         Command::Purge { manifests, blobs } => purge::purge(writer, cx, manifests, blobs),
         Command::PurgeDone { node, index } => purge::done(writer, cx, *node, *index),
-        Command::SetRetention { base, document } => retention::set(writer, cx, *base, document),
+        Command::SetRetention { base, document } => {
+            document::set(writer, cx, document::RETENTION, *base, document)
+        }
         Command::NotePulls { digests, all } => retention::note_pulls(writer, cx, digests, *all),
         Command::SetRunning { set, remove, is_complete } => {
             retention::set_running(writer, cx, set, remove, *is_complete)
@@ -208,6 +216,12 @@ fn command(writer: &mut Writer<'_>, cx: &Context<'_>, command: &Command) -> Effe
         Command::HoldForBackup { backup, renew } => backup::hold(writer, cx, *backup, *renew),
         Command::EndBackup { backup } => backup::end(writer, cx, *backup),
         Command::SetRestoring { node, step } => backup::set_restoring(writer, cx, *node, *step),
+        Command::SetAccess { base, document } => document::set(writer, cx, document::ACCESS, *base, document),
+        Command::SetRoles { document } => document::set(writer, cx, document::ROLES, None, document),
+        Command::PutRobot { name, base, robot } => access::put_robot(writer, cx, name, *base, robot),
+        Command::RemoveRobot { name } => access::remove_robot(writer, cx, name),
+        Command::LogOut => access::log_out(writer, cx),
+        Command::SetDelivered { receivers } => access::set_delivered(writer, cx, receivers),
         Command::Probe => Ok(Ok(cx.index)),
     }
 }

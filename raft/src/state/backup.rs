@@ -107,7 +107,9 @@ fn item<'r>(table: Table, key: &[u8], value: &'r [u8]) -> Option<Item<'r>> {
             let tag = std::str::from_utf8(tag).ok()?.parse().ok()?;
             Item::Tag { repo, tag, digest: TagRow::decode(value)?.digest }
         }
-        Table::Policy | Table::Retention => Item::Document { name: table.name(), text: value },
+        Table::Policy | Table::Retention | Table::Access => {
+            Item::Document { name: table.name(), text: value }
+        }
         _ => return None,
     })
 }

@@ -124,6 +124,15 @@ fn seed() -> State {
 
 fn entry(node: NodeId, index: u64, command: Command) -> ApplyEntry {
     let level = command.level();
-    let envelope = Envelope { node, boot: 1, seq: index, now: 0, actor: "x".to_owned(), level, command };
+    let envelope = Envelope {
+        node,
+        boot: 1,
+        seq: index,
+        now: 0,
+        actor: "x".to_owned(),
+        level,
+        command,
+        request: Default::default(),
+    };
     ApplyEntry { index, log_id: Bytes::new(), envelope: Some(envelope), membership: None }
 }

@@ -104,6 +104,14 @@ tables! {
     Due = "due",
     /// backup → state time until which it keeps blobs from being reclaimed.
     Backup = "backup",
+    /// revision → the access document. Only the current one.
+    Access = "access",
+    /// revision → the rules that the Roles of Kubernetes amount to. Only the current ones.
+    Roles = "roles",
+    /// name → revision and robot.
+    Robot = "robot",
+    /// receiver of events → the log index up to which it has them.
+    Delivered = "delivered",
 }
 
 /// Marks a link that is unused because its manifest was deleted, and that no client has asked for since.
@@ -122,8 +130,11 @@ impl Table {
 
     /// Whether its rows are about the nodes of one cluster, and so are in no backup. All other tables are.
     pub(super) const fn is_about_nodes(self) -> bool {
-        use Table::{Away, Backup, Member, Partition, Proposer, Purged, Recent, Removed, Sealed};
-        matches!(self, Member | Removed | Partition | Away | Proposer | Recent | Sealed | Purged | Backup)
+        use Table::{Away, Backup, Delivered, Member, Partition, Proposer, Purged, Recent, Removed, Sealed};
+        matches!(
+            self,
+            Member | Removed | Partition | Away | Proposer | Recent | Sealed | Purged | Backup | Delivered
+        )
     }
 }
 
@@ -145,6 +156,10 @@ pub(super) mod meta {
     pub(crate) const INDEXED_AT: &[u8] = b"indexed_at";
     pub(crate) const RETENTION: &[u8] = b"retention";
     pub(crate) const RUNNING_AT: &[u8] = b"running_at";
+    pub(crate) const ACCESS: &[u8] = b"access";
+    pub(crate) const ROLES: &[u8] = b"roles";
+    pub(crate) const ROBOTS: &[u8] = b"robots";
+    pub(crate) const LOG_OUTS: &[u8] = b"log_outs";
     /// There while a restore runs: the node that finishes it, or 0.
     pub(crate) const RESTORING: &[u8] = b"restoring";
     /// The prefix of the next three. Programs of lower levels keep any single value, so a recovery needs no level.

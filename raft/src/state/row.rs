@@ -3,6 +3,7 @@
 //! A row must have the same bytes on every node, because the state hash is computed from them.
 
 mod retention;
+mod robot;
 mod undo;
 
 use bytes::Bytes;
@@ -16,6 +17,7 @@ use crate::id::{Generation, NodeId};
 use crate::member::{Member, MemberState, Owner, Partition};
 use crate::proto::state as proto;
 pub use retention::Moment;
+pub use robot::RobotRow;
 pub use undo::{DeletedManifest, Ending, FormerTag};
 
 /// A durable blob.

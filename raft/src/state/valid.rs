@@ -8,8 +8,8 @@ use prost::Message as _;
 use super::hash::HashAt;
 use super::key::{self, Table, meta, only_digest as digest};
 use super::row::{
-    self, BlobRow, DeletedManifest, FormerTag, LinkRow, ManifestRow, Moment, Row, SealedRow, TagRow,
-    VerdictRow,
+    self, BlobRow, DeletedManifest, FormerTag, LinkRow, ManifestRow, Moment, RobotRow, Row, SealedRow,
+    TagRow, VerdictRow,
 };
 use crate::codec::decode_applied;
 use crate::command::Running;
@@ -47,7 +47,9 @@ pub(super) fn row(table: Table, key: &[u8], value: &[u8]) -> bool {
         Table::Proposer => number(key).is_some() && proto::Proposer::decode(value).is_ok(),
         Table::Cached => in_repo(key, 1) && number(value).is_some(),
         Table::Pin => key::split_pin(key).is_some(),
-        Table::Policy | Table::Retention => number(key).is_some(),
+        Table::Policy | Table::Retention | Table::Access | Table::Roles => number(key).is_some(),
+        Table::Robot => std::str::from_utf8(key).is_ok() && RobotRow::decode(value).is_some(),
+        Table::Delivered => std::str::from_utf8(key).is_ok() && number(value).is_some(),
         Table::Verdict => digest(key).is_some() && VerdictRow::decode(value).is_some(),
         Table::VerdictAt => number(key).is_some() && digest(value).is_some(),
         Table::Sealed => std::str::from_utf8(key).is_ok() && SealedRow::decode(value).is_some(),

@@ -4,6 +4,7 @@
 //! A view never changes and blocks nobody. But it keeps old rows and old pages of the file from being freed,
 //! so it must not live much longer than a request.
 
+mod access;
 mod cached;
 mod origin;
 mod page;
@@ -29,6 +30,7 @@ use crate::id::{ClusterId, NodeId};
 use crate::member::{Member, Partition};
 use crate::name::{CACHED, RepoName, Tag};
 
+pub use access::AccessVersions;
 pub use cached::Cached;
 pub use page::{Page, Position};
 pub use undo::Undoable;
@@ -302,20 +304,23 @@ impl View {
 
     /// At most `limit` repositories after `after`, in byte order, without those of upstream registries.
     pub fn repos(&self, after: Option<&str>, limit: usize) -> Result<Vec<RepoName>, StateError> {
-        let mut from = after.map(past).unwrap_or_default();
-        let mut found = Vec::new();
+        let mut found: Vec<RepoName> = Vec::new();
         while found.len() < limit {
-            let Some(name) = self.first_repo(&[Table::Link, Table::Manifest], &from, None)? else { break };
-            if name.is_cached() {
-                // One search skips all of them.
-                let Some(after) = key::after_prefix(CACHED.as_bytes()) else { break };
-                from = after;
-                continue;
-            }
-            from = past(name.as_str());
+            let Some(name) = self.next_repo("", found.last().map(RepoName::as_str).or(after))? else { break };
             found.push(name);
         }
         Ok(found)
+    }
+
+    /// The first repository after `after` that begins with `prefix`, without those of upstream registries.
+    pub fn next_repo(&self, prefix: &str, after: Option<&str>) -> Result<Option<RepoName>, StateError> {
+        let first = |from: &[u8]| self.first_repo(&[Table::Link, Table::Manifest], from, None);
+        let mut name = first(&after.map(past).unwrap_or_default().max(prefix.into()))?;
+        // One search skips all of them.
+        if name.as_ref().is_some_and(RepoName::is_cached) {
+            name = key::after_prefix(CACHED.as_bytes()).map_or(Ok(None), |after| first(&after))?;
+        }
+        Ok(name.filter(|name| name.as_str().starts_with(prefix)))
     }
 
     /// The first repository that has a row in one of the `tables` from `from` up to `to`.

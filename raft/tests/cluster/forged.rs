@@ -378,7 +378,16 @@ async fn proposals_that_could_not_be_sent_on_are_refused() {
     let envelope = |actor: String, command| {
         let node = NodeId(forger.id);
         let level = trow_raft::command::LEVEL;
-        let envelope = trow_raft::Envelope { node, boot: 1 << 40, seq: 1, now: 1, actor, level, command };
+        let envelope = trow_raft::Envelope {
+            node,
+            boot: 1 << 40,
+            seq: 1,
+            now: 1,
+            actor,
+            level,
+            command,
+            request: Default::default(),
+        };
         trow_raft::codec::encode_envelope(&envelope)
     };
     let (_, large) = push(1, trow_raft::limits::ENTRY_MAX + 1);

@@ -70,6 +70,9 @@ pub(super) fn must_wait_for_restore(writer: &Writer<'_>, command: &Command) -> R
         | Command::SetPins { .. }
         | Command::SetPolicy { .. }
         | Command::SetRetention { .. }
+        | Command::SetAccess { .. }
+        | Command::PutRobot { .. }
+        | Command::RemoveRobot { .. }
         | Command::HoldForBackup { .. } => true,
         _ => false,
     };

@@ -2,12 +2,9 @@
 //!
 //! The leader reads the rules and makes a plan. Apply only checks that nothing happened since which saves an image.
 
-use bytes::Bytes;
-
 use super::{Context, Effect, manifests, tags};
 use crate::command::{Refusal, Running};
 use crate::digest::Digest;
-use crate::limits::POLICY_MAX;
 use crate::name::{Reference, RepoName};
 use crate::state::StateError;
 use crate::state::key::{self, Table, meta};
@@ -17,24 +14,6 @@ use crate::state::writer::Writer;
 
 fn now(cx: &Context<'_>) -> Moment {
     Moment { index: cx.index, time: cx.time }
-}
-
-/// `SetRetention`.
-pub(super) fn set(writer: &mut Writer<'_>, cx: &Context<'_>, base: Option<u64>, document: &Bytes) -> Effect {
-    if document.len() > POLICY_MAX {
-        return Ok(Err(Refusal::Invalid));
-    }
-    let current = writer.number(Table::Meta, meta::RETENTION)?;
-    if base.is_some_and(|base| base != current) {
-        return Ok(Err(Refusal::RevisionDiffers { current }));
-    }
-    if writer.get(Table::Retention, &key::index(current))?.is_some_and(|old| old == *document) {
-        return Ok(Ok(current));
-    }
-    writer.remove(Table::Retention, &key::index(current))?;
-    writer.put(Table::Retention, &key::index(cx.index), document)?;
-    writer.set_number(Table::Meta, meta::RETENTION, cx.index)?;
-    Ok(Ok(cx.index))
 }
 
 /// `NotePulls`.

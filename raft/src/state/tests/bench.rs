@@ -128,7 +128,16 @@ impl Bench {
     pub(super) fn entry_as(&mut self, node: NodeId, boot: u64, seq: u64, command: Command) -> ApplyEntry {
         self.index += 1;
         let now = 1_000_000 + self.index;
-        let envelope = Envelope { node, boot, seq, now, actor: "test".into(), level: 1, command };
+        let envelope = Envelope {
+            node,
+            boot,
+            seq,
+            now,
+            actor: "test".into(),
+            level: 1,
+            command,
+            request: Default::default(),
+        };
         ApplyEntry {
             index: self.index,
             log_id: Bytes::copy_from_slice(&self.index.to_be_bytes()),

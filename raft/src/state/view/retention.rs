@@ -21,9 +21,7 @@ impl View {
 
     /// The rules.
     pub fn retention(&self) -> Result<Option<PolicyRow>, StateError> {
-        let revision = self.retention_revision()?;
-        let document = self.rows.get(Table::Retention, &key::index(revision))?;
-        Ok(document.map(|document| PolicyRow { revision, document: document.into() }))
+        self.document(Table::Retention, meta::RETENTION)
     }
 
     /// The manifests of a repository.

@@ -1,0 +1,55 @@
+//! Refuses a command that would move or remove a tag that its entry says must stay.
+//!
+//! The proposer cannot check that itself: of two clients that push the same new tag at once, both would find it absent.
+
+use crate::command::{Command, Refusal};
+use crate::digest::Digest;
+use crate::name::{RepoName, Tag};
+use crate::request::TagPatterns;
+use crate::state::StateError;
+use crate::state::key::{self, Table};
+use crate::state::rows::Rows;
+use crate::state::writer::Writer;
+
+/// The refusal for the first of the `fixed` tags that `command` would change.
+pub(super) fn refusal(
+    writer: &Writer<'_>,
+    fixed: &TagPatterns,
+    command: &Command,
+) -> Result<Option<Refusal>, StateError> {
+    if fixed.0.is_empty() {
+        return Ok(None);
+    }
+    // Each tag with the manifest that it would point to afterwards.
+    let (repo, changes): (&RepoName, Vec<(Tag, Option<Digest>)>) = match command {
+        Command::PutManifest { repo, manifest, tags, .. } => {
+            (repo, tags.iter().map(|tag| (tag.clone(), Some(manifest.digest))).collect())
+        }
+        Command::Restore { repo, tags, .. } => {
+            (repo, tags.iter().map(|(tag, digest, _)| (tag.clone(), Some(*digest))).collect())
+        }
+        Command::DeleteTag { repo, tag, .. } => (repo, vec![(tag.clone(), None)]),
+        Command::DeleteManifest { repo, digest } => (repo, removed_with(writer, repo, &[*digest])?),
+        Command::DeleteMany { repo, manifests, .. } => (repo, removed_with(writer, repo, manifests)?),
+        _ => return Ok(None),
+    };
+    for (tag, after) in changes.into_iter().filter(|(tag, _)| fixed.contains(tag)) {
+        if let Some(row) = writer.tag(repo, &tag)?.filter(|row| Some(row.digest) != after) {
+            return Ok(Some(Refusal::TagStays { tag, digest: row.digest }));
+        }
+    }
+    Ok(None)
+}
+
+fn removed_with(
+    writer: &Writer<'_>,
+    repo: &RepoName,
+    manifests: &[Digest],
+) -> Result<Vec<(Tag, Option<Digest>)>, StateError> {
+    let mut all = Vec::new();
+    for digest in manifests {
+        let removed = |name: &[u8], _: &[u8]| Some((std::str::from_utf8(name).ok()?.parse().ok()?, None));
+        all.extend(writer.collect(Table::TagOf, &key::repo_digest(repo, digest), removed)?);
+    }
+    Ok(all)
+}
