@@ -202,8 +202,16 @@ pub fn manifests(bytes: &[u8]) -> bool {
     }
     let repo = "a".parse().expect("a name");
     let command = Command::PutManifest { repo, manifest, tags: Vec::new(), condition: None, sparse: false };
-    let envelope =
-        Envelope { node: NodeId(1), boot: 1, seq: 1, now: 0, actor: String::new(), level: 1, command };
+    let envelope = Envelope {
+        node: NodeId(1),
+        boot: 1,
+        seq: 1,
+        now: 0,
+        actor: String::new(),
+        level: 1,
+        command,
+        request: Default::default(),
+    };
     let entry = trow_raft::codec::encode_envelope(&envelope);
     // Digest lists are shorter than the JSON they come from; a type and annotations come again.
     assert!(entry.len() <= 3 * document.len() + 1024, "{} bytes become {}", document.len(), entry.len());

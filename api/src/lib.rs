@@ -5,7 +5,9 @@
 //! | `router` | the way of a request: whose content it is about, who sends it, which endpoint answers |
 //! | `registry` | this registry's own manifests, blobs and tags |
 //! | `proxy` | repositories of other registries |
-//! | `auth` | logging in, and who may do what |
+//! | `auth` | logging in: who a caller is |
+//! | `access` | the access document: who may do what |
+//! | `audit` | what requests give to the audit trail |
 //! | `admission` | whether Kubernetes may run a Pod: the webhooks that allow or deny it |
 //! | `policy` | the rules by which they do |
 //! | `retention` | which old images go, and how much repositories may hold |
@@ -15,7 +17,9 @@
 //! This crate does not touch files or talk to other nodes. It gets blobs through the trait [`Blobs`], other
 //! registries through [`proxy::Upstreams`], and the cluster's metadata through [`trow_raft::Metadata`].
 
+pub mod access;
 pub mod admission;
+pub mod audit;
 pub mod auth;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
@@ -31,7 +35,7 @@ pub mod upstream_name;
 mod yaml;
 
 pub use admission::{Admission, AdmissionMetrics};
-pub use auth::{Access, AdminToken, AuthSettings};
+pub use auth::{AdminToken, Auth, AuthSettings};
 pub use http::drain_on_drop;
 pub use http::error::{Error, Problem};
 pub use http::metrics::HttpMetrics;

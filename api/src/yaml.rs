@@ -59,6 +59,18 @@ pub(crate) struct Field {
 }
 
 impl Value {
+    /// The same as JSON.
+    pub(crate) fn to_json(&self) -> serde_json::Value {
+        match self {
+            Value::Nothing => serde_json::Value::Null,
+            Value::Bool(flag) => (*flag).into(),
+            Value::Number(number) => (*number).into(),
+            Value::Text(text) => text.as_str().into(),
+            Value::List(items) => items.iter().map(|item| item.value.to_json()).collect(),
+            Value::Fields(all) => all.iter().map(|field| (&field.key, field.node.value.to_json())).collect(),
+        }
+    }
+
     /// What it is, for error messages.
     pub(crate) fn kind(&self) -> &'static str {
         match self {

@@ -2,6 +2,7 @@
 //!
 //! Every command that prints a table can print the same as JSON.
 
+mod access;
 mod backup;
 mod bench;
 mod blob;
@@ -26,6 +27,7 @@ mod recover;
 mod reference;
 mod restore;
 mod retention;
+mod robot;
 mod scrub;
 mod serve;
 mod spinner;
@@ -126,6 +128,12 @@ enum Action {
     Restore(restore::Restore),
     /// Go on with the surviving nodes when a majority is gone for good
     Recover(recover::Recover),
+    /// Show, set and test who may do what; log in with the token of an issuer
+    #[command(subcommand)]
+    Access(access::Access),
+    /// Create, rotate, list and delete accounts for programs
+    #[command(subcommand)]
+    Robot(robot::Robot),
     /// Show, set and test the policy that says which images may run
     #[command(subcommand)]
     Policy(policy::Policy),
@@ -210,6 +218,8 @@ impl Cli {
             Action::Backup(backup) => backup.run(),
             Action::Restore(restore) => restore.run(),
             Action::Recover(recover) => recover.run(),
+            Action::Access(access) => access.run(),
+            Action::Robot(robot) => robot.run(),
             Action::Policy(policy) => policy.run(),
             Action::Webhook(webhook) => webhook.run(),
             Action::NodeConfig(config) => config.run(),
@@ -296,6 +306,12 @@ mod tests {
             "cache purge --all --output json",
             "node-config containerd --mirror http://a:1 --mirror https://b --upstream quay.io,_default --ca f --user u --password-file f --write d --force",
             "node-config containerd --follow --daemonset trow/trow-mirror --mirror http://a:1 --own trow.internal --upstream quay.io --keep-foreign --write d --containerd-config f",
+            "access set access.yaml --revision 3 --force",
+            "access test --file access.yaml github:repo:a/b push a/b --claim ref=refs/heads/main",
+            "access explain alice a/b",
+            "access explain --token t a/b",
+            "robot create ci --expires never --group a --group b",
+            "robot rotate robot+ci --overlap 0s",
             "policy get --output json",
             "policy set policy.yaml --revision 12",
             "policy diff -",

@@ -6,6 +6,7 @@
 
 pub mod data_dir;
 
+mod auth;
 mod clients;
 mod cluster;
 mod content;
@@ -92,6 +93,7 @@ async fn run_once(
     let me = settings::member(config, disk.identity.id(), &addresses, &store);
     tracing::info!(node = %me.id, name = me.name, client = me.client, peer = me.peer, ops = %addresses.ops, webhook = addresses.webhook.map(tracing::field::display), data = %disk.data.path().display(), "starting");
     let cluster = cluster::open(config, &disk, me, planted).await?;
+    let rules = api.auth.rules(cluster.metadata.clone());
     let registries = upstreams::open(config, sources, &closing, &mut tasks);
     api.prefixes = registries.prefixes();
     let namespaces = kubernetes::namespaces(kubernetes);
@@ -100,6 +102,11 @@ async fn run_once(
     let peer_server = peer_server::start(ports.peers, &cluster, &content);
 
     // Clients and the admission webhook. Both listeners open once this node has caught up.
+    let verifier = std::sync::Arc::new(trow_api::access::issuer::NoVerifier);
+
+    let trail = std::sync::Arc::new(trow_api::audit::NoTrail);
+
+    let auth = auth::build(&api.auth, &disk, &cluster, rules, verifier, trail);
     let drain = stop::for_requests(config.server.stop_within);
     let limits = listener::Limits { drain, ..Default::default() };
     let webhook = webhook::open(config, ports.webhook, &disk, &cluster, &closing)?;
@@ -119,7 +126,7 @@ async fn run_once(
         webhook.serve(content.scrub.state.guard(router), limits.drain, metadata, open, closing.clone())
     });
     let trust = webhook::trust(config, &disk, &cluster);
-    let router = clients::router(api, &disk, &cluster, &content, metrics, trust.clone(), kubernetes);
+    let router = clients::router(api, auth, &cluster, &content, metrics, trust.clone(), kubernetes);
     let clients = clients::serve(
         ports.clients,
         content.scrub.state.guard(router),

@@ -1,4 +1,4 @@
-//! Authenticates clients of `/v2` by password or token, and asks them to log in where they must.
+//! Lets clients of `/v2` in, or tells them how to log in.
 //!
 //! Rights are checked at each request. A token grants nothing beyond its scopes, except what anonymous
 //! callers may do anyway.
@@ -9,29 +9,39 @@ use axum::response::Response;
 use http::header::WWW_AUTHENTICATE;
 use http::request::Parts;
 use http::{HeaderValue, StatusCode};
-use trow_raft::{Metadata, RepoName};
+use trow_raft::RepoName;
 
-use super::access::Access;
 use super::challenge::{BASIC, LOG_IN, TokenError, bearer, unauthorized};
+use super::client::Client;
 use super::credentials::Credentials;
-use super::origin::Origin;
-use super::rights::{Action, Caller};
+use super::login::{Agreed, Auth};
+use super::robot;
 use super::scope::{Resource, Scope};
-use super::settings::AuthSettings;
-use super::token_issuer::TokenIssuer;
-use super::tokens::TokenKey;
+use super::sender::{Proof, Sender};
+use super::token_endpoint::admit_login;
+use crate::access::{Caller, Rights, Verb};
+use crate::audit::{RequestEvent, RequestKind};
 use crate::http::error::{Error, Problem};
+use crate::http::headers;
 
 /// The path where clients get tokens.
 const TOKEN_PATH: &str = "/v2/token";
 
 /// Lets clients in, or tells them how to log in.
 pub(crate) struct Authenticator {
-    access: Access,
-    pub(crate) issuer: TokenIssuer,
-    settings: AuthSettings,
+    pub(crate) auth: Auth,
     /// Whether it was logged that a proxy is not trusted.
     warned: AtomicBool,
+}
+
+/// The right that a request needs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Need {
+    /// For this repository, by its full name.
+    Repo(Verb, RepoName),
+    /// The request is about no one repository. Callers with a name are let in; others if they have the right to some
+    /// repository that begins with this.
+    Below(Verb, String),
 }
 
 /// The scope that a token needs for a request.
@@ -48,45 +58,42 @@ pub(crate) enum RequiredScope {
 
 /// A request that asks to be let in.
 pub(crate) struct AccessRequest {
-    origin: Origin,
-    action: Action,
+    pub(crate) client: Client,
+    pub(crate) need: Need,
     scope: RequiredScope,
+    agreed: Agreed,
 }
 
-/// Who sends a request.
-pub(crate) struct Sender {
-    /// Anonymous if the token's scopes do not cover the request.
-    pub(crate) caller: Caller,
-    pub(crate) proof: Proof,
-    /// The scopes of the token.
-    scopes: Vec<Scope>,
-}
-
-/// How a sender has proved who it is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Proof {
-    None,
-    Password,
-    Token,
-}
-
-impl Sender {
-    /// Whether its token, if it has one, is for this.
-    fn covers(&self, resource: &Resource, action: Action) -> bool {
-        self.proof != Proof::Token || self.scopes.iter().any(|scope| scope.covers(resource, action))
+impl Need {
+    fn verb(&self) -> Verb {
+        match self {
+            Need::Repo(verb, _) | Need::Below(verb, _) => *verb,
+        }
     }
 
-    /// Whether its token, if it has one, is for pulling from this repository. The name is the one that the client
-    /// wrote.
-    pub(crate) fn may_pull(&self, written: &RepoName) -> bool {
-        self.covers(&Resource::Repo(written.clone()), Action::Pull)
+    pub(crate) fn repo(&self) -> Option<&RepoName> {
+        match self {
+            Need::Repo(_, repo) => Some(repo),
+            Need::Below(..) => None,
+        }
     }
-}
 
-impl Proof {
-    /// The error to report if this proof is not enough.
-    fn error(self) -> Option<TokenError> {
-        (self == Proof::Token).then_some(TokenError::InsufficientScope)
+    fn is_met_by(&self, rights: &Rights) -> bool {
+        match self {
+            Need::Repo(verb, repo) => rights.may(*verb, repo),
+            Need::Below(verb, prefix) => rights.has_name() || rights.may_below(*verb, prefix),
+        }
+    }
+
+    /// Why `who` is refused.
+    fn refusal(&self, who: &str) -> String {
+        let what = match self.verb() {
+            Verb::Pull => "pull from",
+            Verb::Create | Verb::Push => "push to",
+            Verb::Delete => "delete from",
+        };
+        let repo = self.repo().map_or("any repository there", RepoName::as_str);
+        format!("{who} may not {what} {repo}: ask for a rule that grants it")
     }
 }
 
@@ -94,40 +101,48 @@ impl AccessRequest {
     fn is_covered_by(&self, sender: &Sender) -> bool {
         match &self.scope {
             RequiredScope::VersionCheck { .. } | RequiredScope::None => true,
-            RequiredScope::For(resource) => sender.covers(resource, self.action),
+            RequiredScope::For(resource) => sender.covers(resource, self.need.verb()),
         }
+    }
+
+    /// Whether a token that is not for this request may go on as an anonymous caller.
+    fn is_as_good_as_anonymous(&self, sender: &Sender, anonymous: &Rights) -> bool {
+        // By a document, the list for anyone may be shorter than the sender's, who would not notice.
+        let is_other_list = self.scope == RequiredScope::For(Resource::Catalog)
+            && self.agreed.rules.revision().is_some()
+            && sender.rights.has_name();
+        self.need.verb() == Verb::Pull && self.need.is_met_by(anonymous) && !is_other_list
     }
 
     fn scope(&self) -> Option<Scope> {
         match &self.scope {
             RequiredScope::VersionCheck { .. } | RequiredScope::None => None,
-            RequiredScope::For(resource) => Some(Scope::needed(resource.clone(), self.action)),
+            RequiredScope::For(resource) => Some(Scope::needed(resource.clone(), self.need.verb())),
         }
     }
 }
 
 impl Authenticator {
-    pub(crate) fn new(
-        access: Access,
-        metadata: Metadata,
-        key: TokenKey,
-        settings: &AuthSettings,
-    ) -> Authenticator {
-        let issuer = TokenIssuer::new(access.clone(), metadata, key, settings.token_life);
-        Authenticator { access, issuer, settings: settings.clone(), warned: AtomicBool::new(false) }
+    pub(crate) fn new(auth: Auth) -> Authenticator {
+        Authenticator { auth, warned: AtomicBool::new(false) }
     }
 
-    /// A request for `action`, for which a token needs `scope`.
-    pub(crate) fn access_request(&self, head: &Parts, action: Action, scope: RequiredScope) -> AccessRequest {
-        let origin = Origin::of(head, &self.settings.trusted_proxies, self.settings.tls);
-        AccessRequest { origin, action, scope }
+    /// A request with this `need`, for which a token needs `scope`.
+    pub(crate) fn access_request(
+        &self,
+        head: &Parts,
+        need: Need,
+        scope: RequiredScope,
+    ) -> Result<AccessRequest, Error> {
+        Ok(AccessRequest { client: self.auth.client(head), need, scope, agreed: self.auth.agreed()? })
     }
 
     /// The sender, if it may do what it asks. Its name is added to the request's log lines. `streams` is whether the
     /// request has a body, which the client may not be able to send again.
     ///
     /// # Errors
-    /// As [`Access::require`], and 401 for a token that is wrong or has too small a scope.
+    /// 401 with a challenge if credentials are wrong or missing, or the token has too small a scope; 403 for a caller
+    /// without the right; 503 if the credentials cannot be checked now.
     pub(crate) async fn authorize(
         &self,
         request: &AccessRequest,
@@ -135,51 +150,97 @@ impl Authenticator {
         streams: bool,
     ) -> Result<Sender, Error> {
         let mut sender = self.sender(request, head, streams).await?;
-        tracing::Span::current().record("caller", sender.caller.name());
-        let is_version_check = request.scope == (RequiredScope::VersionCheck { as_mirror: false });
-        if is_version_check && self.realm(&request.origin).is_some() {
-            // If the answer without credentials were 200, Docker would never send any.
-            let asked = if sender.proof == Proof::None { Err(unauthorized(LOG_IN)) } else { Ok(()) };
-            return self.with_challenge(request, None, asked).map(|()| sender);
-        }
-        let allowed = self.access.authorize(&sender.caller, request.action);
-        self.with_challenge(request, sender.proof.error(), allowed)?;
-        if !request.is_covered_by(&sender) {
-            if request.action != Action::Pull || !self.access.may(&Caller::Anonymous, Action::Pull) {
-                let why = "the token was not asked for this: get one with the scope that the challenge names";
-                let refused = Err(unauthorized(why));
-                return self.with_challenge(request, Some(TokenError::InsufficientScope), refused);
+        if request.scope == (RequiredScope::VersionCheck { as_mirror: false }) {
+            let has_tokens = self.realm(request).is_some();
+            match sender.proof {
+                // If the answer without credentials were 200, Docker would never send any.
+                Proof::None if has_tokens => return Err(self.asking(request, None, unauthorized(LOG_IN))),
+                Proof::None => {}
+                Proof::Password => {
+                    admit_login(&self.auth, &sender.rights, &request.client)
+                        .map_err(|error| self.asking(request, None, error))?;
+                    return Ok(sender);
+                }
+                Proof::Token if has_tokens => return Ok(sender),
+                Proof::Token => {}
             }
-            sender.caller = Caller::Anonymous;
+        }
+        if !request.need.is_met_by(&sender.rights) {
+            return Err(self.refuse(request, &sender));
+        }
+        if !request.is_covered_by(&sender) {
+            let anonymous = request.agreed.rules.rights(Caller::Anonymous);
+            if !request.is_as_good_as_anonymous(&sender, &anonymous) {
+                let why = "the token was not asked for this: get one with the scope that the challenge names";
+                return Err(self.asking(request, Some(TokenError::InsufficientScope), unauthorized(why)));
+            }
+            sender.rights = anonymous;
         }
         Ok(sender)
     }
 
     async fn sender(&self, request: &AccessRequest, head: &Parts, streams: bool) -> Result<Sender, Error> {
-        let credentials = Credentials::of(&head.headers);
-        if let Credentials::Bearer(text) = &credentials
-            && !self.access.token.is(text.as_bytes())
-        {
-            let wrong = "the token is wrong, has expired or was revoked: log in again";
-            let holder = self.issuer.holder(text, streams).ok_or_else(|| unauthorized(wrong));
-            let (caller, scopes) = self.with_challenge(request, Some(TokenError::InvalidToken), holder)?;
-            return Ok(Sender { caller, proof: Proof::Token, scopes });
-        }
-        let caller = self.access.caller(credentials, request.origin.from).await;
-        let caller = self.with_challenge(request, None, caller)?;
-        let proof = if caller == Caller::Anonymous { Proof::None } else { Proof::Password };
-        Ok(Sender { caller, proof, scopes: Vec::new() })
+        let agreed = &request.agreed;
+        let (caller, proof, scopes) = match Credentials::of(&head.headers) {
+            Credentials::Bearer(text) if self.auth.is_scoped(&text) => {
+                let Some((caller, scopes)) = self.auth.read_token(agreed, &text, streams)? else {
+                    let wrong = unauthorized("the token is wrong, has expired or was revoked: log in again");
+                    return Err(self.asking(request, Some(TokenError::InvalidToken), wrong));
+                };
+                tracing::Span::current().record("caller", caller.name());
+                (caller, Proof::Token, scopes)
+            }
+            credentials => {
+                let error = matches!(credentials, Credentials::Bearer(_)).then_some(TokenError::InvalidToken);
+                let login = self.auth.log_in(agreed, credentials, &request.client).await;
+                let caller = login.map_err(|refusal| self.asking(request, error, refusal))?.caller;
+                let proof = if caller == Caller::Anonymous { Proof::None } else { Proof::Password };
+                (caller, proof, Vec::new())
+            }
+        };
+        Ok(Sender { name: caller.name().to_owned(), rights: agreed.rules.rights(caller), proof, scopes })
     }
 
-    /// Adds to a reply how to log in, if the client should know.
-    pub(crate) fn add_challenge(&self, request: &AccessRequest, proof: Proof, response: &mut Response) {
+    /// The answer to a sender without the right.
+    fn refuse(&self, request: &AccessRequest, sender: &Sender) -> Error {
+        let why = request.need.refusal(&sender.name);
+        // Clients send their first request without credentials to learn how to log in, which is no refusal yet.
+        if sender.proof != Proof::None {
+            self.record_refusal(request, sender, &why);
+        }
+        if *sender.rights.caller() != Caller::Anonymous {
+            return Error::new(Problem::Denied, why);
+        }
+        let how = match (request.need.verb(), request.agreed.rules.revision()) {
+            (Verb::Delete, None) => {
+                "this needs the admin token: as a bearer token, or as the password of user admin"
+            }
+            _ if request.agreed.has_logins => LOG_IN,
+            _ => {
+                "this needs the admin token, since there are no users: as a bearer token, or as the password of user admin"
+            }
+        };
+        self.asking(request, sender.proof.error(), unauthorized(how))
+    }
+
+    /// Adds a refusal to the audit trail.
+    pub(crate) fn record_refusal(&self, request: &AccessRequest, sender: &Sender, why: &str) {
+        let (who, repository) = (Some(sender.name.as_str()), request.need.repo().map(RepoName::as_str));
+        let event =
+            RequestEvent { who, repository, reason: Some(why), ..request.client.event(RequestKind::Denied) };
+        self.auth.parts().trail.record(&event);
+    }
+
+    /// Adds to a reply how to log in, if the client should know, and that a robot's secret ends soon.
+    pub(crate) fn add_headers(&self, request: &AccessRequest, sender: &Sender, response: &mut Response) {
+        headers::warning(response, robot::warning(sender.rights.caller()));
         let challenge = match response.status() {
-            StatusCode::UNAUTHORIZED => self.challenge(request, proof.error()),
+            StatusCode::UNAUTHORIZED => self.challenge(request, sender.proof.error()),
             // podman, buildah and skopeo send no credentials later on unless this answer asked for them.
             StatusCode::OK
                 if matches!(request.scope, RequiredScope::VersionCheck { .. })
-                    && proof == Proof::None
-                    && self.realm(&request.origin).is_none() =>
+                    && sender.proof == Proof::None
+                    && self.realm(request).is_none() =>
             {
                 BASIC
             }
@@ -189,7 +250,7 @@ impl Authenticator {
     }
 
     fn challenge(&self, request: &AccessRequest, error: Option<TokenError>) -> HeaderValue {
-        match self.realm(&request.origin) {
+        match self.realm(request) {
             Some(realm) => bearer(&realm, request.scope().as_ref(), error),
             None => BASIC,
         }
@@ -197,29 +258,24 @@ impl Authenticator {
 
     /// The URL where this client gets tokens. None if it should use a password: nobody can log in, not all nodes know
     /// tokens, or it is not known by which URL the client came.
-    fn realm(&self, origin: &Origin) -> Option<String> {
-        if self.access.users.is_none() || !self.issuer.all_nodes_know_tokens() {
+    fn realm(&self, request: &AccessRequest) -> Option<String> {
+        if !request.agreed.has_logins || !self.auth.all_nodes_know_tokens() {
             return None;
         }
-        if self.settings.realm.is_some() {
-            return self.settings.realm.clone();
+        if let Some(realm) = &self.auth.parts().settings.realm {
+            return Some(realm.clone());
         }
-        if origin.is_proxied() && !self.warned.swap(true, Ordering::Relaxed) {
-            tracing::warn!(from = ?origin.from, "a request came through a proxy that is not trusted or does not send X-Forwarded-Proto, so it is not known whether its client speaks TLS; such clients are asked for passwords in place of tokens, and Docker does not push through it: have the proxy send that header and name its address in server.trusted_proxies, or set auth.realm");
+        if request.client.is_proxied() && !self.warned.swap(true, Ordering::Relaxed) {
+            tracing::warn!(from = ?request.client.from, "a request came through a proxy that is not trusted or does not send X-Forwarded-Proto, so it is not known whether its client speaks TLS; such clients are asked for passwords in place of tokens, and Docker does not push through it: have the proxy send that header and name its address in server.trusted_proxies, or set auth.realm");
         }
-        origin.url(TOKEN_PATH)
+        request.client.url(TOKEN_PATH)
     }
 
     /// Puts the challenge for this client into an error that asks for a login.
-    fn with_challenge<T>(
-        &self,
-        request: &AccessRequest,
-        token_error: Option<TokenError>,
-        result: Result<T, Error>,
-    ) -> Result<T, Error> {
-        result.map_err(|error| match error.problem() {
+    fn asking(&self, request: &AccessRequest, token_error: Option<TokenError>, error: Error) -> Error {
+        match error.problem() {
             Problem::Unauthorized => error.challenge(self.challenge(request, token_error)),
             _ => error,
-        })
+        }
     }
 }

@@ -6,10 +6,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
 use axum::extract::ConnectInfo;
-use http::header::HOST;
+use http::header::{HOST, USER_AGENT};
 use http::request::Parts;
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue};
 use ipnet::IpNet;
+use trow_raft::Origin;
+
+use crate::audit::{RequestEvent, RequestKind};
+use crate::http::request_id;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
@@ -45,7 +49,7 @@ impl FromStr for Network {
 
 /// Where a request comes from.
 #[derive(Clone, Debug)]
-pub(crate) struct Origin {
+pub struct Client {
     /// The address of the client.
     pub(super) from: Option<IpAddr>,
     /// The host that the client asked, as it wrote it: some clients compare it letter by letter.
@@ -53,20 +57,39 @@ pub(crate) struct Origin {
     /// `http` or `https`, as the client sees it. None if that is not known, since a proxy does not say it or is not
     /// trusted.
     scheme: Option<&'static str>,
+    agent: Option<HeaderValue>,
 }
 
-impl Origin {
+impl Client {
     /// `tls` is whether the listener speaks TLS.
-    pub(super) fn of(head: &Parts, proxies: &[Network], tls: bool) -> Origin {
+    pub(super) fn of(head: &Parts, proxies: &[Network], tls: bool) -> Client {
         let host = match head.uri.authority() {
             Some(authority) => HeaderValue::from_str(authority.as_str()).ok(),
             None => head.headers.get(HOST).cloned(),
         };
-        Origin {
-            from: client(&head.headers, &head.extensions, proxies),
+        Client {
+            from: client_address(&head.headers, &head.extensions, proxies),
             host: host.filter(|host| is_host(host.as_bytes())),
             scheme: scheme(&head.headers, &head.extensions, proxies, tls),
+            agent: head.headers.get(USER_AGENT).cloned(),
         }
+    }
+
+    /// An event for the audit trail that says where the request came from.
+    pub(crate) fn event(&self, kind: RequestKind) -> RequestEvent<'_> {
+        fn text(value: Option<&HeaderValue>) -> Option<&str> {
+            std::str::from_utf8(value?.as_bytes()).ok()
+        }
+        let (agent, registry) = (text(self.agent.as_ref()), text(self.host.as_ref()));
+        RequestEvent { from: self.from, agent, registry, ..RequestEvent::of(kind) }
+    }
+
+    /// What log entries say of the request.
+    pub(super) fn origin(&self, with_address: bool) -> Origin {
+        let RequestEvent { from, agent, registry, .. } = self.event(RequestKind::Denied);
+        let id = request_id::current().map(|id| id.to_string()).unwrap_or_default();
+        let address = from.filter(|_| with_address).map(|from| from.to_string()).unwrap_or_default();
+        Origin::new(&id, &address, agent.unwrap_or_default(), registry.unwrap_or_default())
     }
 
     /// Whether it came through a proxy that does not say by which scheme, or that is not trusted.
@@ -81,7 +104,7 @@ impl Origin {
 }
 
 /// The address of the client: the last one on the way that is not a trusted proxy.
-pub(super) fn client(headers: &HeaderMap, extensions: &Extensions, proxies: &[Network]) -> Option<IpAddr> {
+fn client_address(headers: &HeaderMap, extensions: &Extensions, proxies: &[Network]) -> Option<IpAddr> {
     let mut client = peer(extensions)?;
     let hops = headers.get_all(FORWARDED_FOR).iter().map(|hops| hops.to_str().unwrap_or_default());
     let mut hops: Vec<&str> = hops.flat_map(|hops| hops.split(',')).collect();
@@ -149,8 +172,8 @@ mod tests {
         head
     }
 
-    fn origin(head: &Parts, tls: bool) -> Origin {
-        Origin::of(head, &PROXIES.map(|network| network.parse::<Network>().unwrap()), tls)
+    fn seen(head: &Parts, tls: bool) -> Client {
+        Client::of(head, &PROXIES.map(|network| network.parse::<Network>().unwrap()), tls)
     }
 
     #[test]
@@ -170,7 +193,7 @@ mod tests {
             ("10.0.0.1", &[""], "10.0.0.1"),
         ] {
             let headers: Vec<_> = forwarded.iter().map(|value| ("x-forwarded-for", *value)).collect();
-            let found = origin(&request(peer, &headers), false).from;
+            let found = seen(&request(peer, &headers), false).from;
             assert_eq!(found, Some(client.parse().unwrap()), "{peer} {forwarded:?}");
         }
     }
@@ -178,7 +201,7 @@ mod tests {
     #[test]
     fn the_address_is_that_by_which_the_client_came() {
         let url = |peer: &str, tls: bool, headers: &[(&str, &str)]| {
-            origin(&request(peer, headers), tls).url("/v2/token")
+            seen(&request(peer, headers), tls).url("/v2/token")
         };
         let host = ("host", "Registry.example:5000");
         for (peer, tls, proto, scheme) in [

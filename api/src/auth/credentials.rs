@@ -12,7 +12,7 @@ use http::header::AUTHORIZATION;
 pub(crate) enum Credentials {
     /// None were sent.
     None,
-    /// A token: that of the administrator, or one of ours.
+    /// A token: the administrator's, one of ours, or one of another issuer.
     Bearer(String),
     /// A name and a password, which may be any bytes.
     Basic { user: String, password: Vec<u8> },

@@ -7,6 +7,8 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use crate::access::Issuer;
+
 /// How many removed lines are remembered.
 const REMOVED_MAX: usize = 1 << 16;
 
@@ -18,6 +20,15 @@ impl Fingerprint {
     /// The first bytes of a hash.
     pub(super) fn of(hash: &[u8]) -> Fingerprint {
         Fingerprint(hash.first_chunk().map_or(0, |first| u64::from_be_bytes(*first)))
+    }
+
+    /// The fingerprint of an issuer: a name in the document may be given to another one.
+    pub(super) fn of_issuer(issuer: &Issuer) -> Fingerprint {
+        Fingerprint::of(&Sha256::digest(format!(
+            "{}\n{}",
+            issuer.url.as_deref().unwrap_or_default(),
+            issuer.audience
+        )))
     }
 
     /// The fingerprint of a user's line. The bcrypt hash in it is salted, so names and passwords cannot be guessed

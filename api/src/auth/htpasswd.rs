@@ -9,8 +9,8 @@ use std::str::FromStr;
 
 use bcrypt::HashParts;
 
-use super::Caller;
 use super::fingerprint::Fingerprint;
+use crate::access::Caller;
 
 /// Longest name, in bytes; the limit of `htpasswd`.
 const NAME_MAX: usize = 255;
@@ -82,6 +82,11 @@ impl Htpasswd {
     /// Whether nobody can log in.
     pub fn is_empty(&self) -> bool {
         self.users.is_empty()
+    }
+
+    /// The names of the users.
+    pub(super) fn names(&self) -> impl Iterator<Item = &String> {
+        self.users.keys()
     }
 
     /// The fingerprint of the user's line.

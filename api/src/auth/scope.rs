@@ -9,7 +9,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use trow_raft::RepoName;
 
-use super::rights::Action;
+use crate::access::Verb;
 use crate::upstream_name::normalized;
 
 /// What a scope is for.
@@ -23,7 +23,7 @@ pub(crate) enum Resource {
 
 /// What the scope allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Verb {
+enum Word {
     Pull,
     Push,
     Delete,
@@ -35,23 +35,22 @@ enum Verb {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Scope {
     on: Resource,
-    verbs: Vec<Verb>,
+    verbs: Vec<Word>,
 }
 
 /// The text is not a scope of this registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UnknownScope;
 
-const VERBS: [(&str, Verb); 4] =
-    [("pull", Verb::Pull), ("push", Verb::Push), ("delete", Verb::Delete), ("*", Verb::Any)];
+const WORDS: [(&str, Word); 4] =
+    [("pull", Word::Pull), ("push", Word::Push), ("delete", Word::Delete), ("*", Word::Any)];
 
-impl Verb {
-    fn opens(self, action: Action) -> bool {
+impl Word {
+    fn opens(self, action: Verb) -> bool {
         match (self, action) {
-            (_, Action::Administer) => false,
             // Clients that push or delete read first.
-            (Verb::Any, _) | (_, Action::Pull) => true,
-            (Verb::Push, Action::Push) | (Verb::Delete, Action::Delete) => true,
+            (Word::Any, _) | (_, Verb::Pull) => true,
+            (Word::Push, Verb::Create | Verb::Push) | (Word::Delete, Verb::Delete) => true,
             _ => false,
         }
     }
@@ -59,35 +58,40 @@ impl Verb {
 
 impl Scope {
     /// The scope that a client needs to do `action`.
-    pub(crate) fn needed(on: Resource, action: Action) -> Scope {
+    pub(crate) fn needed(on: Resource, action: Verb) -> Scope {
         let verbs = match (&on, action) {
-            (Resource::Catalog, _) => vec![Verb::Any],
-            (_, Action::Pull) => vec![Verb::Pull],
-            (_, Action::Push) => vec![Verb::Pull, Verb::Push],
-            (_, Action::Delete | Action::Administer) => vec![Verb::Delete],
+            (Resource::Catalog, _) => vec![Word::Any],
+            (_, Verb::Pull) => vec![Word::Pull],
+            (_, Verb::Create | Verb::Push) => vec![Word::Pull, Word::Push],
+            (_, Verb::Delete) => vec![Word::Delete],
         };
         Scope { on, verbs }
     }
 
+    /// What it is for.
+    pub(super) fn resource(&self) -> &Resource {
+        &self.on
+    }
+
     /// Whether it is for changing something.
     pub(super) fn writes(&self) -> bool {
-        self.on != Resource::Catalog && self.verbs.iter().any(|verb| *verb != Verb::Pull)
+        self.on != Resource::Catalog && self.verbs.iter().any(|verb| *verb != Word::Pull)
     }
 
     /// Whether it allows `action` on this resource.
-    pub(crate) fn covers(&self, on: &Resource, action: Action) -> bool {
+    pub(crate) fn covers(&self, on: &Resource, action: Verb) -> bool {
         self.on == *on && self.verbs.iter().any(|verb| verb.opens(action))
     }
 
     /// The part of this scope that the caller `may` use. None if nothing is left.
-    pub(crate) fn granted(&self, may: impl Fn(Action) -> bool) -> Option<Scope> {
+    pub(crate) fn granted(&self, may: impl Fn(Verb) -> bool) -> Option<Scope> {
         if self.on == Resource::Catalog {
-            return may(Action::Pull).then(|| self.clone());
+            return may(Verb::Pull).then(|| self.clone());
         }
-        let each = [(Verb::Pull, Action::Pull), (Verb::Push, Action::Push), (Verb::Delete, Action::Delete)];
-        let asked = |verb| self.verbs.contains(&verb) || self.verbs.contains(&Verb::Any);
+        let each = [(Word::Pull, Verb::Pull), (Word::Push, Verb::Create), (Word::Delete, Verb::Delete)];
+        let asked = |verb| self.verbs.contains(&verb) || self.verbs.contains(&Word::Any);
         let verbs = each.into_iter().filter(|(verb, action)| asked(*verb) && may(*action));
-        let verbs: Vec<Verb> = verbs.map(|(verb, _)| verb).collect();
+        let verbs: Vec<Word> = verbs.map(|(verb, _)| verb).collect();
         (!verbs.is_empty()).then(|| Scope { on: self.on.clone(), verbs })
     }
 }
@@ -106,8 +110,8 @@ impl FromStr for Scope {
             ("repository", name) => Resource::Repo(normalized(name).parse().map_err(|_| UnknownScope)?),
             _ => return Err(UnknownScope),
         };
-        let known = VERBS.into_iter().filter(|(word, _)| verbs.split(',').any(|verb| verb == *word));
-        let verbs: Vec<Verb> = known.map(|(_, verb)| verb).collect();
+        let known = WORDS.into_iter().filter(|(word, _)| verbs.split(',').any(|verb| verb == *word));
+        let verbs: Vec<Word> = known.map(|(_, verb)| verb).collect();
         if verbs.is_empty() { Err(UnknownScope) } else { Ok(Scope { on, verbs }) }
     }
 }
@@ -118,7 +122,7 @@ impl fmt::Display for Scope {
             Resource::Catalog => f.write_str("registry:catalog:")?,
             Resource::Repo(repo) => write!(f, "repository:{repo}:")?,
         }
-        let words = VERBS.into_iter().filter(|(_, verb)| self.verbs.contains(verb));
+        let words = WORDS.into_iter().filter(|(_, verb)| self.verbs.contains(verb));
         f.write_str(&words.map(|(word, _)| word).collect::<Vec<_>>().join(","))
     }
 }
@@ -151,15 +155,15 @@ mod tests {
 
     #[test]
     fn a_scope_opens_what_it_names_and_no_more() {
-        use Action::{Administer, Delete, Pull, Push};
+        use Verb::{Create, Delete, Pull, Push};
         let opened = |text: &str, on: &Resource| {
-            [Pull, Push, Delete, Administer].map(|action| scope(text).covers(on, action))
+            [Pull, Push, Delete, Create].map(|action| scope(text).covers(on, action))
         };
         let repo = Resource::Repo("a/b".parse().unwrap());
         assert_eq!(opened("repository:a/b:pull", &repo), [true, false, false, false]);
-        assert_eq!(opened("repository:a/b:push", &repo), [true, true, false, false]);
+        assert_eq!(opened("repository:a/b:push", &repo), [true, true, false, true]);
         assert_eq!(opened("repository:a/b:delete", &repo), [true, false, true, false]);
-        assert_eq!(opened("repository:a/b:*", &repo), [true, true, true, false]);
+        assert_eq!(opened("repository:a/b:*", &repo), [true; 4]);
         for other in ["repository:a:*", "repository:a/b/c:*", "registry:catalog:*"] {
             assert_eq!(opened(other, &repo), [false; 4], "{other}");
         }
@@ -171,10 +175,10 @@ mod tests {
 
     #[test]
     fn what_is_granted_is_what_was_asked_for_and_may_be() {
-        let granted = |text: &str, may: &[Action]| {
+        let granted = |text: &str, may: &[Verb]| {
             scope(text).granted(|action| may.contains(&action)).map(|scope| scope.to_string())
         };
-        let both = [Action::Pull, Action::Push];
+        let both = [Verb::Pull, Verb::Create];
         assert_eq!(granted("repository:a:pull,push", &both[..1]).unwrap(), "repository:a:pull");
         assert_eq!(granted("repository:a:*", &both).unwrap(), "repository:a:pull,push");
         assert_eq!(granted("repository:a:delete", &both), None);

@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
-use super::origin::Network;
+use trow_raft::Metadata;
+
+use super::client::Network;
 use super::users::Users;
+use crate::access::{AnonymousLimits, CurrentRules};
 
 /// The settings in `[auth]`, and those in `[server]` that say how clients reach this node.
 #[derive(Clone, Debug)]
@@ -16,12 +19,24 @@ pub struct AuthSettings {
     pub anonymous_push: bool,
     /// `auth.token_life`.
     pub token_life: Duration,
+    /// `auth.login_life`.
+    pub login_life: Duration,
+    /// `audit.addresses`: whether log entries may have the address of a client.
+    pub record_addresses: bool,
     /// `auth.realm`: the URL where clients get tokens, if it is not the one by which they reach this node.
     pub realm: Option<String>,
     /// `server.trusted_proxies`.
     pub trusted_proxies: Vec<Network>,
     /// Whether the listener speaks TLS (`server.tls`).
     pub tls: bool,
+}
+
+impl AuthSettings {
+    /// The rules that are in force on a node with these settings.
+    pub fn rules(&self, metadata: Metadata) -> CurrentRules {
+        let limits = AnonymousLimits { pull: self.anonymous_pull, push: self.anonymous_push };
+        CurrentRules::new(metadata, limits, self.users.is_some())
+    }
 }
 
 impl Default for AuthSettings {
@@ -31,6 +46,8 @@ impl Default for AuthSettings {
             anonymous_pull: true,
             anonymous_push: false,
             token_life: Duration::from_secs(3600),
+            login_life: Duration::from_secs(12 * 3600),
+            record_addresses: true,
             realm: None,
             trusted_proxies: Vec::new(),
             tls: false,

@@ -1,9 +1,9 @@
 //! `/v2/token`: gives clients a token, which they then send instead of a password.
 //!
-//! Without credentials a client gets a token for anonymous access; with wrong ones it gets none. There are no refresh
-//! tokens: Docker would store such a token in place of the password, and a kubelet needs the password.
+//! Without credentials a client gets a token for anonymous access; with wrong ones it gets none. Only the token of another
+//! issuer gets a refresh token: Docker stores that in place of the password, and a kubelet needs the password.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use axum::Json;
 use axum::response::{IntoResponse, Response};
@@ -12,13 +12,22 @@ use http::request::Parts;
 use http::{HeaderValue, Method};
 use serde_json::json;
 
+use super::challenge::unauthorized;
+use super::client::Client;
 use super::credentials::Credentials;
-use super::scope::Scope;
-use super::token_issuer::TokenIssuer;
+use super::login::{Auth, Ends, Login};
+use super::robot;
+use super::scope::{Resource, Scope};
+use super::tokens::seconds;
+use crate::access::{Caller, Rights, Verb};
+use crate::audit::{RequestEvent, RequestKind};
 use crate::http::body::RequestBody;
 use crate::http::error::{Error, Problem};
+use crate::http::headers;
 use crate::http::memory_budget::MemoryBudget;
 use crate::http::query::Query;
+use crate::proxy::Repository;
+use crate::proxy::repository_resolver::{Namespace, RepositoryResolver};
 
 /// Largest form, in bytes. Clients that use GET send the same in the head of the request, which may be as large.
 const FORM_MAX: usize = 64 << 10;
@@ -35,7 +44,8 @@ pub(crate) fn form_memory() -> MemoryBudget {
 
 /// GET with credentials in the header, or POST of a form that contains them.
 pub(crate) async fn answer(
-    issuer: &TokenIssuer,
+    auth: &Auth,
+    resolver: &RepositoryResolver,
     memory: &MemoryBudget,
     head: &Parts,
     body: RequestBody,
@@ -56,18 +66,75 @@ pub(crate) async fn answer(
     let scopes =
         parameters.all("scope").flat_map(str::split_whitespace).filter_map(|scope| scope.parse().ok());
     let scopes: Vec<Scope> = scopes.collect();
-    let issued = issuer.issue(credentials, &scopes, head).await?;
-    let granted: Vec<String> = issued.scopes.iter().map(ToString::to_string).collect();
+    let (agreed, client) = (auth.agreed()?, auth.client(head));
+    let Login { caller, holder, ends } = auth.log_in(&agreed, credentials, &client).await?;
+    let rights = agreed.rules.rights(caller);
+    if parameters.all("scope").all(|scope| scope.trim().is_empty()) {
+        admit_login(auth, &rights, &client)?;
+    }
+    // The file of users changed at this moment, or the node does not belong to a cluster yet.
+    let not_yet = || Error::new(Problem::Unavailable, "tokens cannot be given yet; try again");
+    let (holder, signer) = holder.zip(agreed.signer).ok_or_else(not_yet)?;
+    let (settings, now) = (&auth.parts().settings, SystemTime::now());
+    let left = match ends {
+        Ends::Open => u64::MAX,
+        Ends::WithToken(end) | Ends::WithLogin(end) => end.saturating_sub(seconds(now)),
+    };
+    let life = settings.token_life.as_secs().min(left).max(1);
+    let token = signer.make(holder.clone(), &scopes, now, life);
+    let granted = scopes
+        .iter()
+        .filter_map(|scope| scope.granted(|verb| may(&rights, resolver, scope.resource(), verb)));
+    let granted: Vec<String> = granted.map(|scope| scope.to_string()).collect();
     // The time of issue is left out: a client with a wrong clock would take the token for expired.
-    let mut response = Json(json!({
-        "token": issued.token,
-        "access_token": issued.token,
-        "expires_in": issued.life,
-        "scope": granted.join(" "),
-    }))
-    .into_response();
+    let mut reply =
+        json!({ "token": token, "access_token": token, "expires_in": life, "scope": granted.join(" ") });
+    let wants_login =
+        parameters.get("offline_token") == Some("true") || parameters.get("access_type") == Some("offline");
+    // Not for a login, which could then be renewed for ever.
+    if wants_login && matches!(ends, Ends::WithToken(_)) && rights.has_name() {
+        let life = settings.login_life.as_secs().max(1);
+        reply["refresh_token"] = signer.make_login(holder, now, life).into();
+        reply["refresh_expires_in"] = life.into();
+    }
+    let mut response = Json(reply).into_response();
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    headers::warning(&mut response, robot::warning(rights.caller()));
     Ok(response)
+}
+
+/// Records a login: a request that only asks whether its credentials are right.
+///
+/// # Errors
+/// 401 for a valid token that no group or rule names.
+pub(super) fn admit_login(auth: &Auth, rights: &Rights, client: &Client) -> Result<(), Error> {
+    let (who, trail) = (rights.caller().name(), &auth.parts().trail);
+    if *rights.caller() == Caller::Anonymous {
+        return Ok(());
+    }
+    if rights.has_name() {
+        trail.record(&RequestEvent { who: Some(who), ..client.event(RequestKind::LoggedIn) });
+        return Ok(());
+    }
+    let why = format!("the token is valid, but no rule knows {who}: see `trow access explain --token`");
+    trail.record(&RequestEvent {
+        who: Some(who),
+        reason: Some(&why),
+        ..client.event(RequestKind::LoginFailed)
+    });
+    Err(unauthorized(why))
+}
+
+/// Whether the reply says that this part of a scope is granted. The token has all that was asked for: with `ns=` a name
+/// stands for another repository, and rights may change.
+fn may(rights: &Rights, resolver: &RepositoryResolver, resource: &Resource, verb: Verb) -> bool {
+    match resource {
+        Resource::Catalog => rights.has_name() || rights.may_below(verb, ""),
+        Resource::Repo(written) => match resolver.resolve(written, &Namespace::Own) {
+            Ok(Repository::Upstream(name)) => rights.may(verb, name.as_stored()),
+            _ => rights.may(verb, written),
+        },
+    }
 }
 
 /// Reads a form, or a query that was written like one: with `+` for a space.
@@ -88,8 +155,7 @@ fn credentials_in(form: &Query) -> Result<Credentials, Error> {
             let (user, password) = (text("username").to_owned(), text("password").into());
             Ok(Credentials::Basic { user, password })
         }
-        // We never gave a refresh token, so this one is wrong; clients then send the password.
-        "refresh_token" => Ok(Credentials::Unreadable),
+        "refresh_token" => Ok(Credentials::Bearer(text("refresh_token").to_owned())),
         _ => Err(Error::new(Problem::RequestInvalid, "grant_type must be password or refresh_token")),
     }
 }

@@ -5,7 +5,7 @@
 //! without a quorum. The clocks of nodes may differ by [`SKEW`].
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
@@ -22,13 +22,13 @@ pub type TokenKey = Arc<dyn Fn(ClusterId, u64) -> [u8; 32] + Send + Sync>;
 
 /// The feature level from which on every node knows tokens.
 const LEVEL: u32 = 4;
-/// There is no way yet to revoke all tokens.
-const REVOCATIONS: u64 = 0;
+/// What the token of a login begins with, so that it is told from a password and scanners can find it.
+pub(super) const LOGIN_PREFIX: &str = "trow_login_";
 /// How long a token is accepted after its end, since the clocks of nodes differ.
 const SKEW: Duration = Duration::from_secs(5 * 60);
 /// For this long after a token was issued, its issuer may have a newer users file than this node.
 const FRESH: Duration = Duration::from_secs(5 * 60);
-/// Most bytes for the scopes in a token: proxies refuse headers of more than 8 KiB.
+/// Most bytes for the holder and the scopes in a token: proxies refuse headers of more than 8 KiB.
 const SCOPES_MAX: usize = 4 << 10;
 
 /// Whom a token was made for. Its field names are in the tokens, which nodes of other versions read.
@@ -47,6 +47,19 @@ pub(super) enum Holder {
         #[serde(rename = "mark")]
         fingerprint: Fingerprint,
     },
+    /// A robot, without the prefix of its name, and the fingerprint of the secret that it showed.
+    Robot {
+        name: String,
+        #[serde(rename = "mark")]
+        fingerprint: Fingerprint,
+    },
+    /// The holder of another issuer's token, and the fingerprint of that issuer.
+    Issued {
+        name: String,
+        claims: Vec<(String, String)>,
+        #[serde(rename = "mark")]
+        fingerprint: Fingerprint,
+    },
 }
 
 /// The content of a token.
@@ -58,21 +71,27 @@ pub(super) struct Token {
     made: u64,
     /// Seconds.
     life: u64,
+    /// Whether it stands for a password, and so has no scopes that limit it.
+    #[serde(default, rename = "login", skip_serializing_if = "std::ops::Not::not")]
+    is_login: bool,
 }
 
-/// Makes and checks tokens.
+/// Has the key for tokens.
 pub(super) struct Tokens {
     metadata: Metadata,
     derive: TokenKey,
-    key: OnceLock<hmac::Key>,
+    /// With the number of log-outs that it was derived for.
+    signer: RwLock<Option<(u64, Signer)>>,
     all_nodes_know: AtomicBool,
-    life: Duration,
 }
 
+/// Makes and checks tokens with one key.
+#[derive(Clone)]
+pub(super) struct Signer(Arc<hmac::Key>);
+
 impl Tokens {
-    /// Tokens that are valid for `life`.
-    pub(super) fn new(metadata: Metadata, derive: TokenKey, life: Duration) -> Tokens {
-        Tokens { metadata, derive, key: OnceLock::new(), all_nodes_know: AtomicBool::new(false), life }
+    pub(super) fn new(metadata: Metadata, derive: TokenKey) -> Tokens {
+        Tokens { metadata, derive, signer: RwLock::default(), all_nodes_know: AtomicBool::new(false) }
     }
 
     /// Whether all nodes know tokens, as far as this one has heard.
@@ -85,49 +104,73 @@ impl Tokens {
         }
     }
 
-    /// How long a token is valid, in seconds.
-    pub(super) fn life(&self) -> u64 {
-        self.life.as_secs().max(1)
+    /// The key after so many `log_outs`. None if this node does not belong to a cluster yet.
+    pub(super) fn signer(&self, log_outs: u64) -> Option<Signer> {
+        let known = self.signer.read().unwrap_or_else(PoisonError::into_inner).clone();
+        if let Some((_, signer)) = known.filter(|(derived_for, _)| *derived_for == log_outs) {
+            return Some(signer);
+        }
+        let cluster = self.metadata.local().cluster().ok()??;
+        let signer = Signer(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, &(self.derive)(cluster, log_outs))));
+        *self.signer.write().unwrap_or_else(PoisonError::into_inner) = Some((log_outs, signer.clone()));
+        Some(signer)
     }
+}
 
+impl Signer {
     /// The fingerprint of the admin token. It is made with the cluster's key, so that the token cannot be guessed
     /// from it.
-    pub(super) fn fingerprint(&self, secret: &[u8]) -> Option<Fingerprint> {
-        Some(Fingerprint::of(hmac::sign(self.key()?, secret).as_ref()))
+    pub(super) fn fingerprint(&self, secret: &[u8]) -> Fingerprint {
+        Fingerprint::of(hmac::sign(&self.0, secret).as_ref())
     }
 
-    /// Makes a token. None if this node does not belong to a cluster yet.
-    pub(super) fn make(&self, holder: Holder, scopes: &[Scope], now: SystemTime) -> Option<String> {
-        let token = Token { holder, scopes: fitting(scopes), made: seconds(now), life: self.life() };
-        let mut bytes = serde_json::to_vec(&token).ok()?;
-        let tag = hmac::sign(self.key()?, &bytes);
-        bytes.extend_from_slice(tag.as_ref());
-        Some(BASE64_URL_SAFE_NO_PAD.encode(bytes))
+    /// Makes a token that is valid for `life` seconds.
+    pub(super) fn make(&self, holder: Holder, scopes: &[Scope], now: SystemTime, life: u64) -> String {
+        let room = SCOPES_MAX.saturating_sub(serde_json::to_vec(&holder).map_or(0, |text| text.len()));
+        self.sign(&Token { holder, scopes: fitting(scopes, room), made: seconds(now), life, is_login: false })
+    }
+
+    /// Makes a token that stands for a password for `life` seconds.
+    pub(super) fn make_login(&self, holder: Holder, now: SystemTime, life: u64) -> String {
+        let token = Token { holder, scopes: Vec::new(), made: seconds(now), life, is_login: true };
+        format!("{LOGIN_PREFIX}{}", self.sign(&token))
     }
 
     /// The content of a token, if a node of this cluster made it and it has not expired. If the request has a body
     /// (`streams`) the token is accepted for twice its life: a client that sends a stream cannot send it again.
     pub(super) fn read(&self, text: &str, streams: bool, now: SystemTime) -> Option<Token> {
-        let bytes = BASE64_URL_SAFE_NO_PAD.decode(text).ok()?;
-        let (content, tag) = bytes.split_last_chunk::<32>()?;
-        hmac::verify(self.key()?, content, tag).ok()?;
-        let token: Token = serde_json::from_slice(content).ok()?;
+        let token = self.verify(text).filter(|token| !token.is_login)?;
         let more = if streams { token.life.max(SKEW.as_secs()) } else { SKEW.as_secs() };
-        let end = token.made.saturating_add(token.life).saturating_add(more);
-        (seconds(now) < end).then_some(token)
+        (seconds(now) < token.end().saturating_add(more)).then_some(token)
     }
 
-    fn key(&self) -> Option<&hmac::Key> {
-        if let Some(key) = self.key.get() {
-            return Some(key);
-        }
-        let cluster = self.metadata.local().cluster().ok()??;
-        let derived = || hmac::Key::new(hmac::HMAC_SHA256, &(self.derive)(cluster, REVOCATIONS));
-        Some(self.key.get_or_init(derived))
+    /// The same for what [`Signer::make_login`] made.
+    pub(super) fn read_login(&self, text: &str, now: SystemTime) -> Option<Token> {
+        self.verify(text.strip_prefix(LOGIN_PREFIX)?)
+            .filter(|token| token.is_login && seconds(now) < token.end())
+    }
+
+    fn sign(&self, token: &Token) -> String {
+        let mut bytes = serde_json::to_vec(token).unwrap_or_default();
+        let tag = hmac::sign(&self.0, &bytes);
+        bytes.extend_from_slice(tag.as_ref());
+        BASE64_URL_SAFE_NO_PAD.encode(bytes)
+    }
+
+    fn verify(&self, text: &str) -> Option<Token> {
+        let bytes = BASE64_URL_SAFE_NO_PAD.decode(text).ok()?;
+        let (content, tag) = bytes.split_last_chunk::<32>()?;
+        hmac::verify(&self.0, content, tag).ok()?;
+        serde_json::from_slice(content).ok()
     }
 }
 
 impl Token {
+    /// Seconds since 1970.
+    pub(super) fn end(&self) -> u64 {
+        self.made.saturating_add(self.life)
+    }
+
     /// Whether the token is so new that its issuer may have a newer users file than this node.
     pub(super) fn is_fresh(&self, now: SystemTime) -> bool {
         seconds(now) < self.made.saturating_add(FRESH.as_secs())
@@ -137,7 +180,7 @@ impl Token {
 /// The scopes that fit into a token. Scopes for writing come first: a push writes to one repository, but may
 /// name many to mount from. Clients that accumulate scopes put the current one first or last, so scopes are
 /// taken from both ends.
-fn fitting(scopes: &[Scope]) -> Vec<Scope> {
+fn fitting(scopes: &[Scope], mut room: usize) -> Vec<Scope> {
     let (writes, reads): (Vec<&Scope>, Vec<&Scope>) = scopes.iter().partition(|scope| scope.writes());
     let from_both_ends = |all: Vec<&Scope>| -> Vec<Scope> {
         let (first, last) = all.split_at(all.len() / 2);
@@ -149,7 +192,6 @@ fn fitting(scopes: &[Scope]) -> Vec<Scope> {
         }
         pairs
     };
-    let mut room = SCOPES_MAX;
     let fits = |scope: &Scope| {
         let left = serde_json::to_vec(scope).ok().and_then(|text| room.checked_sub(text.len() + 1));
         room = left.unwrap_or(0);
@@ -158,7 +200,7 @@ fn fitting(scopes: &[Scope]) -> Vec<Scope> {
     from_both_ends(writes).into_iter().chain(from_both_ends(reads)).take_while(fits).collect()
 }
 
-fn seconds(time: SystemTime) -> u64 {
+pub(super) fn seconds(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 

@@ -5,7 +5,7 @@
 //! - Few checks run or wait at the same time, and fewer still for one client address, so that somebody who guesses
 //!   passwords delays others only a little.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -108,6 +108,11 @@ impl Users {
         let decided = tokio::time::timeout(self.0.limits.wait, verdict.wait_for(Option::is_some)).await;
         // The task of the check ended without a result, since the process is stopping.
         decided.map_err(|_| Busy)?.ok().and_then(|verdict| *verdict).ok_or(Busy)
+    }
+
+    /// The names of the users.
+    pub(super) fn names(&self) -> BTreeSet<String> {
+        self.0.lock().file.names().cloned().collect()
     }
 
     /// The fingerprint of the user's line. It must be taken before the password is checked, so that it is never that

@@ -11,6 +11,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
+pub(crate) use trow_raft::request::within;
+
 /// The longest pattern there is.
 const LENGTH_MAX: usize = 512;
 
@@ -73,20 +75,6 @@ impl Pattern {
         }
         rest[0]
     }
-}
-
-/// Whether `pattern`, in which `*` is a wildcard, matches all of `text`.
-pub(crate) fn within(pattern: &str, text: &str) -> bool {
-    let mut parts = pattern.split('*');
-    let Some(mut rest) = parts.next().and_then(|first| text.strip_prefix(first)) else { return false };
-    let parts: Vec<&str> = parts.collect();
-    let Some((last, middle)) = parts.split_last() else { return rest.is_empty() };
-    // Take the earliest match of each part, which leaves the most text for the others.
-    for part in middle {
-        let Some(at) = rest.find(part) else { return false };
-        rest = &rest[at + part.len()..];
-    }
-    rest.ends_with(last)
 }
 
 #[cfg(test)]

@@ -67,9 +67,9 @@ impl Endpoints {
         let (metadata, reader, request, method) = (&self.metadata, &self.reader, &head.headers, &head.method);
         let is_head = method == Method::HEAD;
         let reads = is_head || method == Method::GET;
-        let actor = sender.caller.name();
+        let actor = sender.name.as_str();
         match route {
-            Route::Catalog if reads => tags::catalog(reader, query).await,
+            Route::Catalog if reads => tags::catalog(reader, &sender.rights, query).await,
             Route::Tags(repo) if reads => tags::list(reader, &repo, query).await,
             Route::Referrers(repo, subject) if reads => referrers::list(reader, &repo, &subject, query).await,
             Route::Manifest(repo, reference) if reads => {
@@ -78,12 +78,13 @@ impl Endpoints {
             }
             Route::Manifest(repo, reference) if method == Method::PUT => {
                 let (sparse, memory) = (self.sparse, &self.manifest_memory);
-                let push = ManifestPush { reader, metadata, sparse, memory, repo: &repo, actor };
+                let push =
+                    ManifestPush { reader, metadata, sparse, memory, repo: &repo, rights: &sender.rights };
                 push.put(&reference, query, request, body).await
             }
             Route::Manifest(repo, reference) if method == Method::DELETE => {
                 self.check_deletes()?;
-                manifest::delete(metadata, actor, (repo, reference), request).await
+                manifest::delete(metadata, &sender.rights, (repo, reference), request).await
             }
             Route::Blob(repo, digest) if is_head => {
                 blob::head(reader, &self.link_grace, (&repo, &digest), request).await

@@ -16,10 +16,11 @@ use trow_raft::{Command, Metadata, RepoName, View};
 
 use cache::{ManifestCache, ManifestKey};
 
+use crate::access::Rights;
 use crate::http::error::{Error, Problem};
 use crate::http::{etag, headers};
 use crate::registry::metadata_reader::{Lookup, MetadataReader};
-use crate::registry::propose::propose_everywhere;
+use crate::registry::propose::{propose_keeping, spread};
 use crate::retention::pulls::Pulls;
 use crate::retention::running;
 use trow_raft::Reference;
@@ -64,7 +65,7 @@ fn unknown(repo: &RepoName, reference: &Reference, log_index: u64) -> Error {
 /// DELETE of a tag, or of a manifest and the tags that point to it.
 pub(crate) async fn delete(
     metadata: &Metadata,
-    actor: &str,
+    rights: &Rights,
     (repo, reference): (RepoName, Reference),
     request: &HeaderMap,
 ) -> Result<Response, Error> {
@@ -72,15 +73,18 @@ pub(crate) async fn delete(
     check_not_running(&metadata.local(), &repo, &reference)?;
     let named = json!({ "name": &repo, "reference": reference.to_string() });
     let command = match reference {
-        Reference::Tag(tag) => Command::DeleteTag { repo, tag, condition },
+        Reference::Tag(tag) => Command::DeleteTag { repo: repo.clone(), tag, condition },
         Reference::Digest(_) if condition.is_some() => return Err(condition::only_tags()),
-        Reference::Digest(digest) => Command::DeleteManifest { repo, digest },
+        Reference::Digest(digest) => Command::DeleteManifest { repo: repo.clone(), digest },
     };
-    let index =
-        propose_everywhere(metadata, actor, command).await.map_err(|error| match error.problem() {
-            Problem::ManifestUnknown => error.detail(named),
-            _ => error,
-        })?;
+    let (fixed, remedy) =
+        ((&repo, rights.undeletable_tags(&repo)), "it is immutable, and only an administrator may delete it");
+    let deleted = propose_keeping(metadata, rights.caller().name(), command, fixed, remedy).await;
+    let index = deleted.map_err(|error| match error.problem() {
+        Problem::ManifestUnknown => error.detail(named),
+        _ => error,
+    })?;
+    spread(metadata, index).await;
     let mut response = StatusCode::ACCEPTED.into_response();
     headers::log_id(&mut response, index);
     Ok(response)

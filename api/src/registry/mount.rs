@@ -10,7 +10,7 @@ use trow_raft::{Command, Digest, Metadata, RepoName, View};
 use super::blob::visible;
 use super::metadata_reader::MetadataReader;
 use super::propose::propose;
-use crate::auth::{Caller, Sender};
+use crate::auth::Sender;
 use crate::http::error::{Error, Problem};
 use crate::http::headers;
 use crate::http::query::Query;
@@ -55,11 +55,11 @@ impl Mount<'_> {
                 Some(Repository::Upstream(name)) => return Ok(self.mount_cached(&name, digest).await),
                 None => return Ok(None),
             },
-            // Whoever may push may pull from every repository, unless a token limits that, so any of them will do.
+            // Any repository that the sender may pull from will do.
             None => {
                 let look = |view: &View| {
                     let mut repos = view.repos_of(digest)?.into_iter();
-                    match repos.find(|name| self.sender.may_pull(name)) {
+                    match repos.find(|name| self.sender.may_pull(name, name)) {
                         Some(name) => Ok(visible(view, &name, digest)?.map(|_| name)),
                         None => Ok(None),
                     }
@@ -69,7 +69,7 @@ impl Mount<'_> {
         };
         let Some(from) = source.value else { return Ok(None) };
         let command = Command::MountBlob { from, to: self.repo.clone(), digest: *digest };
-        match propose(self.metadata, self.sender.caller.name(), command).await {
+        match propose(self.metadata, &self.sender.name, command).await {
             Ok(index) => Ok(Some(index)),
             // It was deleted in between.
             Err(error)
@@ -82,21 +82,24 @@ impl Mount<'_> {
     }
 
     /// The repository that the client names as the source. None if it cannot be one here, as when clients name one of
-    /// another registry that had this address before, or if the sender's token is not for it.
+    /// another registry that had this address before, or if the sender may not pull from it.
     fn source(&self, name: &str) -> Option<Repository> {
-        let name = normalized(name).parse::<RepoName>().ok().filter(|name| self.sender.may_pull(name))?;
-        self.sources.resolver.resolve(&name, &Namespace::Own).ok()
+        let written = normalized(name).parse::<RepoName>().ok()?;
+        self.sources.resolver.resolve(&written, &Namespace::Own).ok().filter(|source| match source {
+            Repository::Own(name) => self.sender.may_pull(&written, name),
+            Repository::Upstream(name) => self.sender.may_pull(&written, name.as_stored()),
+        })
     }
 
     /// Mounts a blob from the cache of an upstream. It is first made as durable as an upload: a write quorum
     /// confirms that it has stored the blob.
     async fn mount_cached(&self, name: &UpstreamName, digest: &Digest) -> Option<u64> {
-        if self.sender.caller == Caller::Anonymous && self.sources.upstreams.needs_user(name) {
+        if !self.sender.rights.has_name() && self.sources.upstreams.needs_user(name) {
             return None;
         }
         let (size, evidence) = self.sources.upstreams.hold(name, digest).await?;
         let command = Command::CommitBlob { repo: self.repo.clone(), digest: *digest, size, evidence };
-        match propose(self.metadata, self.sender.caller.name(), command).await {
+        match propose(self.metadata, &self.sender.name, command).await {
             Ok(index) => Some(index),
             Err(error) => {
                 tracing::debug!(%digest, ?error, "a cached blob was not mounted");

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use trow_raft::{Command, Metadata};
+use trow_raft::{Command, Metadata, Outcome, Refusal, RepoName, TagPatterns};
 
 use super::errors;
-use crate::http::error::Error;
+use crate::http::error::{Error, Problem};
 
 /// How long a delete waits until the other nodes have applied it.
 const EVERYWHERE_WAIT: Duration = Duration::from_secs(1);
@@ -22,6 +22,27 @@ pub(super) async fn propose_everywhere(
     command: Command,
 ) -> Result<u64, Error> {
     let index = propose(metadata, actor, command).await?;
-    metadata.wait_applied_everywhere(index, EVERYWHERE_WAIT).await;
+    spread(metadata, index).await;
     Ok(index)
+}
+
+/// As [`propose`], but it is refused if it would move or remove one of the `fixed` tags of `repo`. The client is then told
+/// the `remedy`.
+pub(super) async fn propose_keeping(
+    metadata: &Metadata,
+    actor: &str,
+    command: Command,
+    (repo, fixed): (&RepoName, TagPatterns),
+    remedy: &str,
+) -> Result<u64, Error> {
+    let applied = metadata.propose_keeping(actor, command, fixed).await?;
+    if let Outcome::Refused(Refusal::TagStays { tag, digest }) = &applied.outcome {
+        return Err(Error::new(Problem::Denied, format!("{repo}:{tag} stays at {digest}: {remedy}")));
+    }
+    errors::outcome(applied)
+}
+
+/// Returns when every member that can be reached has applied the entry `index`.
+pub(super) async fn spread(metadata: &Metadata, index: u64) {
+    metadata.wait_applied_everywhere(index, EVERYWHERE_WAIT).await;
 }

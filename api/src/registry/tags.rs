@@ -6,8 +6,9 @@ use axum::Json;
 use axum::response::{IntoResponse, Response};
 use http::HeaderValue;
 use serde_json::json;
-use trow_raft::{RepoName, Tag};
+use trow_raft::{RepoName, StateError, Tag, View};
 
+use crate::access::{Rights, Verb};
 use crate::http::error::{Error, Problem};
 use crate::http::headers;
 use crate::http::page::Page;
@@ -17,7 +18,7 @@ use crate::registry::metadata_reader::MetadataReader;
 /// GET of a repository's tags.
 pub(crate) async fn list(reader: &MetadataReader, repo: &RepoName, query: &Query) -> Result<Response, Error> {
     let page = Page::parse(query)?;
-    let look = |view: &trow_raft::View| {
+    let look = |view: &View| {
         if !view.repo_exists(repo)? {
             return Ok(None);
         }
@@ -41,10 +42,14 @@ pub(crate) async fn list(reader: &MetadataReader, repo: &RepoName, query: &Query
     Ok(response)
 }
 
-/// GET of the repositories.
-pub(crate) async fn catalog(reader: &MetadataReader, query: &Query) -> Result<Response, Error> {
+/// GET of the repositories that the caller may pull from.
+pub(crate) async fn catalog(
+    reader: &MetadataReader,
+    rights: &Rights,
+    query: &Query,
+) -> Result<Response, Error> {
     let page = Page::parse(query)?;
-    let found = reader.by_name(|view| view.repos(page.after, page.limit + 1).map(Some)).await?;
+    let found = reader.by_name(|view| pullable(view, rights, page.after, page.limit + 1).map(Some)).await?;
     let mut repos: Vec<RepoName> = found.value.unwrap_or_default();
     let more = page.cut(&mut repos);
     let mut response = Json(json!({ "repositories": repos })).into_response();
@@ -55,4 +60,23 @@ pub(crate) async fn catalog(reader: &MetadataReader, query: &Query) -> Result<Re
     headers::log_id(&mut response, found.log_index);
     headers::warning(&mut response, found.warning);
     Ok(response)
+}
+
+/// At most `limit` repositories after `after`. Only the ranges that the caller's patterns begin with are read.
+fn pullable(
+    view: &View,
+    rights: &Rights,
+    after: Option<&str>,
+    limit: usize,
+) -> Result<Vec<RepoName>, StateError> {
+    let mut found = Vec::new();
+    for prefix in rights.pull_prefixes() {
+        let mut last = after.map(str::to_owned);
+        while found.len() < limit {
+            let Some(repo) = view.next_repo(&prefix, last.as_deref())? else { break };
+            last = Some(repo.to_string());
+            found.extend(Some(repo).filter(|repo| rights.may(Verb::Pull, repo)));
+        }
+    }
+    Ok(found)
 }

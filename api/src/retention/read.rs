@@ -31,7 +31,7 @@ pub(super) fn rules(root: &Node) -> Result<Rules, Vec<Invalid>> {
 
 fn delete_rule(r: &mut Reader, place: Place<'_>) -> Option<DeleteRule> {
     let fields = r.fields(&place, &["repos", "tags", "untagged", "buildCache", "unless", "notice"])?;
-    require(r, &fields, "repos", "name repositories, or all with [\"**\"]");
+    r.require(&fields, "repos", "name repositories, or all with [\"**\"]");
     let (repos, mut tags) = (repos(r, &fields), tags(r, &fields));
     let mut untagged = r.flag(fields.get("untagged"));
     let build_cache = r.flag(fields.get("buildCache")).unwrap_or_default();
@@ -86,15 +86,9 @@ fn keep_rule(r: &mut Reader, place: Place<'_>) -> Option<KeepRule> {
 
 fn limit(r: &mut Reader, place: Place<'_>) -> Option<Limit> {
     let fields = r.fields(&place, &["repos", "size"])?;
-    require(r, &fields, "repos", "name the repositories that share the limit");
-    require(r, &fields, "size", "write a size such as 50GiB");
+    r.require(&fields, "repos", "name the repositories that share the limit");
+    r.require(&fields, "size", "write a size such as 50GiB");
     repos(r, &fields).zip(size(r, &fields)).map(|(repos, size)| Limit { repos, size })
-}
-
-fn require(r: &mut Reader, fields: &Fields<'_>, key: &str, remedy: &str) {
-    if !fields.stated.iter().any(|field| field.key == key) {
-        r.mistake(&fields.named(key), fields.at, format!("is missing: {remedy}"));
-    }
 }
 
 fn repos(r: &mut Reader, fields: &Fields<'_>) -> Option<Repos> {

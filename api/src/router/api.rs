@@ -8,7 +8,7 @@ use http::HeaderMap;
 use tracing::Span;
 use trow_raft::Metadata;
 
-use crate::auth::{AdminToken, AuthSettings, TokenKey};
+use crate::auth::{Auth, AuthSettings};
 use crate::http::metrics::HttpMetrics;
 use crate::proxy::{Prefixes, Upstreams};
 use crate::registry::manifest::cache::ManifestCache;
@@ -27,10 +27,8 @@ pub struct Api {
     pub is_loop: LoopCheck,
     /// The name of this node, for `Trow-Node`.
     pub node: String,
-    /// The admin token.
-    pub token: AdminToken,
-    /// Derives the key of clients' tokens, the same on every node.
-    pub token_key: TokenKey,
+    /// Tells who a caller is.
+    pub auth: Auth,
     /// Keeps manifests in memory.
     pub manifest_cache: ManifestCache,
     /// Counts requests.

@@ -8,12 +8,15 @@ use axum::Json;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use http::request::Parts;
-use http::{HeaderName, HeaderValue, Method};
+use http::{HeaderName, HeaderValue, Method, StatusCode};
 use serde_json::json;
+use trow_raft::{Reference, RepoName};
 
 use super::api::{Api, LoopCheck};
-use super::target::{ParsedRequest, Target, WrittenPath, required_action, required_scope};
-use crate::auth::{self, Access, Authenticator, Caller, Sender, token_endpoint};
+use super::target::{ParsedRequest, Target, WrittenPath, required_right, required_scope};
+use crate::access::Caller;
+use crate::audit::{RequestEvent, RequestKind};
+use crate::auth::{self, AccessRequest, Authenticator, Sender, token_endpoint};
 use crate::http::body::RequestBody;
 use crate::http::error::{Error, Problem};
 use crate::http::memory_budget::MemoryBudget;
@@ -83,11 +86,10 @@ pub(super) async fn serve(State(handler): State<Arc<Handler>>, request: Request)
 impl Handler {
     pub(super) fn new(api: Api) -> Self {
         let settings = api.settings;
-        let access = Access::new(api.token, &settings.auth);
         let resolver = RepositoryResolver::new(&settings.hostnames, &settings.prefixes);
         Handler {
             is_loop: api.is_loop,
-            authenticator: Authenticator::new(access, api.metadata.clone(), api.token_key, &settings.auth),
+            authenticator: Authenticator::new(api.auth),
             form_memory: token_endpoint::form_memory(),
             resolver: resolver.clone(),
             upstreams: api.upstreams.clone(),
@@ -115,18 +117,18 @@ impl Handler {
         head: Parts,
         body: RequestBody,
     ) -> Result<Response, Error> {
-        let issuer = &self.authenticator.issuer;
-        if !issuer.all_nodes_know_tokens() {
+        let auth = &self.authenticator.auth;
+        if !auth.all_nodes_know_tokens() {
             // Another node may have sent the client here after an upgrade that this node has not applied yet.
             self.endpoints.reader.confirm(LEVEL_WAIT, |_| Ok(Some(()))).await?;
         }
-        if !issuer.all_nodes_know_tokens() {
+        if !auth.all_nodes_know_tokens() {
             let no_such_path = Err(route::no_such_path(head.uri.path()));
             return self.answer(no_such_path, written, head, body).await;
         }
         match head.method {
             Method::GET | Method::HEAD | Method::POST => {
-                token_endpoint::answer(issuer, &self.form_memory, &head, body).await
+                token_endpoint::answer(auth, &self.resolver, &self.form_memory, &head, body).await
             }
             _ => Err(Error::method_not_allowed(Route::Token.methods(), &head.method)),
         }
@@ -150,30 +152,32 @@ impl Handler {
         }
         // The caller is let in before it learns anything about the content, even that its request is malformed, and
         // before the body is read.
-        let action = required_action(&parsed, &head.method, self.endpoints.delete);
+        let need = required_right(&parsed, &head.method, self.endpoints.delete);
         let scope = required_scope(&parsed, written, &head.method);
-        let access = self.authenticator.access_request(&head, action, scope);
+        let access = self.authenticator.access_request(&head, need, scope)?;
         let sender = self.authenticator.authorize(&access, &head, body.is_some()).await?;
         let request = parsed?;
-        let reads = head.method == Method::GET || head.method == Method::HEAD;
-        let (proof, handler) = (sender.proof, self.clone());
-        let work = async move { Ok(handler.dispatch(&sender, request, &head, body).await) };
+        if head.method == Method::GET || head.method == Method::HEAD {
+            return Ok(self.dispatch(&access, &sender, request, &head, body).await);
+        }
         // A change is completed even if the client goes away.
-        let mut response = match reads {
-            true => work.await,
-            false => task::to_the_end(work, |cause| Error::internal(&cause)).await,
-        }?;
-        self.authenticator.add_challenge(&access, proof, &mut response);
-        Ok(response)
+        let origin = self.authenticator.auth.origin(&access.client);
+        let work = async move { Ok(self.dispatch(&access, &sender, request, &head, body).await) };
+        task::to_the_end(origin.scope(work), |cause| Error::internal(&cause)).await
     }
 
     async fn dispatch(
         &self,
+        access: &AccessRequest,
         sender: &Sender,
         request: ParsedRequest,
         head: &Parts,
         body: RequestBody,
     ) -> Response {
+        let pulled = match &request.route {
+            Route::Manifest(_, reference) if head.method == Method::GET => Some(reference.clone()),
+            _ => None,
+        };
         let namespace = match (&request.target, request.upstream()) {
             (Target::Own(namespace), _) => namespace.clone(),
             (_, host) => host.map(ToString::to_string),
@@ -185,7 +189,7 @@ impl Handler {
             (_, Target::Own(_)) => {
                 self.endpoints.answer(sender, request.route, head, &request.query, body).await
             }
-            (_, Target::UpstreamRepository(name)) => self.pull(&sender.caller, name, &request, head).await,
+            (_, Target::UpstreamRepository(name)) => self.pull(sender, name, &request, head).await,
             (Route::Catalog, Target::UpstreamRegistry(_)) if reads => {
                 let why = "the repositories of other registries cannot be listed";
                 Err(Error::new(Problem::NoSuchPath, why))
@@ -194,25 +198,54 @@ impl Handler {
                 Err(Error::method_not_allowed(other.methods(), &head.method))
             }
         };
+        match (&answer, pulled) {
+            (Ok(response), Some(reference)) if response.status() == StatusCode::OK => {
+                self.record_pull(access, sender, &reference, response);
+            }
+            (Err(error), _) if error.problem() == Problem::Denied => {
+                self.authenticator.record_refusal(access, sender, error.message());
+            }
+            _ => {}
+        }
         let mut response = answer.unwrap_or_else(IntoResponse::into_response);
         if let Some(namespace) = namespace {
             headers::put(&mut response, headers::NAMESPACE, &namespace);
         }
+        self.authenticator.add_headers(access, sender, &mut response);
         response
+    }
+
+    fn record_pull(
+        &self,
+        access: &AccessRequest,
+        sender: &Sender,
+        reference: &Reference,
+        response: &Response,
+    ) {
+        let sent = || response.headers().get(headers::CONTENT_DIGEST)?.to_str().ok()?.parse().ok();
+        let (tag, digest) = match reference {
+            Reference::Tag(tag) => (Some(tag.as_str()), sent()),
+            Reference::Digest(digest) => (None, Some(*digest)),
+        };
+        let (who, repository) = (Some(sender.name.as_str()), access.need.repo().map(RepoName::as_str));
+        let event = RequestEvent { who, repository, tag, digest, ..access.client.event(RequestKind::Pulled) };
+        self.authenticator.auth.parts().trail.record(&event);
     }
 
     async fn pull(
         &self,
-        caller: &Caller,
+        sender: &Sender,
         name: &UpstreamName,
         request: &ParsedRequest,
         head: &Parts,
     ) -> Result<Response, Error> {
         let (upstreams, Endpoints { reader, metrics, .. }) = (&self.upstreams, &self.endpoints);
-        if *caller == Caller::Anonymous && upstreams.needs_user(name) {
-            return Err(auth::unauthorized(
-                "this comes from a registry that asks for a login: send a user's name and password",
-            ));
+        if !sender.rights.has_name() && upstreams.needs_user(name) {
+            let why = "this comes from a registry that asks for a login";
+            return Err(match sender.rights.caller() {
+                Caller::Anonymous => auth::unauthorized(format!("{why}: send a user's name and password")),
+                other => Error::new(Problem::Denied, format!("{why}, and no rule knows {}", other.name())),
+            });
         }
         let (path, query, headers) = (head.uri.path(), &request.query, &head.headers);
         let upstream_request = UpstreamRequest { upstreams, reader, metrics, name, path, query, headers };

@@ -3,7 +3,8 @@
 use http::Method;
 use trow_raft::RepoName;
 
-use crate::auth::{Action, RequiredScope, Resource};
+use crate::access::Verb;
+use crate::auth::{Need, RequiredScope, Resource};
 use crate::http::error::{Error, Problem};
 use crate::http::query::Query;
 use crate::http::route::Route;
@@ -61,27 +62,32 @@ impl ParsedRequest {
 }
 
 /// The right that a request needs. `deletes` is whether deletes are switched on.
-pub(super) fn required_action(
-    parsed: &Result<ParsedRequest, Error>,
-    method: &Method,
-    deletes: bool,
-) -> Action {
+pub(super) fn required_right(parsed: &Result<ParsedRequest, Error>, method: &Method, deletes: bool) -> Need {
     let reads = method == Method::GET || method == Method::HEAD;
     let request = match parsed {
         Ok(request) => request,
-        Err(error) if reads && error.problem() != Problem::UploadUnknown => return Action::Pull,
-        Err(_) => return Action::Push,
+        Err(error) if reads && error.problem() != Problem::UploadUnknown => {
+            return Need::Below(Verb::Pull, String::new());
+        }
+        Err(_) => return Need::Below(Verb::Create, String::new()),
     };
-    match &request.route {
+    let repo = match (&request.target, request.route.repo()) {
         // Upstream repositories are read only, and everybody who may read them is told so.
-        _ if request.upstream().is_some() => Action::Pull,
-        Route::Uploads(_) | Route::Upload(..) => Action::Push,
-        Route::Manifest(..) if method == Method::PUT => Action::Push,
+        (Target::UpstreamRepository(name), _) => return Need::Repo(Verb::Pull, name.as_stored().clone()),
+        (Target::UpstreamRegistry(host), _) => return Need::Below(Verb::Pull, host.stored_prefix()),
+        (Target::Own(_), None) => return Need::Below(Verb::Pull, String::new()),
+        (Target::Own(_), Some(repo)) => repo.clone(),
+    };
+    let verb = match &request.route {
+        Route::Uploads(_) | Route::Upload(..) => Verb::Create,
+        // Whether it moves a tag is known only when its entry is applied.
+        Route::Manifest(..) if method == Method::PUT => Verb::Create,
         // If deletes are switched off everybody who may read is told so.
-        Route::Manifest(..) | Route::Blob(..) if method == Method::DELETE && deletes => Action::Delete,
+        Route::Manifest(..) | Route::Blob(..) if method == Method::DELETE && deletes => Verb::Delete,
         // The remaining methods do nothing.
-        _ => Action::Pull,
-    }
+        _ => Verb::Pull,
+    };
+    Need::Repo(verb, repo)
 }
 
 /// The path of a request as the client wrote it.

@@ -2,6 +2,9 @@
 //!
 //! Everything unknown is a mistake. What the fields mean is up to the callers.
 
+use std::collections::HashMap;
+use std::str::FromStr;
+
 use super::{Field, Node, Position, Value};
 
 /// Most mistakes that are reported.
@@ -54,6 +57,11 @@ impl<'n> Fields<'n> {
         if self.within.is_empty() { key.to_owned() } else { format!("{}.{key}", self.within) }
     }
 
+    /// Whether the field is written, be it empty.
+    pub(crate) fn has(&self, key: &str) -> bool {
+        self.stated.iter().any(|field| field.key == key)
+    }
+
     /// The value of a field. None if it is missing or empty.
     pub(crate) fn get(&self, key: &str) -> Option<Place<'n>> {
         let field = self.stated.iter().find(|field| field.key == key)?;
@@ -88,19 +96,22 @@ impl Reader {
     pub(crate) fn fields<'n>(&mut self, place: &Place<'n>, known: &[&str]) -> Option<Fields<'n>> {
         let Value::Fields(all) = &place.node.value else {
             let kind = place.node.value.kind();
-            let why = format!("{kind} where fields are expected: {}", known.join(", "));
+            let which = if known.is_empty() { "NAME: VALUE".to_owned() } else { known.join(", ") };
+            let why = format!("{kind} where fields are expected: {which}");
             self.mistake(&place.field, place.node.at, why);
             return None;
         };
         let mut fields = Fields { within: place.field.clone(), at: place.node.at, stated: Vec::new() };
+        let mut lines: HashMap<&str, u64> = HashMap::new();
         for field in all {
             let name = fields.named(&field.key);
             if !known.is_empty() && !known.contains(&field.key.as_str()) {
                 let why = format!("there is no such field; there are {}", known.join(", "));
                 self.mistake(&name, field.at, why);
-            } else if let Some(first) = fields.stated.iter().find(|first| first.key == field.key) {
-                self.mistake(&name, field.at, format!("is there twice, first in line {}", first.at.line));
+            } else if let Some(first) = lines.get(field.key.as_str()) {
+                self.mistake(&name, field.at, format!("is there twice, first in line {first}"));
             } else {
+                lines.insert(&field.key, field.at.line);
                 fields.stated.push(field);
             }
         }
@@ -121,6 +132,18 @@ impl Reader {
             self.mistake(&fields.named(key), field.node.at, why);
         }
         (!empty).then(|| Place { field: fields.named(key), node: &field.node })
+    }
+
+    /// A mistake if the field is not written.
+    pub(crate) fn require(&mut self, fields: &Fields<'_>, key: &str, remedy: &str) {
+        if !fields.has(key) {
+            self.mistake(&fields.named(key), fields.at, format!("is missing: {remedy}"));
+        }
+    }
+
+    /// Text, read as a `T`.
+    pub(crate) fn parsed<T: FromStr<Err: ToString>>(&mut self, place: &Place<'_>) -> Option<T> {
+        self.text(place)?.parse().map_err(|why| self.mistake(&place.field, place.node.at, why)).ok()
     }
 
     /// The items of a list, each read by `read`.

@@ -10,6 +10,9 @@ use reqwest::{Client, Method, RequestBuilder, Response};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use trow_api::access::issuer::NoVerifier;
+use trow_api::audit::NoTrail;
+use trow_api::auth::{Auth, AuthParts};
 use trow_api::proxy::fake::FakeUpstreams;
 use trow_api::registry::storage::fake::FakeBlobs;
 use trow_api::{AdminToken, Api, HttpMetrics, ManifestCache, Settings};
@@ -97,8 +100,15 @@ impl Registry {
             upstreams: upstreams.clone(),
             is_loop: Arc::new(|headers| headers.contains_key(LOOP)),
             node: "n1".into(),
-            token: AdminToken::new(TOKEN),
-            token_key: Arc::new(|cluster, _| [cluster.0 as u8; 32]),
+            auth: Auth::new(AuthParts {
+                metadata: metadata.clone(),
+                rules: settings.auth.rules(metadata.clone()),
+                admin_token: AdminToken::new(TOKEN),
+                token_key: Arc::new(|cluster, log_outs| [(cluster.0 ^ log_outs) as u8; 32]),
+                verifier: Arc::new(NoVerifier),
+                trail: Arc::new(NoTrail),
+                settings: settings.auth.clone(),
+            }),
             manifest_cache: manifest_cache.clone(),
             metrics: HttpMetrics::register(&mut counters),
             settings,

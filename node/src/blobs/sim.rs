@@ -120,7 +120,16 @@ impl Sim {
     fn commit_as(&self, node: NodeId, command: Command) -> Option<Applied> {
         let mut log = self.log.lock().unwrap();
         let seq = self.seq.fetch_add(1, Ordering::Relaxed) + 1;
-        log.push(Envelope { node, boot: 1, seq, now: 0, actor: SYSTEM.into(), level: 1, command });
+        log.push(Envelope {
+            node,
+            boot: 1,
+            seq,
+            now: 0,
+            actor: SYSTEM.into(),
+            level: 1,
+            command,
+            request: Default::default(),
+        });
         let index = log.len();
         let mut applied = None;
         for node in self.nodes.iter().filter(|node| node.follows.load(Ordering::Relaxed)) {

@@ -36,7 +36,7 @@ pub struct Server {
     /// Any node of the cluster
     #[arg(long, value_name = "URL", env = "TROW_SERVER", default_value = "http://127.0.0.1:5000")]
     server: String,
-    /// The admin token [default: admin.token in ./data/cluster, ./trow-dev/cluster or /var/lib/trow/cluster]
+    /// A file with the admin token, with NAME:SECRET of a user or robot, or with the token of an issuer [default: admin.token in ./data/cluster, ./trow-dev/cluster or /var/lib/trow/cluster]
     #[arg(long, value_name = "FILE", env = "TROW_TOKEN_FILE")]
     token_file: Option<PathBuf>,
     /// Trust this CA, or exactly this certificate, for an https server, PEM [default: the system's CAs]
@@ -96,11 +96,24 @@ pub struct Client {
     token: Option<Token>,
 }
 
-/// The admin token and its file.
+/// What the token file has, and that file.
 #[derive(Debug)]
 struct Token {
     text: String,
     file: PathBuf,
+}
+
+impl Token {
+    fn name_and_secret(&self) -> Option<(&str, &str)> {
+        self.text.split_once(':')
+    }
+
+    fn sign(&self, request: RequestBuilder) -> RequestBuilder {
+        match self.name_and_secret() {
+            Some((name, secret)) => request.basic_auth(name, Some(secret)),
+            None => request.bearer_auth(&self.text),
+        }
+    }
 }
 
 impl Server {
@@ -142,7 +155,8 @@ impl Server {
     /// useful to know than that there is no token.
     fn token(&self) -> Result<Option<Token>, Failure> {
         let read = |file: PathBuf| {
-            let text = std::fs::read_to_string(&file).map(|text| text.trim().to_owned());
+            let text = std::fs::read_to_string(&file)
+                .map(|text| text.trim_start_matches('\u{feff}').trim().to_owned());
             text.map(|text| Token { text, file })
         };
         match &self.token_file {
@@ -175,6 +189,25 @@ impl Client {
         body: String,
     ) -> Result<T, ClientError> {
         self.answer(self.request(method, path).body(body)).await
+    }
+
+    /// Posts a form to `/v2/token`, without the credentials of the token file.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn ask_for_token<T: DeserializeOwned>(&self, form: &[(&str, &str)]) -> Result<T, ClientError> {
+        let url = format!("{}/v2/token", self.base.as_str().trim_end_matches('/'));
+        let form = url::form_urlencoded::Serializer::new(String::new()).extend_pairs(form).finish();
+        let request =
+            self.http.post(url).header("content-type", "application/x-www-form-urlencoded").body(form);
+        let reply = self.in_time(request.send()).await?;
+        let (status, body) = (reply.status(), self.in_time(reply.bytes()).await?);
+        match status {
+            StatusCode::OK => serde_json::from_slice(&body).map_err(not_understood),
+            // Here it does not mean that the admin token is missing.
+            StatusCode::UNAUTHORIZED => Err(self.refusal(StatusCode::FORBIDDEN, &body)),
+            _ => Err(self.refusal(status, &body)),
+        }
     }
 
     async fn answer<T: DeserializeOwned>(&self, request: RequestBuilder) -> Result<T, ClientError> {
@@ -258,7 +291,7 @@ impl Client {
         let url = format!("{}/-/trow/v1/{path}", self.base.as_str().trim_end_matches('/'));
         let request = self.http.request(method, &url);
         match &self.token {
-            Some(token) => request.bearer_auth(&token.text),
+            Some(token) => token.sign(request),
             None => request,
         }
     }
@@ -274,7 +307,13 @@ impl Client {
             return ClientError::Invalid(invalid);
         }
         match (status, answer.as_ref().and_then(messages)) {
-            (StatusCode::UNAUTHORIZED, _) => ClientError::Refused(match &self.token {
+            (StatusCode::UNAUTHORIZED, why) => ClientError::Refused(match &self.token {
+                // Neither is an admin token that Trow made.
+                Some(token) if token.text.contains([':', '.']) || token.text.starts_with("trow_") => format!(
+                    "the server refuses the login in {}: {}",
+                    token.file.display(),
+                    why.unwrap_or_else(|| status.to_string())
+                ),
                 Some(token) => format!(
                     "the server does not accept the admin token in {}: name the admin.token of its cluster \
                      directory with --token-file",

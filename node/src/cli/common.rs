@@ -26,6 +26,19 @@ impl Common {
         block_on(async { Ok(client.ask(method, path).await?) })
     }
 
+    /// Sends `question` as JSON to `path` of the admin API.
+    pub(super) fn send<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        question: &impl Serialize,
+    ) -> Result<T, Failure> {
+        let client = self.server.client()?;
+        let body = serde_json::to_string(question)
+            .map_err(|error| Failure::Failed(format!("write JSON: {error}")))?;
+        block_on(async { Ok(client.send(method, path, body).await?) })
+    }
+
     /// Prints a result as JSON, or as `text` makes it.
     pub(super) fn print<T: Serialize>(
         &self,

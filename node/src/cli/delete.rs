@@ -22,7 +22,7 @@ const POLL: Duration = Duration::from_millis(250);
 pub struct Delete {
     /// REPO for all of a repository, REPO:TAG or REPO@DIGEST
     image: Target,
-    /// Also if it runs in Kubernetes
+    /// Also if it runs in Kubernetes, or has an immutable tag
     #[arg(long)]
     force: bool,
     /// Only say what would go

@@ -1,4 +1,4 @@
-//! `get`, `set` and `diff` of a document that the cluster agrees on: the policy, or the rules of retention.
+//! `get`, `set` and `diff` of a document that the cluster agrees on: the policy, the rules of retention, or the access document.
 
 mod diff;
 pub(super) mod errors;
@@ -41,7 +41,9 @@ impl Document {
             (Output::Table, Some(document)) => {
                 let revision = current.revision.unwrap_or_default();
                 let end = if document.ends_with('\n') { "" } else { "\n" };
-                print(format!("{REVISION}{revision}{stale}\n{document}{end}").as_bytes())
+                let none =
+                    if current.revision.is_none() { format!(", {}", self.none) } else { String::new() };
+                print(format!("{REVISION}{revision}{none}{stale}\n{document}{end}").as_bytes())
             }
             (Output::Table, None) => print_line(&format!("# {}{stale}", self.none)),
         };
@@ -49,11 +51,24 @@ impl Document {
     }
 
     pub(super) fn set(&self, path: &Path, revision: Option<u64>, common: &Common) -> Result<(), Failure> {
+        self.set_with(path, revision, false, common)
+    }
+
+    /// As [`Document::set`]. With `force` the server sets what it would refuse to protect the caller.
+    pub(super) fn set_with(
+        &self,
+        path: &Path,
+        revision: Option<u64>,
+        force: bool,
+        common: &Common,
+    ) -> Result<(), Failure> {
         let text = file::read(path)?;
         let client = common.server.client()?;
-        let route = revision
-            .map_or_else(|| self.route.to_owned(), |revision| format!("{}?revision={revision}", self.route));
-        let set = block_on(async { Ok(client.send::<PolicySetDocument>(Method::PUT, &route, text).await) })?;
+        let query = revision.map(|revision| format!("revision={revision}")).into_iter();
+        let query: Vec<String> = query.chain(force.then(|| "force=true".to_owned())).collect();
+        let route = format!("{}?{}", self.route, query.join("&"));
+        let route = route.trim_end_matches('?');
+        let set = block_on(async { Ok(client.send::<PolicySetDocument>(Method::PUT, route, text).await) })?;
         let set = set.map_err(|error| match error {
             ClientError::Invalid(problems) => errors::refused(path, &problems, common.output),
             other => errors::other(other, common.output),

@@ -51,6 +51,9 @@ fn tokens(auth: &Auth, r: &mut Reader) {
     if auth.token_life.is_zero() {
         r.problem("auth.token_life", "must be more than 0s, or no token counts");
     }
+    if auth.login_life.is_zero() {
+        r.problem("auth.login_life", "must be more than 0s, or no login counts");
+    }
     if auth.realm.as_ref().is_some_and(|realm| !realm.path().ends_with("/v2/token")) {
         let why = "expected where clients reach /v2/token, such as https://registry.example.com/v2/token";
         r.problem("auth.realm", why);
@@ -117,7 +120,7 @@ fn listeners(config: &Config, r: &mut Reader) {
     if !listen.ip().is_loopback() && !users && !config.auth.anonymous_push {
         let why = format!(
             "server.listen is {listen}, beyond loopback, and there are no users: whoever reaches it could push. \
-             Name users in auth.htpasswd, set auth.anonymous_push = true if everybody may push, or listen on loopback"
+             Name users in auth.htpasswd (an empty file will do for robots and issuers), set auth.anonymous_push = true if everybody may push, or listen on loopback"
         );
         r.problem("auth.anonymous_push", why);
     }

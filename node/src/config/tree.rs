@@ -161,6 +161,8 @@ pub struct Auth {
     pub anonymous_push: bool,
     /// How long the token is valid that a client gets for its password.
     pub token_life: Duration,
+    /// How long a login with another issuer's token lasts.
+    pub login_life: Duration,
     /// Where clients get tokens, if not at the address that they use.
     pub realm: Option<Url>,
 }
@@ -242,6 +244,7 @@ impl Config {
             anonymous_pull: r.or("auth.anonymous_pull", true),
             anonymous_push: r.or("auth.anonymous_push", false),
             token_life: r.or("auth.token_life", HOUR),
+            login_life: r.or("auth.login_life", 12 * HOUR),
             realm: r.optional("auth.realm"),
         };
         let kubernetes = Kubernetes {

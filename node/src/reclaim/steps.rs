@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use trow_raft::command::SYSTEM;
-use trow_raft::{Command, Metadata, Outcome, ProposeError, Refusal, StateError, Unconfirmed, View};
+use trow_raft::{
+    Command, Metadata, Outcome, ProposeError, Refusal, StateError, TagPatterns, Unconfirmed, View,
+};
 
 use crate::blobs::store::blocking;
 
@@ -37,7 +39,7 @@ pub enum ReclaimError {
 pub struct Steps {
     /// What the cluster agrees on.
     pub metadata: Metadata,
-    actor: &'static str,
+    actor: String,
     /// Counted from the first step, since finding out what to do may take long.
     end: Option<OnceLock<Instant>>,
 }
@@ -45,12 +47,12 @@ pub struct Steps {
 impl Steps {
     /// For what a node does by itself, however long it takes.
     pub fn by_system(metadata: &Metadata) -> Steps {
-        Steps { metadata: metadata.clone(), actor: SYSTEM, end: None }
+        Steps { metadata: metadata.clone(), actor: SYSTEM.to_owned(), end: None }
     }
 
     /// For one request of `actor`.
-    pub fn of_request(metadata: &Metadata, actor: &'static str) -> Steps {
-        Steps { metadata: metadata.clone(), actor, end: Some(OnceLock::new()) }
+    pub fn of_request(metadata: &Metadata, actor: &str) -> Steps {
+        Steps { metadata: metadata.clone(), actor: actor.to_owned(), end: Some(OnceLock::new()) }
     }
 
     /// Whether the rest is left to the next request.
@@ -69,8 +71,13 @@ impl Steps {
 
     /// Commits a command, and rests. Returns its log index.
     pub async fn take(&self, command: Command) -> Result<u64, ReclaimError> {
+        self.take_keeping(command, TagPatterns::default()).await
+    }
+
+    /// As [`Steps::take`], but the command is refused if it would move or remove one of the `fixed` tags.
+    pub async fn take_keeping(&self, command: Command, fixed: TagPatterns) -> Result<u64, ReclaimError> {
         let began = Instant::now();
-        let applied = self.metadata.propose(self.actor, command).await?;
+        let applied = self.metadata.propose_keeping(&self.actor, command, fixed).await?;
         if let Outcome::Refused(refusal) = applied.outcome {
             return Err(refusal.into());
         }

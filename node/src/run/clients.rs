@@ -9,12 +9,11 @@ use tokio::net::TcpSocket;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use trow_api::proxy::Upstreams;
-use trow_api::{Access, AdminToken, Api};
+use trow_api::{Api, Auth};
 use trow_raft::Metadata;
 
 use super::cluster::Cluster;
 use super::content::Content;
-use super::disk::OnDisk;
 use super::health::ApiMetrics;
 use super::{kubernetes, ready, wiring};
 use crate::blobs::peers::PeerBlobs;
@@ -34,17 +33,15 @@ pub(super) const BACKLOG: u32 = 1024;
 /// All that clients and administrators can ask for.
 pub(super) fn router(
     settings: trow_api::Settings,
-    disk: &OnDisk,
+    auth: Auth,
     cluster: &Cluster,
     content: &Content,
     metrics: ApiMetrics,
     trust: Trust,
     kubernetes: Option<&Kubernetes>,
 ) -> Router {
-    let token = AdminToken::new(disk.cluster_dir.admin_token());
     let upstreams: Arc<dyn Upstreams> = Arc::new(content.cache.clone());
     let registries = content.registries.clone();
-    let cluster_dir = disk.cluster_dir.clone();
     let admin = Admin {
         metadata: cluster.metadata.clone(),
         blobs: content.blobs.clone(),
@@ -52,7 +49,7 @@ pub(super) fn router(
         blobs_in: wiring::blobs_in(&content.counts),
         holds: wiring::holds(&cluster.peers, cluster.metadata.clone(), content.store.clone()),
         scrub: scrub::peers::ask_members(content.scrub.clone(), PeerBlobs::over(&cluster.peers)),
-        access: Access::new(token.clone(), &settings.auth),
+        auth: auth.clone(),
         warmer: Warmer::new(Arc::clone(&upstreams)),
         trust,
         images: admin::images::Images::new(
@@ -75,8 +72,7 @@ pub(super) fn router(
         upstreams,
         is_loop: Arc::new(move |headers| registries.is_own_request(headers)),
         node: cluster.peers.me().name.clone(),
-        token,
-        token_key: Arc::new(move |cluster, voided| cluster_dir.token_key(cluster, voided)),
+        auth,
         manifest_cache: metrics.manifest_cache,
         metrics: metrics.requests,
         settings,

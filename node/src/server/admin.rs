@@ -1,8 +1,9 @@
 //! Administration over HTTP: the paths below `/-/trow/v1/` on the client listener.
 //!
-//! All of them need the admin token. Without it every path is 401, whether it exists or not, also for users. What is said about
-//! other nodes was asked at that moment, or is at most two seconds old.
+//! All of them need the admin token or a right to the cluster. Without any, every path is 401, whether it exists or not. What is
+//! said about other nodes was asked at that moment, or is at most two seconds old.
 
+mod access;
 pub mod backup;
 mod blob;
 mod cache;
@@ -15,6 +16,7 @@ pub mod members;
 mod metadata;
 pub mod policy;
 mod request;
+mod robots;
 pub mod status;
 pub mod survey;
 #[cfg(test)]
@@ -25,14 +27,17 @@ mod webhook;
 
 use std::sync::Arc;
 
+use axum::body::Body;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, Request, State};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router, routing::any};
-use http::Method;
-use trow_api::Access;
+use http::request::Parts;
+use http::{Method, header};
+use trow_api::Auth;
+use trow_api::access::{ClusterRight, Rights};
 use trow_api::admission::Explainer;
-use trow_api::auth::Action;
+use trow_api::auth::robot;
 use trow_raft::Metadata;
 
 use crate::blobs::ClusterBlobs;
@@ -72,8 +77,8 @@ pub struct Admin {
     pub holds: Holds,
     /// Asks the members to scrub, or how far they are.
     pub scrub: AskMembers,
-    /// Checks the admin token.
-    pub access: Access,
+    /// Tells who a caller is, and what it may do.
+    pub auth: Auth,
     /// The certificates that callers of the webhook must trust.
     pub trust: Trust,
     /// Deleting, undo, retention and reclaiming.
@@ -110,20 +115,43 @@ async fn serve(
     path: Result<Path<String>, PathRejection>,
     request: Request,
 ) -> Response {
-    let allowed = admin.access.require(Action::Administer, request.headers(), request.extensions());
-    if let Err(refused) = allowed.await {
-        return refused.into_response();
-    }
-    // A path that cannot be decoded does not exist. Only an administrator is told so.
+    let (head, body) = request.into_parts();
+    // A path that cannot be decoded does not exist. Only a caller who is let in is told so.
     let path = path.map_or_else(|_| "?".to_owned(), |Path(path)| path);
-    answer(admin, &path, request).await.unwrap_or_else(IntoResponse::into_response)
+    let (auth, client) = (admin.auth.clone(), admin.auth.client(&head));
+    let rights = match auth.require(required_right(&head.method, &path), &head, &client).await {
+        Ok(rights) => rights,
+        Err(refused) => return refused.into_response(),
+    };
+    let answer = auth.origin(&client).scope(answer(admin, &rights, &path, &head, body)).await;
+    let mut response = answer.unwrap_or_else(IntoResponse::into_response);
+    response.headers_mut().extend(robot::warning(rights.caller()).map(|warning| (header::WARNING, warning)));
+    response
 }
 
-async fn answer(admin: Admin, path: &str, request: Request) -> Result<Response, AdminError> {
+fn required_right(method: &Method, path: &str) -> ClusterRight {
+    match (method, path.split('/').collect::<Vec<_>>().as_slice()) {
+        (_, ["audit", ..]) => ClusterRight::Audit,
+        // The content of every repository, and what is kept of secrets.
+        (_, ["robots" | "backups" | "restore", ..] | ["blobs", _, _, ..]) => ClusterRight::Admin,
+        // The last three change nothing.
+        (&Method::GET, _) | (&Method::POST, ["access" | "policy", "explain"] | ["retention", "plan"]) => {
+            ClusterRight::View
+        }
+        _ => ClusterRight::Admin,
+    }
+}
+
+async fn answer(
+    admin: Admin,
+    rights: &Rights,
+    path: &str,
+    head: &Parts,
+    body: Body,
+) -> Result<Response, AdminError> {
     let Admin { metadata, blobs, survey, blobs_in, warmer, explainer, holds, trust, .. } = &admin;
     let segments: Vec<&str> = path.split('/').collect();
-    let (head, body) = request.into_parts();
-    let uri = &head.uri;
+    let (actor, uri) = (rights.caller().name(), &head.uri);
     match (&head.method, segments.as_slice()) {
         (&Method::GET, ["status"]) => {
             status::get(metadata, survey, blobs_in, &admin.stateful_set).await.map(json)
@@ -131,14 +159,24 @@ async fn answer(admin: Admin, path: &str, request: Request) -> Result<Response, 
         (&Method::GET, ["health"]) => {
             health::get(metadata, survey, uri.query().unwrap_or_default()).await.map(json)
         }
-        (method, ["gc" | "images" | "retention", ..]) => admin.images.answer(method, path, uri, body).await,
+        (method, ["gc" | "images" | "retention", ..]) => {
+            admin.images.answer(rights, method, path, uri, body).await
+        }
+        (method, ["access", rest @ ..]) => {
+            access::answer(&admin.auth, rights, (method, rest), uri, body).await
+        }
+        (method, ["robots", rest @ ..]) => robots::answer(&admin.auth, actor, (method, rest), body).await,
         (&Method::GET, ["blobs", digest]) => blob::locate(metadata, blobs, digest).await.map(json),
         (&Method::GET, ["blobs", digest, "bytes"]) => {
             backup::bytes(metadata, blobs, request::parsed(digest)?, request::query(uri)?).await
         }
-        (&Method::POST, ["backups"]) => backup::begin(metadata).await.map(json),
-        (&Method::PUT, ["backups", id]) => backup::renew(metadata, request::parsed(id)?).await.map(json),
-        (&Method::DELETE, ["backups", id]) => backup::end(metadata, request::parsed(id)?).await.map(json),
+        (&Method::POST, ["backups"]) => backup::begin(metadata, actor).await.map(json),
+        (&Method::PUT, ["backups", id]) => {
+            backup::renew(metadata, actor, request::parsed(id)?).await.map(json)
+        }
+        (&Method::DELETE, ["backups", id]) => {
+            backup::end(metadata, actor, request::parsed(id)?).await.map(json)
+        }
         (&Method::GET, ["backups", id, "metadata"]) => backup::rows(metadata, request::parsed(id)?).await,
         (&Method::GET, ["restore", id]) => Ok(json(admin.restore.look(request::parsed(id)?).await?)),
         (&Method::POST, ["restore", id]) => Ok(json(admin.restore.begin(request::parsed(id)?).await?)),
@@ -150,19 +188,21 @@ async fn answer(admin: Admin, path: &str, request: Request) -> Result<Response, 
         (&Method::DELETE, ["restore"]) => Ok(json(admin.restore.cancel().await?)),
         (&Method::POST, ["recovery"]) => Ok(json(admin.survivors.recover(request::json(body).await?).await?)),
         (&Method::GET, ["cache"]) => cache::list(metadata, holds, uri).await.map(json),
-        (&Method::DELETE, ["cache"]) => cache::purge(metadata, uri).await.map(json),
-        (&Method::PUT, ["cache", "pins"]) => cache::pin(metadata, uri).await,
-        (&Method::DELETE, ["cache", "pins"]) => cache::unpin(metadata, uri).await,
+        (&Method::DELETE, ["cache"]) => cache::purge(metadata, actor, uri).await.map(json),
+        (&Method::PUT, ["cache", "pins"]) => cache::pin(metadata, actor, uri).await,
+        (&Method::DELETE, ["cache", "pins"]) => cache::unpin(metadata, actor, uri).await,
         (&Method::POST, ["cache", "warm"]) => warm::warm(warmer, body).await,
-        (&Method::POST, ["members", node, "drain"]) => members::drain(metadata, node).await,
-        (&Method::DELETE, ["members", node]) => members::remove(metadata, survey, node).await,
+        (&Method::POST, ["members", node, "drain"]) => members::drain(metadata, actor, node).await,
+        (&Method::DELETE, ["members", node]) => members::remove(metadata, actor, survey, node).await,
         (&Method::GET, ["policy"]) => policy::get(metadata, explainer).await.map(json),
-        (&Method::PUT, ["policy"]) => policy::set(metadata, explainer, &admin.policy_origin, uri, body).await,
+        (&Method::PUT, ["policy"]) => {
+            policy::set(metadata, actor, explainer, &admin.policy_origin, uri, body).await
+        }
         (&Method::POST, ["policy", "explain"]) => policy::explain(metadata, explainer, body).await.map(json),
         (&Method::GET | &Method::POST, ["scrub"]) => Ok(json((admin.scrub)(head.method.clone()).await?)),
-        (&Method::POST, ["upgrade", "finish"]) => upgrade::finish(metadata).await.map(json),
+        (&Method::POST, ["upgrade", "finish"]) => upgrade::finish(metadata, actor).await.map(json),
         (&Method::GET, ["webhook", "ca"]) => webhook::ca(metadata, trust).await.map(json),
-        (&Method::POST, ["webhook", "ca"]) => webhook::replace_ca(metadata, trust).await.map(json),
+        (&Method::POST, ["webhook", "ca"]) => webhook::replace_ca(metadata, actor, trust).await.map(json),
         (
             _,
             ["status" | "health" | "cache" | "policy"]

@@ -11,10 +11,11 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue};
 use serde_json::json;
 use trow_raft::limits::MANIFEST_MAX;
-use trow_raft::{Command, Digest, Metadata, RepoName, StateError, Tag, View};
+use trow_raft::{Command, Digest, Metadata, RepoName, StateError, Tag, TagPatterns, View};
 
 use super::condition;
 use super::parse::{Parsed, parse, size_differs};
+use crate::access::Rights;
 use crate::http::body::RequestBody;
 use crate::http::error::{Error, Problem};
 use crate::http::headers;
@@ -24,7 +25,7 @@ use crate::http::text::excerpt;
 use crate::registry::blob::visible;
 use crate::registry::errors::missing;
 use crate::registry::metadata_reader::MetadataReader;
-use crate::registry::propose::propose;
+use crate::registry::propose::propose_keeping;
 use trow_raft::Reference;
 
 /// Most tags that one push may move. The distribution-spec asks for at least 10.
@@ -43,7 +44,7 @@ pub(crate) struct ManifestPush<'a> {
     pub(crate) sparse: bool,
     pub(crate) memory: &'a MemoryBudget,
     pub(crate) repo: &'a RepoName,
-    pub(crate) actor: &'a str,
+    pub(crate) rights: &'a Rights,
 }
 
 /// Whether what a manifest refers to is in the repository.
@@ -95,7 +96,13 @@ impl ManifestPush<'_> {
             condition,
             sparse: self.sparse,
         };
-        let index = propose(self.metadata, self.actor, command).await?;
+        // Only the patterns that bear on this push go into its entry.
+        let unmovable = self.rights.unmovable_tags(self.repo);
+        let fixed =
+            TagPatterns(tags.iter().filter(|tag| unmovable.contains(tag)).map(Tag::to_string).collect());
+        let actor = self.rights.caller().name();
+        let index =
+            propose_keeping(self.metadata, actor, command, (self.repo, fixed), "push another tag").await?;
         let mut response = headers::created(self.repo, "manifests", &digest, index);
         if let Some(subject) = subject {
             headers::put(&mut response, headers::SUBJECT, &subject.to_string());

@@ -77,8 +77,16 @@ fn filled(dir: &std::path::Path) -> (State, Vec<String>) {
                 sparse: true,
             };
             let (node, index) = (NodeId(1), number + 1);
-            let envelope =
-                Envelope { node, boot: 1, seq: index, now: 0, actor: String::new(), level: 1, command };
+            let envelope = Envelope {
+                node,
+                boot: 1,
+                seq: index,
+                now: 0,
+                actor: String::new(),
+                level: 1,
+                command,
+                request: Default::default(),
+            };
             ApplyEntry {
                 index,
                 log_id: Bytes::from_static(b"id"),

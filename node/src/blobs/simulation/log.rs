@@ -65,7 +65,16 @@ pub fn envelope(node: NodeId, boot: u64, seq: u64, mut command: Command) -> Enve
         Command::SettleBlobs { blobs } => blobs.iter_mut().for_each(|(_, evidence)| evidence.sort()),
         _ => {}
     }
-    Envelope { node, boot, seq, now: 0, actor: SYSTEM.into(), level: command.level(), command }
+    Envelope {
+        node,
+        boot,
+        seq,
+        now: 0,
+        actor: SYSTEM.into(),
+        level: command.level(),
+        command,
+        request: Default::default(),
+    }
 }
 
 /// Commits an administrator's command at once.

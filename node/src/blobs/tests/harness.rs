@@ -98,7 +98,16 @@ impl Ledger {
         let mut index = self.index.lock().unwrap();
         *index += 1;
         let (node, seq) = (NodeId(1), *index);
-        let envelope = Envelope { node, boot: 1, seq, now: 0, actor: "test".into(), level: 1, command };
+        let envelope = Envelope {
+            node,
+            boot: 1,
+            seq,
+            now: 0,
+            actor: "test".into(),
+            level: 1,
+            command,
+            request: Default::default(),
+        };
         let log_id = Bytes::copy_from_slice(&index.to_be_bytes());
         let entry = ApplyEntry { index: *index, log_id, envelope: Some(envelope), membership: None };
         self.state.apply(&[entry]).unwrap().remove(0)

@@ -84,7 +84,7 @@ impl Registry {
         let request = self.client.http.request(method, url).timeout(STREAM_MAX);
         match (&self.user_and_password, &self.client.token) {
             (Some((user, password)), _) => request.basic_auth(user, Some(password)),
-            (None, Some(token)) => request.bearer_auth(&token.text),
+            (None, Some(token)) => token.sign(request),
             (None, None) => request,
         }
     }
@@ -119,7 +119,7 @@ impl Registry {
         let why = answer.as_ref().and_then(messages).map(|why| format!(": {why}")).unwrap_or_default();
         let what = format!("the server answered {status} for {}{why}", reply.url().path());
         Err(match status.as_u16() {
-            401 | 403 => Failure::Failed(format!(
+            401 => Failure::Failed(format!(
                 "{what}; name this cluster's admin.token with --token-file, or a user with --user and --password-file"
             )),
             502..=504 => Failure::Unanswered(what),

@@ -19,7 +19,7 @@ use trow_raft::command::BACKUP_LEVEL;
 use trow_raft::{BackupId, ClusterId, Command, Digest, Metadata, Outcome, Refusal, backup};
 
 use super::error::AdminError;
-use super::metadata::{ACTOR, CONFIRM_FOR_CHANGE};
+use super::metadata::CONFIRM_FOR_CHANGE;
 use crate::blobs::ClusterBlobs;
 
 /// How often a stream of metadata looks at its hold while the client takes nothing.
@@ -43,32 +43,32 @@ pub(super) struct BytesQuery {
     from: u64,
 }
 
-pub(super) async fn begin(metadata: &Metadata) -> Result<BackupDocument, AdminError> {
+pub(super) async fn begin(metadata: &Metadata, actor: &str) -> Result<BackupDocument, AdminError> {
     let (id, view) = (BackupId(rand::random()), metadata.read(CONFIRM_FOR_CHANGE).await?);
     let earlier = view.replaced()?.into_iter().map(|(cluster, _)| cluster);
     let restored = view.restored()?.map(|(cluster, _)| cluster);
     let clusters = view.cluster()?.into_iter().chain(earlier).chain(restored).collect();
     drop(view);
-    change_hold(metadata, Command::HoldForBackup { backup: id, renew: false }).await?;
+    change_hold(metadata, actor, Command::HoldForBackup { backup: id, renew: false }).await?;
     tracing::info!(backup = %id, "a backup begins");
     Ok(BackupDocument { id, clusters })
 }
 
-pub(super) async fn renew(metadata: &Metadata, backup: BackupId) -> Result<(), AdminError> {
-    change_hold(metadata, Command::HoldForBackup { backup, renew: true }).await
+pub(super) async fn renew(metadata: &Metadata, actor: &str, backup: BackupId) -> Result<(), AdminError> {
+    change_hold(metadata, actor, Command::HoldForBackup { backup, renew: true }).await
 }
 
-pub(super) async fn end(metadata: &Metadata, backup: BackupId) -> Result<(), AdminError> {
-    change_hold(metadata, Command::EndBackup { backup }).await?;
+pub(super) async fn end(metadata: &Metadata, actor: &str, backup: BackupId) -> Result<(), AdminError> {
+    change_hold(metadata, actor, Command::EndBackup { backup }).await?;
     tracing::info!(%backup, "a backup has ended");
     Ok(())
 }
 
-async fn change_hold(metadata: &Metadata, command: Command) -> Result<(), AdminError> {
+async fn change_hold(metadata: &Metadata, actor: &str, command: Command) -> Result<(), AdminError> {
     if metadata.check_level(BACKUP_LEVEL).is_err() {
         return Ok(());
     }
-    match metadata.propose(ACTOR, command).await?.outcome {
+    match metadata.propose(actor, command).await?.outcome {
         Outcome::Done => Ok(()),
         Outcome::Refused(Refusal::NotFound) => Err(hold_is_gone()),
         Outcome::Refused(refusal) => Err(AdminError::Conflict(format!("no backup can begin: {refusal}"))),

@@ -28,26 +28,31 @@ struct PinQuery {
 }
 
 /// Pins an image, whether it is cached already or not.
-pub(super) async fn pin(metadata: &Metadata, uri: &Uri) -> Result<Response, AdminError> {
+pub(super) async fn pin(metadata: &Metadata, actor: &str, uri: &Uri) -> Result<Response, AdminError> {
     let image = image(&query::<PinQuery>(uri)?.image)?;
-    set_pin(metadata, &image, true).await
+    set_pin(metadata, actor, &image, true).await
 }
 
 /// Removes a pin.
-pub(super) async fn unpin(metadata: &Metadata, uri: &Uri) -> Result<Response, AdminError> {
+pub(super) async fn unpin(metadata: &Metadata, actor: &str, uri: &Uri) -> Result<Response, AdminError> {
     let image = image(&query::<PinQuery>(uri)?.image)?;
     let view = metadata.read(CONFIRM_FOR_CHANGE).await?;
     if !view.is_pinned(image.name.as_stored(), &image.reference)? {
         return Err(AdminError::NotFound(format!("{image} is not pinned: `trow cache list` names the pins")));
     }
     drop(view);
-    set_pin(metadata, &image, false).await
+    set_pin(metadata, actor, &image, false).await
 }
 
-async fn set_pin(metadata: &Metadata, image: &Image, pinned: bool) -> Result<Response, AdminError> {
+async fn set_pin(
+    metadata: &Metadata,
+    actor: &str,
+    image: &Image,
+    pinned: bool,
+) -> Result<Response, AdminError> {
     let pin = vec![(image.name.as_stored().clone(), image.reference.clone())];
     let (add, remove) = if pinned { (pin, Vec::new()) } else { (Vec::new(), pin) };
-    let applied = change(metadata, Command::SetPins { add, remove }).await?;
+    let applied = change(metadata, actor, Command::SetPins { add, remove }).await?;
     metadata.wait_applied_everywhere(applied.index, SPREAD).await;
     tracing::info!(%image, pinned, index = applied.index, "pins were changed");
     let document = PinDocument { image: image.to_string(), pinned, log_id: applied.index };

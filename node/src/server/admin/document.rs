@@ -3,6 +3,7 @@
 //! Addresses are `host:port`. Nodes are given by name, or null if the name is not known. Ids have 16 hex digits. Fields are only
 //! ever added, since the two sides may be of different versions.
 
+pub mod access;
 pub mod cache;
 pub mod images;
 pub mod policy;

@@ -28,6 +28,9 @@ pub enum AdminError {
     /// The request is wrong.
     #[error("{0}")]
     BadRequest(String),
+    /// The caller may not.
+    #[error("{0}")]
+    Denied(String),
     /// It names something that does not exist.
     #[error("{0}")]
     NotFound(String),
@@ -106,6 +109,7 @@ impl IntoResponse for AdminError {
             AdminError::NoSuchPath | AdminError::NotFound(_) => (StatusCode::NOT_FOUND, "NOT_FOUND"),
             AdminError::Method => (StatusCode::METHOD_NOT_ALLOWED, "UNSUPPORTED"),
             AdminError::BadRequest(_) => (StatusCode::BAD_REQUEST, "INVALID"),
+            AdminError::Denied(_) => (StatusCode::FORBIDDEN, "DENIED"),
             AdminError::Conflict(_) => (StatusCode::CONFLICT, "CONFLICT"),
             AdminError::TooLarge(_) => (StatusCode::PAYLOAD_TOO_LARGE, "SIZE_INVALID"),
             AdminError::Policy(invalid) => return invalid_policy(invalid),

@@ -11,13 +11,14 @@ mod undelete;
 use axum::body::Body;
 use axum::response::Response;
 use http::{Method, Uri};
+use trow_api::access::Rights;
 use trow_api::retention::recount::Recount;
 use trow_raft::Metadata;
 use trow_raft::command::RECLAIM_LEVEL;
 
 use super::error::AdminError;
 use super::json;
-use super::metadata::{ACTOR, SPREAD};
+use super::metadata::SPREAD;
 use super::request::query;
 use crate::reclaim::steps::Steps;
 use crate::reclaim::untagged::{self, Untagged};
@@ -41,13 +42,15 @@ impl Images {
 
     pub(super) async fn answer(
         &self,
+        rights: &Rights,
         method: &Method,
         path: &str,
         uri: &Uri,
         body: Body,
     ) -> Result<Response, AdminError> {
         let (metadata, settings) = (&self.metadata, self.settings);
-        let steps = &Steps::of_request(metadata, ACTOR);
+        let (actor, rules) = (rights.caller().name(), rights.rules());
+        let steps = &Steps::of_request(metadata, actor);
         let changes = method != Method::GET && path != "retention/plan";
         if changes {
             metadata.check_level(RECLAIM_LEVEL)?;
@@ -61,15 +64,15 @@ impl Images {
                     "deleting is switched off: registry.delete = false".to_owned(),
                 ));
             }
-            ("DELETE", "images") => json(delete::delete(steps, query(uri)?).await?),
-            ("POST", "images/purge") => json(purge::purge(steps, query(uri)?).await?),
+            ("DELETE", "images") => json(delete::delete(steps, rules, query(uri)?).await?),
+            ("POST", "images/purge") => json(purge::purge(steps, rules, query(uri)?).await?),
             ("GET", "images/purge") => json(steps.read(purge::holders).await?),
             ("POST", "images/undelete") => json(undelete::undelete(steps, query(uri)?).await?),
             ("GET", "images/history") => json(history::history(steps, query(uri)?).await?),
-            ("POST", "images/restore") => json(history::restore(steps, query(uri)?).await?),
+            ("POST", "images/restore") => json(history::restore(steps, rules, query(uri)?).await?),
             ("GET", "images/users") => json(retention::users(steps, settings, query(uri)?).await?),
             ("GET", "retention") => json(retention::get(metadata).await?),
-            ("PUT", "retention") => retention::set(metadata, settings, query(uri)?, body).await?,
+            ("PUT", "retention") => retention::set(metadata, actor, settings, query(uri)?, body).await?,
             ("GET", "retention/plan") => json(retention::plan(steps, settings, query(uri)?, None).await?),
             ("POST", "retention/plan") => {
                 json(retention::plan(steps, settings, query(uri)?, Some(body)).await?)

@@ -8,20 +8,25 @@ use super::metadata::{CONFIRM_FOR_CHANGE, SPREAD, change, changed};
 use super::survey::{ASK, MAY_BE_GONE, Question, Survey};
 
 /// Lets a member leave: first it loses its partitions, then its membership.
-pub(super) async fn drain(metadata: &Metadata, node: &str) -> Result<Response, AdminError> {
+pub(super) async fn drain(metadata: &Metadata, actor: &str, node: &str) -> Result<Response, AdminError> {
     let member = find(metadata, node).await?;
     if let Some(why) = nobody_takes_over(&member, &metadata.local().members()?) {
         return Err(AdminError::Conflict(why));
     }
     let command = Command::SetMemberState { node: member.id, state: MemberState::Draining };
-    change_member(metadata, &member, command).await
+    change_member(metadata, actor, &member, command).await
 }
 
 /// Removes a member at once and for good.
-pub(super) async fn remove(metadata: &Metadata, survey: &Survey, node: &str) -> Result<Response, AdminError> {
+pub(super) async fn remove(
+    metadata: &Metadata,
+    actor: &str,
+    survey: &Survey,
+    node: &str,
+) -> Result<Response, AdminError> {
     let member = find(metadata, node).await?;
     check_quorum_without(metadata, survey, &member).await?;
-    change_member(metadata, &member, Command::RemoveMember { node: member.id }).await
+    change_member(metadata, actor, &member, Command::RemoveMember { node: member.id }).await
 }
 
 /// Refuses to remove `member` if the remaining voters that answer would be no quorum.
@@ -68,10 +73,11 @@ async fn check_quorum_without(
 
 async fn change_member(
     metadata: &Metadata,
+    actor: &str,
     member: &Member,
     command: Command,
 ) -> Result<Response, AdminError> {
-    let applied = change(metadata, command).await?;
+    let applied = change(metadata, actor, command).await?;
     metadata.wait_applied_everywhere(applied.index, SPREAD).await;
     tracing::info!(member = %member.id, name = member.name, index = applied.index, "a member was changed");
     let body = serde_json::json!({ "node": member.name, "node_id": member.id, "log_id": applied.index });

@@ -15,8 +15,6 @@ pub(super) const CONFIRM: Duration = Duration::from_secs(2);
 pub(super) const CONFIRM_FOR_CHANGE: Duration = Duration::from_secs(5);
 /// How long a change waits until every reachable member knows it.
 pub(super) const SPREAD: Duration = Duration::from_secs(1);
-/// The name under which changes are logged. Whoever has the admin token is the administrator.
-pub(super) const ACTOR: &str = "admin";
 
 /// The metadata, and whether it is stale because no quorum confirmed it.
 pub(super) async fn read_or_stale(metadata: &Metadata) -> (View, bool) {
@@ -26,9 +24,13 @@ pub(super) async fn read_or_stale(metadata: &Metadata) -> (View, bool) {
     }
 }
 
-/// Commits a command.
-pub(super) async fn change(metadata: &Metadata, command: Command) -> Result<Applied, AdminError> {
-    accepted(metadata.propose(ACTOR, command).await?)
+/// Commits a command in the name of `actor`.
+pub(super) async fn change(
+    metadata: &Metadata,
+    actor: &str,
+    command: Command,
+) -> Result<Applied, AdminError> {
+    accepted(metadata.propose(actor, command).await?)
 }
 
 /// Turns a refusal by the state into an error.

@@ -19,7 +19,7 @@ use super::document::policy::{
     DecisionDocument, ExplainDocument, ExplainRequest, PolicyDocument, PolicySetDocument,
 };
 use super::error::{AdminError, NO_QUORUM};
-use super::metadata::{ACTOR, SPREAD, accepted, changed, read_or_stale};
+use super::metadata::{SPREAD, accepted, changed, read_or_stale};
 use super::request;
 
 /// The largest request for explanations, in bytes.
@@ -82,6 +82,7 @@ pub(super) async fn get(metadata: &Metadata, explainer: &Explainer) -> Result<Po
 /// Replaces the policy, if it still has the revision that the query names.
 pub(super) async fn set(
     metadata: &Metadata,
+    actor: &str,
     explainer: &Explainer,
     origin: &AskOrigin,
     uri: &Uri,
@@ -96,7 +97,7 @@ pub(super) async fn set(
         None => (text, false),
     };
     let policy = Policy::parse(&document).map_err(AdminError::Policy)?;
-    let (applied, mut warnings) = change(metadata, explainer, ACTOR, base, document, &policy).await?;
+    let (applied, mut warnings) = change(metadata, explainer, actor, base, document, &policy).await?;
     warnings.extend(doubt);
     let log_id = applied.index;
     Ok(changed(PolicySetDocument { revision: log_id, converted, warnings, log_id }, &applied))

@@ -31,7 +31,8 @@ pub(super) async fn text(body: Body, what: &str, limit: usize) -> Result<String,
 /// Reads a small body of JSON into `T`.
 pub(super) async fn json<T: DeserializeOwned>(body: Body) -> Result<T, AdminError> {
     let text = text(body, "the request", 64 << 10).await?;
-    serde_json::from_str(&text)
+    // No body asks for all defaults.
+    serde_json::from_str(if text.is_empty() { "{}" } else { &text })
         .map_err(|error| AdminError::BadRequest(format!("the request cannot be read: {error}")))
 }
 

@@ -13,7 +13,7 @@ use axum::body::Body;
 use http::{Request, StatusCode, header};
 use serde_json::Value;
 use tower::ServiceExt as _;
-use trow_api::{Access, AdminToken};
+use trow_api::{AdminToken, Auth};
 use trow_raft::{Command, Digest, Generation, Member, MemberState, Metadata, NodeId, Outcome, Planted};
 
 use super::policy::Origin;
@@ -132,7 +132,15 @@ impl Node {
                 Box::pin(async move { answers })
             }),
             warmer: Warmer::new(upstreams),
-            access: Access::new(AdminToken::new(TOKEN), &trow_api::AuthSettings::default()),
+            auth: Auth::new(trow_api::auth::AuthParts {
+                metadata: metadata.clone(),
+                rules: trow_api::AuthSettings::default().rules(metadata.clone()),
+                admin_token: AdminToken::new(TOKEN),
+                token_key: Arc::new(|_, _| [0; 32]),
+                verifier: Arc::new(trow_api::access::issuer::NoVerifier),
+                trail: Arc::new(trow_api::audit::NoTrail),
+                settings: trow_api::AuthSettings::default(),
+            }),
             trust: Trust::new((&metadata).into(), Arc::new(cluster), true, None),
         };
         Node { metadata, held, origin: asked, router: router(admin), _dir: dir }

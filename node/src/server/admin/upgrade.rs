@@ -6,13 +6,13 @@ use trow_raft::{LevelRise, Member, Metadata, Outcome, Refusal};
 
 use super::document::UpgradeDocument;
 use super::error::AdminError;
-use super::metadata::{ACTOR, CONFIRM_FOR_CHANGE};
+use super::metadata::CONFIRM_FOR_CHANGE;
 
 /// How long the leader may take to raise the level. It looks four times a second.
 const RISE: Duration = Duration::from_secs(10);
 
 /// Asks the leader to raise the level to the highest that every member supports, and waits until it has.
-pub(super) async fn finish(metadata: &Metadata) -> Result<UpgradeDocument, AdminError> {
+pub(super) async fn finish(metadata: &Metadata, actor: &str) -> Result<UpgradeDocument, AdminError> {
     loop {
         let view = metadata.read(CONFIRM_FOR_CHANGE).await?;
         let Some((level, command)) = LevelRise::finish(&view)? else {
@@ -23,7 +23,7 @@ pub(super) async fn finish(metadata: &Metadata) -> Result<UpgradeDocument, Admin
             };
         };
         drop(view);
-        match metadata.propose(ACTOR, command).await?.outcome {
+        match metadata.propose(actor, command).await?.outcome {
             Outcome::Done => return risen(metadata, level).await,
             // The leader was faster, and wrote something of its own.
             Outcome::Refused(Refusal::RevisionDiffers { .. }) => {}

@@ -6,7 +6,7 @@ use trow_raft::Metadata;
 
 use super::document::{WebhookCaDocument, WebhookCertificate};
 use super::error::AdminError;
-use super::metadata::{ACTOR, CONFIRM, SPREAD, read_or_stale};
+use super::metadata::{CONFIRM, SPREAD, read_or_stale};
 use crate::server::webhook_tls::{Bundle, Trust, TrustError, WebhookCaError};
 
 /// The bundle. Without a quorum it is the last one that this node knows.
@@ -16,8 +16,12 @@ pub(super) async fn ca(metadata: &Metadata, trust: &Trust) -> Result<WebhookCaDo
 }
 
 /// Replaces all authorities by a new one, and returns the new bundle.
-pub(super) async fn replace_ca(metadata: &Metadata, trust: &Trust) -> Result<WebhookCaDocument, AdminError> {
-    let index = trust.replace(ACTOR).await?;
+pub(super) async fn replace_ca(
+    metadata: &Metadata,
+    actor: &str,
+    trust: &Trust,
+) -> Result<WebhookCaDocument, AdminError> {
+    let index = trust.replace(actor).await?;
     metadata.wait_applied_everywhere(index, SPREAD).await;
     tracing::warn!(index, "the webhook's certificate authority was replaced: callers need the new caBundle");
     let view = metadata.read(CONFIRM).await?;

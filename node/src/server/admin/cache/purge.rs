@@ -29,21 +29,22 @@ struct PurgeQuery {
 /// Drops what the query names.
 pub(in crate::server::admin) async fn purge(
     metadata: &Metadata,
+    actor: &str,
     uri: &Uri,
 ) -> Result<PurgedDocument, AdminError> {
     let PurgeQuery { image: of, host, all, after } = query(uri)?;
     let after = parse_cursor(after.as_deref())?;
     match (of, host, all.unwrap_or(false)) {
-        (Some(of), None, false) if after.is_none() => purge_image(metadata, &image(&of)?).await,
-        (None, Some(host), false) => purge_below(metadata, &prefix(Some(&host))?, after).await,
-        (None, None, true) => purge_below(metadata, &prefix(None)?, after).await,
+        (Some(of), None, false) if after.is_none() => purge_image(metadata, actor, &image(&of)?).await,
+        (None, Some(host), false) => purge_below(metadata, actor, &prefix(Some(&host))?, after).await,
+        (None, None, true) => purge_below(metadata, actor, &prefix(None)?, after).await,
         _ => Err(AdminError::BadRequest(
             "expected one of image=, host= and all=true, so that nothing goes by mistake".to_owned(),
         )),
     }
 }
 
-async fn purge_image(metadata: &Metadata, image: &Image) -> Result<PurgedDocument, AdminError> {
+async fn purge_image(metadata: &Metadata, actor: &str, image: &Image) -> Result<PurgedDocument, AdminError> {
     let view = metadata.read(CONFIRM_FOR_CHANGE).await?;
     let repo = image.name.as_stored();
     let digest = match &image.reference {
@@ -66,12 +67,13 @@ async fn purge_image(metadata: &Metadata, image: &Image) -> Result<PurgedDocumen
         all.into_iter().partition(|digest| pinned.contains(&(repo.clone(), *digest)));
     drop(view);
     let dropped = BTreeMap::from([(repo.clone(), dropped)]);
-    drop_manifests(metadata, dropped, kept.len(), None).await
+    drop_manifests(metadata, actor, dropped, kept.len(), None).await
 }
 
 /// Drops up to [`STEP`] manifests of repositories with this prefix.
 async fn purge_below(
     metadata: &Metadata,
+    actor: &str,
     prefix: &str,
     after: Option<(RepoName, Digest)>,
 ) -> Result<PurgedDocument, AdminError> {
@@ -87,11 +89,12 @@ async fn purge_below(
             false => dropped.entry(one.repo).or_default().push(one.digest),
         }
     }
-    drop_manifests(metadata, dropped, kept, next.flatten()).await
+    drop_manifests(metadata, actor, dropped, kept, next.flatten()).await
 }
 
 async fn drop_manifests(
     metadata: &Metadata,
+    actor: &str,
     manifests: BTreeMap<RepoName, Vec<Digest>>,
     pinned: usize,
     next: Option<String>,
@@ -100,7 +103,7 @@ async fn drop_manifests(
     for (repo, digests) in manifests {
         let count = digests.len() as u64;
         let command = Command::DropCached { repo: repo.clone(), digests };
-        let applied = change(metadata, command).await?;
+        let applied = change(metadata, actor, command).await?;
         tracing::info!(%repo, count, index = applied.index, "cached manifests were dropped");
         (done.dropped, done.log_id) = (done.dropped + count, Some(applied.index));
     }

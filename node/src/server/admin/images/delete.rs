@@ -1,10 +1,11 @@
 //! `DELETE images`: a tag, a manifest or a whole repository, so that it can be put back.
 
 use serde::Deserialize;
+use trow_api::access::AccessRules;
 use trow_api::retention::running::refusal;
 use trow_raft::command::TagCondition;
 use trow_raft::limits::STEP;
-use trow_raft::{Command, Digest, Reference, RepoName, StateError, View};
+use trow_raft::{Command, Digest, Reference, RepoName, StateError, Tag, TagPatterns, View};
 
 use super::Target;
 use crate::reclaim::steps::Steps;
@@ -23,16 +24,27 @@ pub(super) struct DeleteQuery {
 
 pub(super) async fn delete(
     steps: &Steps,
+    rules: &AccessRules,
     DeleteQuery { image, force, dry_run }: DeleteQuery,
 ) -> Result<ChangedDocument, AdminError> {
-    let target = image.clone();
+    let fixed = if force { TagPatterns::default() } else { rules.immutable_tags(&image.repo) };
+    let (target, immutable) = (image.clone(), fixed.clone());
     let read = move |view: &View| {
         let manifests = target.manifests(view)?;
         let runs = first_that_runs(view, manifests.iter().map(|digest| (&target.repo, digest)))?;
-        Ok((manifests, target.links(view)?, runs))
+        let stays = match &target.reference {
+            Some(Reference::Tag(tag)) if !manifests.is_empty() => {
+                immutable.contains(tag).then(|| is_immutable(&target.repo, tag))
+            }
+            _ => manifests
+                .iter()
+                .find_map(|digest| first_immutable(view, &immutable, &target.repo, digest).transpose())
+                .transpose()?,
+        };
+        Ok((manifests, target.links(view)?, stays.or(runs)))
     };
-    let (manifests, links, runs) = steps.read(read).await?;
-    if let Some(why) = runs.filter(|_| !force) {
+    let (manifests, links, refusal) = steps.read(read).await?;
+    if let Some(why) = refusal.filter(|_| !force) {
         return Err(AdminError::Conflict(why));
     }
     if manifests.is_empty() && links.is_empty() {
@@ -60,7 +72,9 @@ pub(super) async fn delete(
         }
         deleted.manifests.extend(&manifests);
         if !dry_run {
-            steps.take(Command::DeleteMany { repo: repo.clone(), manifests, links }).await?;
+            steps
+                .take_keeping(Command::DeleteMany { repo: repo.clone(), manifests, links }, fixed.clone())
+                .await?;
         }
     }
     Ok(deleted)
@@ -72,4 +86,25 @@ pub(super) fn first_that_runs<'m>(
     mut manifests: impl Iterator<Item = (&'m RepoName, &'m Digest)>,
 ) -> Result<Option<String>, StateError> {
     manifests.find_map(|(repo, digest)| refusal(view, repo, digest).transpose()).transpose()
+}
+
+/// The same, if one of the manifest's tags is among the `immutable` ones.
+pub(super) fn first_immutable(
+    view: &View,
+    immutable: &TagPatterns,
+    repo: &RepoName,
+    digest: &Digest,
+) -> Result<Option<String>, StateError> {
+    if immutable.0.is_empty() {
+        return Ok(None);
+    }
+    Ok(view
+        .tags_of(repo, digest)?
+        .iter()
+        .find(|tag| immutable.contains(tag))
+        .map(|tag| is_immutable(repo, tag)))
+}
+
+fn is_immutable(repo: &RepoName, tag: &Tag) -> String {
+    format!("{repo}:{tag} is immutable by the access document: `trow delete --force` deletes it all the same")
 }

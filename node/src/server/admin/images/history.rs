@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use trow_api::access::AccessRules;
 use trow_raft::{Digest, Reference, RepoName, StateError, Tag, TagMove, View};
 
 use super::Target;
@@ -35,10 +36,15 @@ pub(super) async fn history(steps: &Steps, query: TagQuery) -> Result<Vec<PlaceD
 }
 
 /// Returns the place at which the tag is again.
-pub(super) async fn restore(steps: &Steps, query: TagQuery) -> Result<PlaceDocument, AdminError> {
+pub(super) async fn restore(
+    steps: &Steps,
+    rules: &AccessRules,
+    query: TagQuery,
+) -> Result<PlaceDocument, AdminError> {
     let ((repo, tag), image, to) = (tag_of(&query.image)?, query.image.clone(), query.to);
     let places = history(steps, query).await?;
-    let seen = places.iter().find(|place| place.state == "current").map_or(0, |place| place.log_id);
+    let current = places.iter().find(|place| place.state == "current");
+    let (seen, current) = (current.map_or(0, |place| place.log_id), current.map(|place| place.digest));
     let place = places.into_iter().find(|place| to.map_or(place.log_id != seen, |to| to == place.digest));
     let Some(place) = place.filter(|place| place.restorable) else {
         return Err(AdminError::NotFound(format!(
@@ -46,6 +52,14 @@ pub(super) async fn restore(steps: &Steps, query: TagQuery) -> Result<PlaceDocum
         )));
     };
     let digest = place.digest;
+    // The entry is refused if the tag has changed since, so no push can come in between.
+    if let Some(current) =
+        current.filter(|current| *current != digest && rules.immutable_tags(&repo).contains(&tag))
+    {
+        return Err(AdminError::Conflict(format!(
+            "{image} stays at {current}: it is immutable by the access document; use another tag"
+        )));
+    }
     let mut all = steps.read(move |view| Deleted::read(view, &repo)?.parts_of(view, &repo, digest)).await?;
     if let Some(part) = all.missing.first() {
         let anyway = format!("`trow undelete {}@{digest}` puts it back all the same", image.repo);

@@ -1,12 +1,14 @@
 //! `POST images/purge`: removes an image and its blobs beyond undo, for a secret that was pushed by mistake.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use serde::Deserialize;
+use trow_api::access::AccessRules;
 use trow_raft::{Command, Digest, Reference, RepoName, StateError, View};
 
 use super::Target;
-use super::delete::first_that_runs;
+use super::delete::{first_immutable, first_that_runs};
 use crate::reclaim::steps::Steps;
 use crate::server::admin::document::images::PurgeDocument;
 use crate::server::admin::error::AdminError;
@@ -37,9 +39,14 @@ struct Purge {
     blobs: BTreeSet<Digest>,
 }
 
-pub(super) async fn purge(steps: &Steps, query: PurgeQuery) -> Result<PurgeDocument, AdminError> {
+pub(super) async fn purge(
+    steps: &Steps,
+    rules: &Arc<AccessRules>,
+    query: PurgeQuery,
+) -> Result<PurgeDocument, AdminError> {
     let (image, dry_run) = (query.image.clone(), query.dry_run);
-    let Purge { manifests, blobs } = steps.read(move |view| Ok(plan(view, &query))).await??;
+    let rules = rules.clone();
+    let Purge { manifests, blobs } = steps.read(move |view| Ok(plan(view, &rules, &query))).await??;
     let images = manifests.iter().map(|(repo, digest)| format!("{repo}@{digest}")).collect();
     let blobs: Vec<Digest> = blobs.into_iter().collect();
     if !dry_run {
@@ -67,7 +74,7 @@ pub(super) fn holders(view: &View) -> Result<Vec<String>, StateError> {
     Ok(names)
 }
 
-fn plan(view: &View, query: &PurgeQuery) -> Result<Purge, AdminError> {
+fn plan(view: &View, rules: &AccessRules, query: &PurgeQuery) -> Result<Purge, AdminError> {
     let (image, mut purge) = (&query.image, named(view, &query.image)?);
     // A blob that never got its manifest belongs to no repository once that is deleted.
     if let Some(layer) = query.layer
@@ -106,7 +113,11 @@ fn plan(view: &View, query: &PurgeQuery) -> Result<Purge, AdminError> {
         )));
     }
     let runs = first_that_runs(view, purge.manifests.iter().map(|(repo, digest)| (repo, digest)))?;
-    runs.filter(|_| !query.force).map_or(Ok(purge), |why| Err(AdminError::Conflict(why)))
+    let immutable = |(repo, digest): &(RepoName, Digest)| {
+        first_immutable(view, &rules.immutable_tags(repo), repo, digest).transpose()
+    };
+    let stays = purge.manifests.iter().find_map(immutable).transpose()?;
+    stays.or(runs).filter(|_| !query.force).map_or(Ok(purge), |why| Err(AdminError::Conflict(why)))
 }
 
 /// The manifests and blobs of the image, also if somebody has deleted it in the usual way first.

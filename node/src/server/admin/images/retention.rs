@@ -20,7 +20,7 @@ use crate::server::admin::document::images::{
 };
 use crate::server::admin::document::policy::{PolicyDocument, PolicySetDocument};
 use crate::server::admin::error::AdminError;
-use crate::server::admin::metadata::{ACTOR, accepted, changed, read_or_stale};
+use crate::server::admin::metadata::{accepted, changed, read_or_stale};
 use crate::server::admin::request;
 
 #[derive(Deserialize)]
@@ -58,13 +58,14 @@ async fn read(body: Body) -> Result<(Rules, String), AdminError> {
 
 pub(super) async fn set(
     metadata: &Metadata,
+    actor: &str,
     settings: Settings,
     query: SetQuery,
     body: Body,
 ) -> Result<Response, AdminError> {
     let (rules, text) = read(body).await?;
     let applied = metadata
-        .propose(ACTOR, Command::SetRetention { base: query.revision, document: text.into() })
+        .propose(actor, Command::SetRetention { base: query.revision, document: text.into() })
         .await?;
     if let Outcome::Refused(Refusal::RevisionDiffers { current }) = applied.outcome {
         return Err(AdminError::Conflict(format!(

@@ -70,7 +70,16 @@ impl Ledger {
         self.proposed.lock().unwrap().push(command.clone());
         let level = command.level();
         let (node, seq) = (NodeId(1), *index);
-        let envelope = Envelope { node, boot: 1, seq, now: 0, actor: "test".into(), level, command };
+        let envelope = Envelope {
+            node,
+            boot: 1,
+            seq,
+            now: 0,
+            actor: "test".into(),
+            level,
+            command,
+            request: Default::default(),
+        };
         let log_id = Bytes::copy_from_slice(&index.to_be_bytes());
         let entry = ApplyEntry { index: *index, log_id, envelope: Some(envelope), membership: None };
         self.state.apply(&[entry]).unwrap().remove(0)

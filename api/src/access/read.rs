@@ -1,0 +1,221 @@
+//! Parses the access document. An empty field is a mistake, since it would look as if it gave or protected something.
+
+use super::pattern::RepoPattern;
+use super::who::Who;
+use super::{AccessDocument, ClusterRight, Group, Immutable, Issuer, Rule, Verb, is_plain_name};
+use crate::yaml::reader::{Fields, Invalid, Place, Reader};
+use crate::yaml::{Field, Node, Value};
+
+const EMPTY: &str = "is empty: give it a value, or leave it out";
+const NAME: &str = "the name must be at most 64 lower-case letters, digits, '.', '_' and '-'";
+/// Each issuer is asked for its keys by every node.
+const ISSUERS_MAX: usize = 64;
+
+pub(super) fn document(root: &Node) -> Result<AccessDocument, Vec<Invalid>> {
+    let mut r = Reader::default();
+    let Some(top) = r.fields(&Place::of("", root), &["version", "issuers", "groups", "rules", "immutable"])
+    else {
+        return r.finish(AccessDocument::default());
+    };
+    match top.get("version") {
+        Some(Place { node: Node { value: Value::Number(1.0), .. }, .. }) => {}
+        other => r.mistake("version", other.map_or(top.at, |place| place.node.at), "must be 1"),
+    }
+    // By name, so that a mistake in an issuer is not reported again wherever it is named.
+    let mut known = Vec::new();
+    let issuers = by_name(&mut r, top.get("issuers"), |r, field, place| {
+        known.push(field.key.clone());
+        if known.len() == ISSUERS_MAX + 1 {
+            r.mistake(&place.field, field.at, format!("there may be {ISSUERS_MAX} issuers at most"));
+        }
+        issuer(r, field, &place)
+    });
+    known.truncate(ISSUERS_MAX);
+    for (at, issuer) in issuers.iter().enumerate().take(ISSUERS_MAX) {
+        if let Some(first) =
+            issuers[..at].iter().find(|it| it.url == issuer.url && it.audience == issuer.audience)
+        {
+            let (field, at) =
+                (format!("issuers.{}", issuer.name), crate::yaml::Position { line: issuer.line, column: 1 });
+            r.mistake(&field, at, format!("is the same as {}: a token could be of either", first.name));
+        }
+    }
+    let document = AccessDocument {
+        groups: by_name(&mut r, top.get("groups"), |r, field, place| Some(group(r, field, place, &known))),
+        rules: r.items(top.get("rules"), |r, place| rule(r, &place, &known)),
+        immutable: r.items(top.get("immutable"), |r, place| immutable(r, &place)),
+        issuers,
+    };
+    r.finish(document)
+}
+
+/// The entries of a map whose keys are names.
+fn by_name<T>(
+    r: &mut Reader,
+    map: Option<Place<'_>>,
+    mut read: impl FnMut(&mut Reader, &Field, Place<'_>) -> Option<T>,
+) -> Vec<T> {
+    let Some(fields) = map.and_then(|map| r.fields(&map, &[])) else { return Vec::new() };
+    let one = |field: &&Field| {
+        let place = Place { field: fields.named(&field.key), node: &field.node };
+        if !is_plain_name(&field.key) {
+            r.mistake(&place.field, field.at, NAME);
+        }
+        read(r, field, place)
+    };
+    fields.stated.iter().filter_map(one).collect()
+}
+
+fn issuer(r: &mut Reader, field: &Field, place: &Place<'_>) -> Option<Issuer> {
+    if field.key == "group" {
+        r.mistake(&place.field, field.at, "group:NAME names a group: call the issuer something else");
+    }
+    let fields = r.fields(place, &["url", "kubernetes", "audience", "ca", "keys"])?;
+    r.require(&fields, "audience", "name the audience that tokens for this registry are asked for");
+    let is_kubernetes = r.flag(fields.get("kubernetes")).unwrap_or_default();
+    let mut text = |key| {
+        let place = r.not_empty(&fields, key, EMPTY)?;
+        let text = r.text(&place)?;
+        if text.trim().is_empty() {
+            r.mistake(&place.field, place.node.at, EMPTY);
+        }
+        Some(text.to_owned())
+    };
+    let (url, audience, ca) = (text("url"), text("audience"), text("ca"));
+    // People paste the key set as it is, and JSON is YAML.
+    let keys = r.not_empty(&fields, "keys", EMPTY).map(|place| match &place.node.value {
+        Value::Text(text) => text.clone(),
+        other => other.to_json().to_string(),
+    });
+    match (&url, is_kubernetes) {
+        (Some(_), true) | (None, false) => {
+            r.mistake(&place.field, field.at, "needs either url or kubernetes: true")
+        }
+        (Some(url), _) if keys.is_none() && !is_safe_to_ask(url) => {
+            let at = fields.get("url").map_or(field.at, |place| place.node.at);
+            r.mistake(
+                &fields.named("url"),
+                at,
+                "expected the iss of its tokens, an https:// address without a query",
+            );
+        }
+        _ => {}
+    }
+    Some(Issuer { name: field.key.clone(), url, audience: audience?, ca, keys, line: field.at.line })
+}
+
+/// Keys that come without TLS could be anybody's, unless they come from this machine.
+fn is_safe_to_ask(url: &str) -> bool {
+    let Ok(uri) = url.parse::<http::Uri>() else { return false };
+    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+    let is_loopback =
+        host == "localhost" || host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback());
+    let is_plain = !host.is_empty() && !url.contains(['?', '#', '@']);
+    is_plain && (uri.scheme_str() == Some("https") || uri.scheme_str() == Some("http") && is_loopback)
+}
+
+fn group(r: &mut Reader, field: &Field, place: Place<'_>, issuers: &[String]) -> Group {
+    let list = Some(place).filter(|place| !matches!(place.node.value, Value::Nothing));
+    let members = r.items(list, |r, place| {
+        let member = who(r, &place, issuers)?;
+        if matches!(member, Who::Group(_) | Who::Anyone) {
+            r.mistake(
+                &place.field,
+                place.node.at,
+                format!("{member} cannot be in a group: name it in the rule"),
+            );
+        }
+        Some(member)
+    });
+    Group { name: field.key.clone(), at: field.at, members }
+}
+
+fn who(r: &mut Reader, place: &Place<'_>, issuers: &[String]) -> Option<Who> {
+    let who = match &place.node.value {
+        Value::Fields(_) => claims(r, place)?,
+        _ => r.parsed(place)?,
+    };
+    if let Some(issuer) = who.issuer().filter(|issuer| !issuers.iter().any(|known| known == issuer)) {
+        r.mistake(&place.field, place.node.at, format!("there is no issuer {issuer:?}: add it to issuers"));
+    }
+    Some(who)
+}
+
+fn claims(r: &mut Reader, place: &Place<'_>) -> Option<Who> {
+    let fields = r.fields(place, &["issuer", "claims"])?;
+    r.require(&fields, "issuer", "name one of issuers");
+    r.require(&fields, "claims", "say what its tokens must have");
+    let issuer = r.not_empty(&fields, "issuer", EMPTY).and_then(|place| r.text(&place));
+    let stated = r.not_empty(&fields, "claims", "is empty, so every token of the issuer would match")?;
+    let stated = r.fields(&stated, &[])?;
+    let claim = |field: &&Field| {
+        let value = match &field.node.value {
+            Value::Bool(flag) => flag.to_string(),
+            _ => r.text(&Place { field: stated.named(&field.key), node: &field.node })?.to_owned(),
+        };
+        Some((field.key.clone(), value))
+    };
+    let claims = stated.stated.iter().filter_map(claim).collect();
+    Some(Who::Claims { issuer: issuer?.to_owned(), claims })
+}
+
+fn rule(r: &mut Reader, place: &Place<'_>, issuers: &[String]) -> Option<Rule> {
+    let fields = r.fields(place, &["who", "can", "repos", "except", "cluster"])?;
+    r.require(&fields, "who", "name users, groups, robots or anyone");
+    if ["can", "repos", "except"].iter().any(|key| fields.has(key)) || !fields.has("cluster") {
+        r.require(&fields, "can", "name some of pull, create, push and delete");
+        r.require(&fields, "repos", "name repositories, or all with [\"**\"]");
+    }
+    let rule = Rule {
+        name: place.field.clone(),
+        line: Some(place.node.at.line),
+        who: list(r, &fields, "who", |r, place| who(r, &place, issuers)),
+        can: list(r, &fields, "can", |r, place| r.word(Some(place), &Verb::ALL)),
+        repos: list(r, &fields, "repos", |r, place| r.parsed(&place)),
+        except: list(r, &fields, "except", |r, place| r.parsed(&place)),
+        cluster: list(r, &fields, "cluster", |r, place| r.word(Some(place), &ClusterRight::ALL)),
+    };
+    if rule.who.contains(&Who::Anyone) && rule.cluster.contains(&ClusterRight::Admin) {
+        r.mistake(&place.field, fields.at, "would let anyone administer the cluster: name who may");
+    }
+    Some(rule)
+}
+
+fn immutable(r: &mut Reader, place: &Place<'_>) -> Option<Immutable> {
+    let fields = r.fields(place, &["repos", "tags"])?;
+    r.require(&fields, "repos", "name repositories, or all with [\"**\"]");
+    r.require(&fields, "tags", "name tags, or all with [\"*\"]");
+    let repos = list(r, &fields, "repos", |r, place| {
+        let pattern: RepoPattern = r.parsed(&place)?;
+        if pattern.has_user() || pattern.has_namespace() {
+            r.mistake(
+                &place.field,
+                place.node.at,
+                "a tag is immutable for everybody: write * for that segment",
+            );
+        }
+        Some(pattern)
+    });
+    let tags = list(r, &fields, "tags", |r, place| {
+        let text = r.text(&place)?;
+        if text.replace('*', "x").parse::<trow_raft::Tag>().is_err() {
+            r.mistake(
+                &place.field,
+                place.node.at,
+                "expected a tag in which * stands for any part, such as v*",
+            );
+        }
+        Some(text.to_owned())
+    });
+    Some(Immutable { repos, tags })
+}
+
+fn list<T>(
+    r: &mut Reader,
+    fields: &Fields<'_>,
+    key: &str,
+    read: impl FnMut(&mut Reader, Place<'_>) -> Option<T>,
+) -> Vec<T> {
+    let list = r.not_empty(fields, key, EMPTY);
+    r.items(list, read)
+}

@@ -1,0 +1,74 @@
+//! What requests give to the audit trail. Changes get there another way: each node records them as it applies the log.
+
+use std::net::IpAddr;
+
+use trow_raft::Digest;
+
+/// Records requests.
+pub trait Trail: Send + Sync {
+    /// Never waits and never fails: what cannot be written becomes a gap in the trail. The id of the request is
+    /// [`request_id::current`](crate::http::request_id::current).
+    fn record(&self, event: &RequestEvent<'_>);
+}
+
+/// A trail that records nothing.
+pub struct NoTrail;
+
+impl Trail for NoTrail {
+    fn record(&self, _: &RequestEvent<'_>) {}
+}
+
+/// What happened in a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RequestKind {
+    /// `image.pulled`: a manifest was sent.
+    Pulled,
+    /// `login.done`.
+    LoggedIn,
+    /// `login.failed`.
+    LoginFailed,
+    /// `access.denied`.
+    Denied,
+    /// `admission.denied`.
+    AdmissionDenied,
+}
+
+/// A request as the trail records it. Its texts come from clients: they may be long, and have any characters.
+#[derive(Clone, Copy, Debug)]
+pub struct RequestEvent<'a> {
+    /// What happened.
+    pub kind: RequestKind,
+    /// Who sent it. None for a failed login under a name that is nobody's: it may be a password in the wrong field.
+    pub who: Option<&'a str>,
+    /// The client's address.
+    pub from: Option<IpAddr>,
+    /// Its `User-Agent`.
+    pub agent: Option<&'a str>,
+    /// The host by which it reached this registry.
+    pub registry: Option<&'a str>,
+    /// The repository; one of another registry as `f/<host>/<repository>`.
+    pub repository: Option<&'a str>,
+    /// The tag.
+    pub tag: Option<&'a str>,
+    /// The manifest.
+    pub digest: Option<Digest>,
+    /// Why it was refused, in a sentence.
+    pub reason: Option<&'a str>,
+}
+
+impl RequestEvent<'_> {
+    /// An event of which only the kind is known.
+    pub fn of(kind: RequestKind) -> Self {
+        RequestEvent {
+            kind,
+            who: None,
+            from: None,
+            agent: None,
+            registry: None,
+            repository: None,
+            tag: None,
+            digest: None,
+            reason: None,
+        }
+    }
+}

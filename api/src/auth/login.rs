@@ -1,0 +1,387 @@
+//! Finds out whose credentials or token a request has.
+//!
+//! Nobody outside is asked and no quorum is needed, but for the key of an issuer that this node has not seen yet. A token
+//! ends when the credentials that it was given for change.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use http::request::Parts;
+use subtle::ConstantTimeEq as _;
+use trow_raft::state::AccessVersions;
+use trow_raft::{Metadata, Origin, Robot, RobotSecret, StateError};
+
+use super::admin_token::AdminToken;
+use super::challenge::unauthorized;
+use super::client::Client;
+use super::credentials::Credentials;
+use super::fingerprint::Fingerprint;
+use super::robot;
+use super::scope::Scope;
+use super::settings::AuthSettings;
+use super::tokens::{Holder, LOGIN_PREFIX, Signer, Token, TokenKey, Tokens};
+use crate::access::check::Accounts;
+use crate::access::issuer::{TokenRefusal, TokenVerifier};
+use crate::access::{
+    AccessRules, Caller, ClusterRight, CurrentRules, IssuedCaller, ROBOT_PREFIX, Rights, RobotCaller,
+};
+use crate::audit::{RequestEvent, RequestKind, Trail};
+use crate::http::error::{Error, Problem};
+
+/// What [`Auth`] is made of.
+pub struct AuthParts {
+    /// The metadata of the cluster.
+    pub metadata: Metadata,
+    /// The rules that are in force.
+    pub rules: CurrentRules,
+    /// The admin token.
+    pub admin_token: AdminToken,
+    /// Derives the key of clients' tokens, the same on every node.
+    pub token_key: TokenKey,
+    /// Checks the tokens of other issuers.
+    pub verifier: Arc<dyn TokenVerifier>,
+    /// Records logins and refusals.
+    pub trail: Arc<dyn Trail>,
+    /// The settings.
+    pub settings: AuthSettings,
+}
+
+/// Tells who a caller is. Cheap to clone.
+#[derive(Clone)]
+pub struct Auth(Arc<(AuthParts, Tokens)>);
+
+/// The agreed state that one request goes by.
+pub(super) struct Agreed {
+    pub(super) rules: Arc<AccessRules>,
+    /// None while this node belongs to no cluster.
+    pub(super) signer: Option<Signer>,
+    /// Whether anybody but the administrator can log in, or has reason to. If not, all is as in a registry without logins.
+    pub(super) has_logins: bool,
+}
+
+/// Credentials that are right.
+pub(super) struct Login {
+    pub(super) caller: Caller,
+    /// Whom a token for them is made for. None if none can be made at this moment.
+    pub(super) holder: Option<Holder>,
+    pub(super) ends: Ends,
+}
+
+/// When credentials end, in seconds since 1970.
+#[derive(Clone, Copy)]
+pub(super) enum Ends {
+    /// When they are changed.
+    Open,
+    /// They are the token of an issuer.
+    WithToken(u64),
+    /// They are what was given for such a token.
+    WithLogin(u64),
+}
+
+impl Auth {
+    /// Of these parts.
+    pub fn new(parts: AuthParts) -> Auth {
+        let tokens = Tokens::new(parts.metadata.clone(), parts.token_key.clone());
+        Auth(Arc::new((parts, tokens)))
+    }
+
+    /// What it is made of.
+    pub fn parts(&self) -> &AuthParts {
+        &self.0.0
+    }
+
+    /// Where a request comes from.
+    pub fn client(&self, head: &Parts) -> Client {
+        let settings = &self.parts().settings;
+        Client::of(head, &settings.trusted_proxies, settings.tls)
+    }
+
+    /// What log entries say of a request.
+    pub fn origin(&self, client: &Client) -> Origin {
+        client.origin(self.parts().settings.record_addresses)
+    }
+
+    /// The users and robots that there are.
+    ///
+    /// # Errors
+    /// The state cannot be read.
+    pub fn accounts(&self) -> Result<Accounts, StateError> {
+        let (parts, now) = (self.parts(), robot::now());
+        let robots = parts.metadata.local().robots()?.into_iter();
+        let valid = robots.filter(|(_, row)| row.robot.secrets_at(now).next().is_some());
+        Ok(Accounts {
+            users: parts.settings.users.as_ref().map(|users| users.names()).unwrap_or_default(),
+            robots: valid.map(|(name, row)| (format!("{ROBOT_PREFIX}{name}"), row.robot.groups)).collect(),
+        })
+    }
+
+    /// The rights of the sender of a request to the administration, if `right` is among them. Its name is added to the
+    /// request's log lines.
+    ///
+    /// # Errors
+    /// 401 if the credentials are wrong, or give no right to the cluster at all; 403 if they give others; 503 if they
+    /// cannot be checked now.
+    pub async fn require(&self, right: ClusterRight, head: &Parts, client: &Client) -> Result<Rights, Error> {
+        let agreed = self.agreed()?;
+        let caller = self.log_in(&agreed, Credentials::of(&head.headers), client).await?.caller;
+        let rights = agreed.rules.rights(caller);
+        if rights.decide_cluster(right).is_some() {
+            return Ok(rights);
+        }
+        let who = rights.caller().name();
+        if *rights.caller() == Caller::Anonymous {
+            return Err(unauthorized(
+                "this needs the admin token: as a bearer token, or as the password of user admin",
+            ));
+        }
+        let why =
+            format!("{who} may not do this: it needs the admin token, or a rule with `cluster: [{right}]`");
+        let reason = format!("{} {}: {why}", head.method, head.uri.path());
+        self.parts().trail.record(&RequestEvent {
+            who: Some(who),
+            reason: Some(&reason),
+            ..client.event(RequestKind::Denied)
+        });
+        let has_any = ClusterRight::ALL.iter().any(|(_, other)| rights.decide_cluster(*other).is_some());
+        Err(if has_any { Error::new(Problem::Denied, why) } else { unauthorized(why) })
+    }
+
+    /// The holder of an issuer's token, and when the token ends.
+    ///
+    /// # Errors
+    /// Why it is not accepted.
+    pub async fn holder_of(
+        &self,
+        rules: &AccessRules,
+        token: &str,
+    ) -> Result<(IssuedCaller, u64), TokenRefusal> {
+        let verified = self.parts().verifier.verify(rules.issuers(), token).await?;
+        let holder = rules.holder_of(&verified).map_err(|why| TokenRefusal::Invalid(why.to_owned()))?;
+        Ok((holder, verified.expires_at))
+    }
+
+    /// Whether all nodes know tokens, as far as this one has heard.
+    pub(crate) fn all_nodes_know_tokens(&self) -> bool {
+        self.0.1.all_nodes_know_them()
+    }
+
+    pub(super) fn agreed(&self) -> Result<Agreed, StateError> {
+        let (rules, AccessVersions { document, robots, log_outs, .. }) =
+            self.parts().rules.with_versions()?;
+        let has_logins = self.parts().settings.users.is_some() || document > 0 || robots > 0;
+        Ok(Agreed { rules, signer: self.0.1.signer(log_outs), has_logins })
+    }
+
+    /// Whether a bearer token is one that a client got for some scopes, and not one that stands for a password.
+    pub(super) fn is_scoped(&self, token: &str) -> bool {
+        !token.starts_with(LOGIN_PREFIX) && !is_jwt(token) && !self.parts().admin_token.is(token.as_bytes())
+    }
+
+    /// Who has these credentials. The name is added to the request's log lines, and a failure to the audit trail.
+    pub(super) async fn log_in(
+        &self,
+        agreed: &Agreed,
+        credentials: Credentials,
+        client: &Client,
+    ) -> Result<Login, Error> {
+        let checked = self.check(agreed, &credentials, client).await;
+        match &checked {
+            Ok(login) => drop(tracing::Span::current().record("caller", login.caller.name())),
+            Err(error) if error.problem() == Problem::Unauthorized => {
+                tracing::debug!(from = ?client.from, why = error.message(), "wrong credentials");
+                let who = match &credentials {
+                    Credentials::Basic { user, .. } if self.is_account(user) => Some(user.as_str()),
+                    _ => None,
+                };
+                let event = RequestEvent {
+                    who,
+                    reason: Some(error.message()),
+                    ..client.event(RequestKind::LoginFailed)
+                };
+                self.parts().trail.record(&event);
+            }
+            Err(_) => {}
+        }
+        checked
+    }
+
+    /// The holder of a token and its scopes. None if the token is wrong, has expired, or its credentials have changed.
+    pub(super) fn read_token(
+        &self,
+        agreed: &Agreed,
+        text: &str,
+        streams: bool,
+    ) -> Result<Option<(Caller, Vec<Scope>)>, Error> {
+        let Some(token) =
+            agreed.signer.as_ref().and_then(|signer| signer.read(text, streams, SystemTime::now()))
+        else {
+            return Ok(None);
+        };
+        Ok(self.caller_of(agreed, &token)?.map(|caller| (caller, token.scopes)))
+    }
+
+    async fn check(
+        &self,
+        agreed: &Agreed,
+        credentials: &Credentials,
+        client: &Client,
+    ) -> Result<Login, Error> {
+        let is_admin = |secret: &[u8]| self.parts().admin_token.is(secret);
+        let login = |caller, holder| Ok(Login { caller, holder, ends: Ends::Open });
+        let admin = || {
+            login(
+                Caller::Admin,
+                self.admin_fingerprint(agreed).map(|fingerprint| Holder::Admin { fingerprint }),
+            )
+        };
+        let (user, password) = match credentials {
+            Credentials::None => return login(Caller::Anonymous, Some(Holder::Nobody)),
+            Credentials::Bearer(token) if is_admin(token.as_bytes()) => return admin(),
+            Credentials::Bearer(token) => return self.check_token(agreed, token).await?.ok_or_else(wrong),
+            // The command line takes a token file with a colon for NAME:SECRET, but an admin token may have one too.
+            Credentials::Basic { user, password }
+                if is_admin(&[user.as_bytes(), b":", password].concat()) =>
+            {
+                return admin();
+            }
+            Credentials::Basic { user, password } if user != Caller::ADMIN => (user, password),
+            Credentials::Basic { password, .. } if is_admin(password) => return admin(),
+            Credentials::Basic { .. } | Credentials::Unreadable => return Err(wrong()),
+        };
+        // Secrets and tokens come from files and pipes, which add a line end.
+        let text = std::str::from_utf8(password).unwrap_or_default().trim_end();
+        if let Some(name) = user.strip_prefix(ROBOT_PREFIX).filter(|_| text.starts_with(robot::SECRET_PREFIX))
+        {
+            return self.check_robot(name, text);
+        }
+        if let Some(login) = self.check_token(agreed, text).await? {
+            return if self.is_user(user) { Err(wrong()) } else { Ok(login) };
+        }
+        let Some(users) = &self.parts().settings.users else {
+            // If nobody can log in, credentials are ignored.
+            return if agreed.has_logins {
+                Err(wrong())
+            } else {
+                login(Caller::Anonymous, Some(Holder::Nobody))
+            };
+        };
+        let holder =
+            users.fingerprint(user).map(|fingerprint| Holder::User { name: user.clone(), fingerprint });
+        match users.verify(user, password, client.from).await {
+            Ok(true) => login(Caller::User(user.as_str().into()), holder),
+            Ok(false) => Err(wrong()),
+            Err(_) => Err(Error::new(Problem::Unavailable, "too many logins at once; try again")),
+        }
+    }
+
+    fn check_robot(&self, name: &str, secret: &str) -> Result<Login, Error> {
+        let (row, hash) =
+            (self.parts().metadata.local().robot(name)?.ok_or_else(wrong)?, robot::hash(secret.as_bytes()));
+        let mut secrets = std::iter::once(&row.robot.secret).chain(&row.robot.previous);
+        let shown = secrets.find(|known| known.hash.ct_eq(&hash).into()).ok_or_else(wrong)?;
+        if let Some(end) = shown.expires_at.filter(|end| *end <= robot::now()) {
+            return Err(unauthorized(format!(
+                "this secret of {ROBOT_PREFIX}{name} expired at {}: get a new one from `trow robot rotate`",
+                robot::date(end)
+            )));
+        }
+        let holder = Holder::Robot { name: name.to_owned(), fingerprint: Fingerprint::of(&hash) };
+        Ok(Login { caller: robot_caller(name, &row.robot, shown), holder: Some(holder), ends: Ends::Open })
+    }
+
+    /// Checks an issuer's token, or what was given for one. None if `text` is neither.
+    async fn check_token(&self, agreed: &Agreed, text: &str) -> Result<Option<Login>, Error> {
+        if text.starts_with(LOGIN_PREFIX) {
+            let over = || unauthorized("the login has ended or was revoked: log in again");
+            let token = agreed.signer.as_ref().and_then(|signer| signer.read_login(text, SystemTime::now()));
+            let token = token.ok_or_else(over)?;
+            let caller = self.caller_of(agreed, &token)?.ok_or_else(over)?;
+            return Ok(Some(Login {
+                caller,
+                ends: Ends::WithLogin(token.end()),
+                holder: Some(token.holder),
+            }));
+        }
+        if !is_jwt(text) || agreed.rules.issuers().is_empty() {
+            return Ok(None);
+        }
+        let (issued, end) = self.holder_of(&agreed.rules, text).await.map_err(|refusal| match refusal {
+            TokenRefusal::Invalid(why) => unauthorized(format!("the token is refused: {why}")),
+            TokenRefusal::Unavailable(why) => {
+                Error::new(Problem::Unavailable, format!("the token cannot be checked now: {why}"))
+            }
+        })?;
+        let holder = issuer_fingerprint(&agreed.rules, &issued).map(|fingerprint| Holder::Issued {
+            name: issued.name.clone(),
+            claims: issued.claims.clone(),
+            fingerprint,
+        });
+        Ok(Some(Login { caller: Caller::Issued(Arc::new(issued)), holder, ends: Ends::WithToken(end) }))
+    }
+
+    /// None if the credentials that the token was given for have changed.
+    fn caller_of(&self, agreed: &Agreed, token: &Token) -> Result<Option<Caller>, StateError> {
+        Ok(match &token.holder {
+            Holder::Nobody => Some(Caller::Anonymous),
+            Holder::Admin { fingerprint } => {
+                (self.admin_fingerprint(agreed) == Some(*fingerprint)).then_some(Caller::Admin)
+            }
+            Holder::User { name, fingerprint } => match &self.parts().settings.users {
+                Some(users) => {
+                    let is_valid = users.accepts(name, *fingerprint, token.is_fresh(SystemTime::now()));
+                    is_valid.then(|| Caller::User(name.as_str().into()))
+                }
+                // A password would be ignored or refused too.
+                None => (!agreed.has_logins).then_some(Caller::Anonymous),
+            },
+            Holder::Robot { name, fingerprint } => {
+                self.parts().metadata.local().robot(name)?.and_then(|row| {
+                    let shown = row
+                        .robot
+                        .secrets_at(robot::now())
+                        .find(|secret| Fingerprint::of(&secret.hash) == *fingerprint)?;
+                    Some(robot_caller(name, &row.robot, shown))
+                })
+            }
+            Holder::Issued { name, claims, fingerprint } => {
+                let issued = IssuedCaller { name: name.clone(), claims: claims.clone() };
+                (issuer_fingerprint(&agreed.rules, &issued) == Some(*fingerprint))
+                    .then(|| Caller::Issued(Arc::new(issued)))
+            }
+        })
+    }
+
+    fn admin_fingerprint(&self, agreed: &Agreed) -> Option<Fingerprint> {
+        Some(agreed.signer.as_ref()?.fingerprint(self.parts().admin_token.hash()))
+    }
+
+    /// Whether `auth.htpasswd` has this name.
+    pub fn is_user(&self, name: &str) -> bool {
+        self.parts().settings.users.as_ref().is_some_and(|users| users.fingerprint(name).is_some())
+    }
+
+    fn is_account(&self, name: &str) -> bool {
+        let is_robot = |name| self.parts().metadata.local().robot(name).is_ok_and(|row| row.is_some());
+        name == Caller::ADMIN || self.is_user(name) || name.strip_prefix(ROBOT_PREFIX).is_some_and(is_robot)
+    }
+}
+
+/// The answer is always the same, so that nobody can find out which users exist.
+fn wrong() -> Error {
+    unauthorized("the credentials are wrong")
+}
+
+/// Whether the text looks like a JSON Web Token: three parts, the first of them an object.
+fn is_jwt(text: &str) -> bool {
+    text.starts_with("ey") && text.bytes().filter(|byte| *byte == b'.').count() == 2
+}
+
+fn robot_caller(name: &str, robot: &Robot, shown: &RobotSecret) -> Caller {
+    let (name, groups) = (format!("{ROBOT_PREFIX}{name}"), robot.groups.clone());
+    Caller::Robot(Arc::new(RobotCaller { name, groups, expires_at: shown.expires_at }))
+}
+
+fn issuer_fingerprint(rules: &AccessRules, issued: &IssuedCaller) -> Option<Fingerprint> {
+    let (name, _) = issued.issuer_and_subject();
+    rules.issuers().iter().find(|issuer| issuer.name == name).map(Fingerprint::of_issuer)
+}

@@ -1,0 +1,267 @@
+//! `trow access`: who may do what.
+
+mod shown;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use clap::{Args, Subcommand};
+use reqwest::Method;
+use serde::{Deserialize, Serialize};
+use trow_api::access::{AccessDocument, AccessRules, AnonymousLimits, Verb, explain};
+
+use super::client::block_on;
+use super::common::Common;
+use super::document::{Document, errors, file};
+use super::failure::Failure;
+use super::output::{Output, note};
+use crate::server::admin::document::access::{AccessAnswer, AccessQuestion, LogIdDocument};
+use crate::text::human_duration;
+
+const ACCESS: Document = Document {
+    route: "access",
+    name: "the access document",
+    none: "none is set: this is what the settings amount to",
+    stale: "no quorum: this is by the access document that the node last knew",
+};
+
+/// `trow access`.
+#[derive(Debug, Subcommand)]
+pub enum Access {
+    /// Print the access document and its revision
+    Get {
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Replace the access document; returns when every node that can be reached decides by it
+    Set {
+        /// The document in YAML; - for standard input
+        file: PathBuf,
+        /// Only if this is still its revision
+        #[arg(long, value_name = "N")]
+        revision: Option<u64>,
+        /// Also if it locks out everybody who may change it now; needs the admin token
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Show the lines in which a file differs from the access document
+    Diff {
+        /// The document in YAML; - for standard input
+        file: PathBuf,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// End with 0 if somebody may do something to a repository, else with 1
+    Test {
+        /// A user, robot+NAME, ISSUER:SUBJECT, group:NAME or anyone
+        who: String,
+        /// pull, create, push or delete
+        verb: Verb,
+        /// The repository; one of another registry as f/HOST/REPO
+        repo: String,
+        #[command(flatten)]
+        assumed: Assumed,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Show what somebody may do to a repository, and by which rule
+    #[command(allow_missing_positional = true)]
+    Explain {
+        /// A user, robot+NAME, ISSUER:SUBJECT, group:NAME or anyone
+        #[arg(required_unless_present = "token", conflicts_with = "token")]
+        who: Option<String>,
+        /// The repository; one of another registry as f/HOST/REPO
+        repo: String,
+        /// In place of WHO: a file with the token of an issuer; - for standard input
+        #[arg(long, value_name = "FILE", conflicts_with_all = ["file", "claim"])]
+        token: Option<PathBuf>,
+        #[command(flatten)]
+        assumed: Assumed,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Show everybody who may do something to a repository
+    Who {
+        /// The repository; one of another registry as f/HOST/REPO
+        repo: String,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Read the token of an issuer from standard input, and print a password that lasts for auth.login_life
+    Login {
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Void every token and login so far; passwords and secrets stay valid
+    LogOut {
+        #[command(flatten)]
+        common: Common,
+    },
+}
+
+/// What is taken for granted in a question.
+#[derive(Debug, Args)]
+pub struct Assumed {
+    /// By this document, without a server, and so without Roles of Kubernetes, the groups of robots and settings
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// A claim that the token of ISSUER:SUBJECT has; may be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = claim)]
+    claim: Vec<(String, String)>,
+}
+
+/// The reply of the token service to a login.
+#[derive(Deserialize)]
+struct LoginReply {
+    refresh_token: Option<String>,
+    refresh_expires_in: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct Password {
+    password: String,
+    /// Seconds.
+    expires_in: u64,
+}
+
+/// The result of `test`.
+#[derive(Serialize)]
+struct Tested<'a> {
+    who: &'a str,
+    verb: Verb,
+    repository: &'a str,
+    allowed: bool,
+    rule: Option<&'a str>,
+    line: Option<u64>,
+    revision: Option<u64>,
+    stale: bool,
+}
+
+fn claim(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE, such as ref=refs/heads/main")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+impl Access {
+    pub(super) fn run(self) -> Result<(), Failure> {
+        let show = |answer: AccessAnswer, common: &Common| {
+            ACCESS.finish(common.print(&answer, shown::answer), answer.stale)
+        };
+        match self {
+            Access::Get { common } => ACCESS.get(&common),
+            Access::Set { file, revision, force, common } => ACCESS.set_with(&file, revision, force, &common),
+            Access::Diff { file, common } => ACCESS.diff(&valid(&file, &common)?.1, &common),
+            Access::Test { who, verb, repo, assumed, common } => {
+                test(&assumed.ask(who, &repo, &common)?, verb, &common)
+            }
+            Access::Explain { who, repo, token: None, assumed, common } => {
+                show(assumed.ask(who.unwrap_or_default(), &repo, &common)?, &common)
+            }
+            Access::Explain { repo, token: Some(token), common, .. } => {
+                let answer = ask(
+                    &repo,
+                    AccessQuestion { token: Some(read_token(&token)?), ..Default::default() },
+                    &common,
+                )?;
+                let refused =
+                    answer.refused.clone().map(|why| Failure::Failed(format!("the token is refused: {why}")));
+                match (refused, common.output) {
+                    (Some(refused), Output::Table) => Err(refused),
+                    (Some(refused), Output::Json) => Err(refused.after(show(answer, &common))),
+                    (None, _) => show(answer, &common),
+                }
+            }
+            Access::Who { repo, common } => show(ask(&repo, AccessQuestion::default(), &common)?, &common),
+            Access::Login { common } => login(&common),
+            Access::LogOut { common } => {
+                let done: LogIdDocument = common.ask(Method::POST, "access/log-out")?;
+                common.print(&done, |_| "every token and login so far is void".to_owned())
+            }
+        }
+    }
+}
+
+impl Assumed {
+    fn ask(self, who: String, repo: &str, common: &Common) -> Result<AccessAnswer, Failure> {
+        let Some(path) = self.file else {
+            return ask(
+                repo,
+                AccessQuestion { who: Some(who), claims: self.claim, ..Default::default() },
+                common,
+            );
+        };
+        let (repo, (document, _)) =
+            (explain::repository(repo).map_err(Failure::Usage)?, valid(&path, common)?);
+        let rules =
+            Arc::new(AccessRules::new(document, 0, Vec::new(), AnonymousLimits { pull: true, push: true }));
+        Ok(AccessAnswer {
+            repository: repo.to_string(),
+            immutable: rules.immutable_tags(&repo).0,
+            caller: Some(explain::for_name(&rules, None, &who, self.claim, &repo).map_err(Failure::Usage)?),
+            ..AccessAnswer::default()
+        })
+    }
+}
+
+fn ask(repo: &str, question: AccessQuestion, common: &Common) -> Result<AccessAnswer, Failure> {
+    let repository = explain::repository(repo).map_err(Failure::Usage)?.to_string();
+    common.send(Method::POST, "access/explain", &AccessQuestion { repository, ..question })
+}
+
+fn valid(path: &Path, common: &Common) -> Result<(AccessDocument, String), Failure> {
+    let text = file::read(path)?;
+    let document =
+        AccessDocument::parse(&text).map_err(|mistakes| errors::invalid(path, &mistakes, common.output))?;
+    Ok((document, text))
+}
+
+fn test(answer: &AccessAnswer, verb: Verb, common: &Common) -> Result<(), Failure> {
+    let unclear = || Failure::Failed("the server's answer is not understood".to_owned());
+    let caller = answer.caller.as_ref().ok_or_else(unclear)?;
+    let decision = caller.verbs.iter().find(|it| it.right == verb.to_string()).ok_or_else(unclear)?;
+    let (who, repository) = (caller.who.as_str(), answer.repository.as_str());
+    let (allowed, rule, line) = (decision.allowed, decision.rule.as_deref(), decision.line);
+    caller.notes.iter().for_each(|text| note(text));
+    let tested =
+        Tested { who, verb, repository, allowed, rule, line, revision: answer.revision, stale: answer.stale };
+    let printed = common.print(&tested, |_| match rule {
+        Some(rule) => format!("allowed: {who} may {verb} {repository} by {}", shown::rule(rule, line)),
+        None => format!("denied: no rule lets {who} {verb} {repository}"),
+    });
+    match allowed || answer.stale {
+        true => ACCESS.finish(printed, answer.stale),
+        false => Err(Failure::Failed("it is not allowed".to_owned()).after(printed)),
+    }
+}
+
+fn read_token(path: &Path) -> Result<String, Failure> {
+    let token = file::read(path)?.trim_start_matches('\u{feff}').trim().to_owned();
+    if token.is_empty() || token.contains(char::is_whitespace) {
+        return Err(Failure::Usage(format!("{}: expected one token and nothing else", file::name(path))));
+    }
+    Ok(token)
+}
+
+fn login(common: &Common) -> Result<(), Failure> {
+    let (token, client) = (read_token(Path::new("-"))?, common.server.client()?);
+    // The token says who it is; no user can have this name.
+    let form = [
+        ("grant_type", "password"),
+        ("username", "anonymous"),
+        ("password", &token),
+        ("access_type", "offline"),
+    ];
+    let reply: LoginReply = block_on(async { Ok(client.ask_for_token(&form).await?) })?;
+    let Some((password, expires_in)) = reply.refresh_token.zip(reply.refresh_expires_in) else {
+        return Err(Failure::Failed("that is not the token of an issuer of the access document".to_owned()));
+    };
+    if common.output == Output::Table {
+        note(&format!(
+            "this password lasts for {}, under any name that is no user's",
+            human_duration(expires_in.saturating_mul(1000))
+        ));
+    }
+    common.print(&Password { password, expires_in }, |it| it.password.clone())
+}

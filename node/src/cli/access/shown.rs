@@ -1,0 +1,51 @@
+//! The answers of `trow access explain` and `who`, for people.
+
+use trow_api::access::explain::{Explanation, RightHolder};
+
+use crate::cli::table::Table;
+use crate::server::admin::document::access::AccessAnswer;
+
+pub(super) fn answer(answer: &AccessAnswer) -> String {
+    let mut parts = Vec::new();
+    parts.extend(answer.caller.as_ref().map(|caller| explanation(caller, &answer.repository)));
+    parts.extend(answer.holders.as_deref().map(holders));
+    if !answer.immutable.is_empty() {
+        parts.push(format!("tags that never move there: {}", answer.immutable.join(", ")));
+    }
+    parts.join("\n\n")
+}
+
+/// A rule and its line.
+pub(super) fn rule(rule: &str, line: Option<u64>) -> String {
+    line.map_or_else(|| rule.to_owned(), |line| format!("{rule}, line {line}"))
+}
+
+fn explanation(caller: &Explanation, repo: &str) -> String {
+    let mut table = Table::new(["RIGHT", "ALLOWED", "BY"]);
+    let cluster =
+        caller.cluster.iter().filter(|it| it.allowed).map(|it| (format!("cluster: {}", it.right), it));
+    for (right, it) in caller.verbs.iter().map(|it| (it.right.clone(), it)).chain(cluster) {
+        let by = it.rule.as_deref().map(|name| rule(name, it.line)).unwrap_or_default();
+        table.row([right, if it.allowed { "yes" } else { "no" }.to_owned(), by]);
+    }
+    let groups = match caller.groups.is_empty() {
+        true => "in no group".to_owned(),
+        false => format!("in the groups: {}", caller.groups.join(", ")),
+    };
+    let notes: String = caller.notes.iter().map(|note| format!("\n{note}")).collect();
+    format!("{} at {repo}, {groups}{notes}\n\n{table}", caller.who)
+}
+
+fn holders(holders: &[RightHolder]) -> String {
+    let mut table = Table::new(["WHO", "GROUP", "CAN", "BY"]);
+    for one in holders {
+        let can: Vec<String> = one.can.iter().map(ToString::to_string).collect();
+        table.row([
+            one.who.clone(),
+            one.group.clone().unwrap_or_default(),
+            can.join(", "),
+            rule(&one.rule, one.line),
+        ]);
+    }
+    table.to_string()
+}

@@ -1,0 +1,33 @@
+//! Who callers are, and what they may do.
+
+use std::sync::Arc;
+
+use trow_api::access::CurrentRules;
+use trow_api::access::issuer::TokenVerifier;
+use trow_api::audit::Trail;
+use trow_api::auth::AuthParts;
+use trow_api::{AdminToken, Auth, AuthSettings};
+
+use super::cluster::Cluster;
+use super::disk::OnDisk;
+
+/// Puts it together.
+pub(super) fn build(
+    settings: &AuthSettings,
+    disk: &OnDisk,
+    cluster: &Cluster,
+    rules: CurrentRules,
+    verifier: Arc<dyn TokenVerifier>,
+    trail: Arc<dyn Trail>,
+) -> Auth {
+    let cluster_dir = disk.cluster_dir.clone();
+    Auth::new(AuthParts {
+        metadata: cluster.metadata.clone(),
+        rules,
+        admin_token: AdminToken::new(disk.cluster_dir.admin_token()),
+        token_key: Arc::new(move |cluster, log_outs| cluster_dir.token_key(cluster, log_outs)),
+        verifier,
+        trail,
+        settings: settings.clone(),
+    })
+}

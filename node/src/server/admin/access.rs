@@ -1,0 +1,165 @@
+//! `access`: gets and sets the access document, explains its decisions, and voids tokens.
+//!
+//! A document is checked before it is set, so the last good one stays in force.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::response::Response;
+use futures::future::join_all;
+use http::{Method, Uri};
+use serde::Deserialize;
+use trow_api::Auth;
+use trow_api::access::check::{Accounts, Check};
+use trow_api::access::issuer::{IssuerProblem, TokenRefusal};
+use trow_api::access::{AccessDocument, Caller, Rights, explain};
+use trow_api::policy::{Invalid, LENGTH_MAX};
+use trow_raft::command::ACCESS_LEVEL;
+use trow_raft::{Command, Outcome, Refusal};
+
+use super::document::access::{AccessAnswer, AccessQuestion, LogIdDocument};
+use super::document::policy::{PolicyDocument, PolicySetDocument};
+use super::error::AdminError;
+use super::metadata::{CONFIRM_FOR_CHANGE, SPREAD, accepted, change, changed, read_or_stale};
+use super::{json, request};
+use crate::blobs::store::blocking;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SetQuery {
+    /// The revision that must be replaced; any, if it is missing.
+    revision: Option<u64>,
+    /// Also if nobody but the admin token could change it afterwards.
+    #[serde(default)]
+    force: bool,
+}
+
+/// Answers the paths below `access`.
+pub(super) async fn answer(
+    auth: &Auth,
+    rights: &Rights,
+    route: (&Method, &[&str]),
+    uri: &Uri,
+    body: Body,
+) -> Result<Response, AdminError> {
+    match route {
+        (&Method::GET, []) => get(auth).await.map(json),
+        (&Method::PUT, []) => set(auth, rights.caller(), request::query(uri)?, body).await,
+        (&Method::POST, ["explain"]) => explain(auth, request::json(body).await?).await.map(json),
+        (&Method::POST, ["log-out"]) => log_out(auth, rights.caller()).await,
+        (_, [] | ["explain" | "log-out"]) => Err(AdminError::Method),
+        _ => Err(AdminError::NoSuchPath),
+    }
+}
+
+/// The document; before the first is set, what the settings amount to.
+async fn get(auth: &Auth) -> Result<PolicyDocument, AdminError> {
+    let (view, stale) = read_or_stale(&auth.parts().metadata).await;
+    let (rules, accounts) = (&auth.parts().rules, auth.accounts()?);
+    let Some(row) = view.access()? else {
+        return Ok(PolicyDocument {
+            document: Some(rules.default_text()),
+            stale,
+            ..PolicyDocument::default()
+        });
+    };
+    let (text, limits) = (String::from_utf8_lossy(&row.document).into_owned(), rules.limits());
+    let get = move || {
+        let document = AccessDocument::parse(&text).map_err(AdminError::Policy)?;
+        let warnings = Check::new(&document, &accounts).warnings(limits);
+        Ok(PolicyDocument { revision: Some(row.revision), document: Some(text), warnings, stale })
+    };
+    blocking(get).await
+}
+
+async fn set(auth: &Auth, caller: &Caller, query: SetQuery, body: Body) -> Result<Response, AdminError> {
+    let (metadata, limits) = (&auth.parts().metadata, auth.parts().rules.limits());
+    let text = request::text(body, "an access document", LENGTH_MAX).await?;
+    metadata.check_level(ACCESS_LEVEL)?;
+    let (document, text) = blocking(move || (AccessDocument::parse(&text), text)).await;
+    let document = document.map_err(AdminError::Policy)?;
+    let current = metadata.read(CONFIRM_FOR_CHANGE).await?.access()?;
+    let accounts = auth.accounts()?;
+    let check = Check::new(&document, &accounts);
+    let (mut mistakes, mut warnings) = (check.mistakes(), check.warnings(limits));
+    let problems = join_all(document.issuers.iter().map(|issuer| auth.parts().verifier.check(issuer))).await;
+    for (issuer, problem) in document.issuers.iter().zip(problems) {
+        let (field, line) = (format!("issuers.{}", issuer.name), issuer.line);
+        match problem {
+            Some(IssuerProblem::Mistake(why)) => mistakes.push(Invalid { field, line, column: 1, why }),
+            Some(IssuerProblem::Warning(why)) => warnings.push(format!("line {line}: {field}: {why}")),
+            None => {}
+        }
+    }
+    if !mistakes.is_empty() {
+        return Err(AdminError::Policy(mistakes));
+    }
+    if let Some(current) = current.filter(|_| check.administrator_line().is_none()) {
+        check_lockout(&String::from_utf8_lossy(&current.document), &accounts, caller, query.force)?;
+    }
+    let command = Command::SetAccess { base: query.revision, document: text.into() };
+    let applied = metadata.propose(caller.name(), command).await?;
+    if let Outcome::Refused(Refusal::RevisionDiffers { current }) = applied.outcome {
+        return Err(AdminError::Conflict(format!(
+            "the access document was not set, since its revision is {current} by now: see `trow access diff`"
+        )));
+    }
+    let applied = accepted(applied)?;
+    metadata.wait_applied_everywhere(applied.index, SPREAD).await;
+    tracing::info!(revision = applied.index, warnings = warnings.len(), "the access document was set");
+    let (revision, log_id) = (applied.index, applied.index);
+    Ok(changed(PolicySetDocument { revision, converted: false, warnings, log_id }, &applied))
+}
+
+/// Refuses to replace the `current` document by one without administrators, if it has any.
+fn check_lockout(current: &str, accounts: &Accounts, caller: &Caller, force: bool) -> Result<(), AdminError> {
+    let current = AccessDocument::parse(current).unwrap_or_default();
+    let Some(line) = Check::new(&current, accounts).administrator_line() else { return Ok(()) };
+    let why = format!(
+        "the access document was not set: it gives `cluster: [admin]` to no user or robot that exists, so all who may change \
+         it now (by line {line} of the present one) would be locked out; name one, or set it with --force and the admin token"
+    );
+    match (force, caller) {
+        (true, Caller::Admin) => Ok(()),
+        (true, _) => Err(AdminError::Denied(why)),
+        (false, _) => Err(AdminError::Conflict(why)),
+    }
+}
+
+async fn explain(auth: &Auth, question: AccessQuestion) -> Result<AccessAnswer, AdminError> {
+    let repo = explain::repository(&question.repository).map_err(AdminError::BadRequest)?;
+    let (_, stale) = read_or_stale(&auth.parts().metadata).await;
+    let (rules, accounts) = (auth.parts().rules.get()?, auth.accounts()?);
+    let mut answer = AccessAnswer {
+        repository: repo.to_string(),
+        revision: rules.revision(),
+        immutable: rules.immutable_tags(&repo).0,
+        stale,
+        ..AccessAnswer::default()
+    };
+    match (question.who, question.token) {
+        (None, None) => answer.holders = Some(explain::holders(&rules, &accounts, &repo)),
+        (Some(who), None) => {
+            let explained = explain::for_name(&rules, Some(&accounts), &who, question.claims, &repo);
+            answer.caller = Some(explained.map_err(AdminError::BadRequest)?);
+        }
+        (None, Some(token)) => match auth.holder_of(&rules, token.trim()).await {
+            Ok((holder, _)) => {
+                answer.caller =
+                    Some(explain::for_rights(&rules.rights(Caller::Issued(Arc::new(holder))), &repo));
+            }
+            Err(TokenRefusal::Invalid(why)) => answer.refused = Some(why),
+            Err(TokenRefusal::Unavailable(why)) => return Err(AdminError::Unavailable(why)),
+        },
+        (Some(_), Some(_)) => return Err(AdminError::BadRequest("either who or token".to_owned())),
+    }
+    Ok(answer)
+}
+
+async fn log_out(auth: &Auth, caller: &Caller) -> Result<Response, AdminError> {
+    let metadata = &auth.parts().metadata;
+    let applied = change(metadata, caller.name(), Command::LogOut).await?;
+    metadata.wait_applied_everywhere(applied.index, SPREAD).await;
+    tracing::info!(index = applied.index, "all tokens were voided");
+    Ok(changed(LogIdDocument { log_id: applied.index }, &applied))
+}

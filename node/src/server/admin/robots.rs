@@ -1,0 +1,218 @@
+//! `robots`: creates, lists, rotates and deletes robots. A secret is in one reply and nowhere else.
+
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::response::Response;
+use http::header::CACHE_CONTROL;
+use http::{HeaderValue, Method};
+use trow_api::Auth;
+use trow_api::access::{Caller, ROBOT_PREFIX, RobotCaller, is_plain_name};
+use trow_api::auth::robot::{new_secret, now};
+use trow_raft::{Command, Outcome, Refusal, Robot, RobotSecret};
+
+use super::blob::rfc3339;
+use super::document::access::{
+    LogIdDocument, RobotDocument, RobotRequest, RobotSecretDocument, RobotsDocument,
+};
+use super::error::AdminError;
+use super::metadata::{CONFIRM_FOR_CHANGE, SPREAD, accepted, changed, read_or_stale};
+use super::{json, request};
+
+/// How long the secret before a rotation stays valid, unless the request says otherwise.
+const OVERLAP: Duration = Duration::from_secs(24 * 3600);
+/// The longest time that can be chosen.
+const TIME_MAX: Duration = Duration::from_secs(100 * 366 * 24 * 3600);
+/// Most groups of one robot.
+const GROUPS_MAX: usize = 64;
+
+/// A robot's name without its prefix. It is read with or without.
+struct RobotName(String);
+
+impl FromStr for RobotName {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<RobotName, &'static str> {
+        let name = text.strip_prefix(ROBOT_PREFIX).unwrap_or(text);
+        let why = "a robot's name is at most 64 lower-case letters, digits, '.', '_' and '-', and begins with a letter or digit";
+        is_plain_name(name).then(|| RobotName(name.to_owned())).ok_or(why)
+    }
+}
+
+/// Answers the paths below `robots`.
+pub(super) async fn answer(
+    auth: &Auth,
+    actor: &str,
+    route: (&Method, &[&str]),
+    body: Body,
+) -> Result<Response, AdminError> {
+    match route {
+        (&Method::GET, []) => list(auth).await.map(json),
+        (&Method::PUT, [name]) => {
+            create(auth, actor, request::parsed(name)?, request::json(body).await?).await
+        }
+        (&Method::POST, [name, "secret"]) => {
+            rotate(auth, actor, request::parsed(name)?, request::json(body).await?).await
+        }
+        (&Method::DELETE, [name]) => delete(auth, actor, request::parsed(name)?).await,
+        (_, [] | [_] | [_, "secret"]) => Err(AdminError::Method),
+        _ => Err(AdminError::NoSuchPath),
+    }
+}
+
+async fn list(auth: &Auth) -> Result<RobotsDocument, AdminError> {
+    let (view, stale) = read_or_stale(&auth.parts().metadata).await;
+    Ok(RobotsDocument {
+        robots: view.robots()?.iter().map(|(name, row)| document(name, &row.robot)).collect(),
+        stale,
+    })
+}
+
+async fn create(
+    auth: &Auth,
+    actor: &str,
+    RobotName(name): RobotName,
+    asked: RobotRequest,
+) -> Result<Response, AdminError> {
+    let expires = asked.expires.ok_or_else(|| {
+        AdminError::BadRequest("expires is missing: a time such as 90d, or never".to_owned())
+    })?;
+    if auth.is_user(&format!("{ROBOT_PREFIX}{name}")) {
+        return Err(AdminError::Conflict(format!(
+            "{ROBOT_PREFIX}{name} is a user in auth.htpasswd: choose another name"
+        )));
+    }
+    let (life, (secret, hash)) = (life(&expires)?, new_secret());
+    let robot = Robot {
+        groups: groups(asked.groups.unwrap_or_default())?,
+        secret: RobotSecret { hash, expires_at: life.map(|life| now() + life) },
+        previous: None,
+        life,
+        created_at: now(),
+        created_by: actor.to_owned(),
+    };
+    put(auth, actor, (name, 0), robot, secret).await
+}
+
+async fn rotate(
+    auth: &Auth,
+    actor: &str,
+    RobotName(name): RobotName,
+    asked: RobotRequest,
+) -> Result<Response, AdminError> {
+    let overlap = asked.overlap.as_deref().map(|text| milliseconds("overlap", text)).transpose()?;
+    let row =
+        auth.parts().metadata.read(CONFIRM_FOR_CHANGE).await?.robot(&name)?.ok_or_else(|| unknown(&name))?;
+    let (old, (secret, hash)) = (row.robot, new_secret());
+    let life = asked.expires.as_deref().map_or(Ok(old.life), life)?;
+    let until = (now() + overlap.unwrap_or(OVERLAP.as_millis() as u64))
+        .min(old.secret.expires_at.unwrap_or(u64::MAX));
+    let robot = Robot {
+        groups: asked.groups.map_or(Ok(old.groups), groups)?,
+        secret: RobotSecret { hash, expires_at: life.map(|life| now() + life) },
+        // Without an overlap it is gone at once, whatever the clocks of other nodes say.
+        previous: (overlap != Some(0)).then_some(RobotSecret { expires_at: Some(until), ..old.secret }),
+        life,
+        ..old
+    };
+    put(auth, actor, (name, row.revision), robot, secret).await
+}
+
+/// Stores the robot in place of the one with the revision `base`.
+async fn put(
+    auth: &Auth,
+    actor: &str,
+    (name, base): (String, u64),
+    robot: Robot,
+    secret: String,
+) -> Result<Response, AdminError> {
+    let (metadata, shown) = (&auth.parts().metadata, document(&name, &robot));
+    let applied = metadata.propose(actor, Command::PutRobot { name: name.clone(), base, robot }).await?;
+    if let Outcome::Refused(Refusal::RevisionDiffers { .. }) = applied.outcome {
+        return Err(AdminError::Conflict(match base {
+            0 => {
+                format!("there is a {} already: `trow robot rotate {name}` gives it a new secret", shown.name)
+            }
+            _ => format!("{} was changed at the same moment: look, and try again", shown.name),
+        }));
+    }
+    let applied = accepted(applied)?;
+    metadata.wait_applied_everywhere(applied.index, SPREAD).await;
+    tracing::info!(robot = shown.name, index = applied.index, "a robot has a new secret");
+    let caller = RobotCaller { name: shown.name.clone(), groups: shown.groups.clone(), expires_at: None };
+    let is_named = auth.parts().rules.get()?.rights(Caller::Robot(Arc::new(caller))).is_in_a_rule();
+    let warning = format!(
+        "no rule names {} or a group of it yet, so it may do only what anyone may: see `trow access`",
+        shown.name
+    );
+    let warnings = Vec::from_iter((!is_named).then_some(warning));
+    let mut response =
+        changed(RobotSecretDocument { robot: shown, secret, warnings, log_id: applied.index }, &applied);
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    Ok(response)
+}
+
+async fn delete(auth: &Auth, actor: &str, RobotName(name): RobotName) -> Result<Response, AdminError> {
+    let metadata = &auth.parts().metadata;
+    let applied = metadata.propose(actor, Command::RemoveRobot { name: name.clone() }).await?;
+    if applied.outcome == Outcome::Refused(Refusal::NotFound) {
+        return Err(unknown(&name));
+    }
+    let applied = accepted(applied)?;
+    metadata.wait_applied_everywhere(applied.index, SPREAD).await;
+    tracing::info!(robot = name, index = applied.index, "a robot was deleted");
+    Ok(changed(LogIdDocument { log_id: applied.index }, &applied))
+}
+
+fn document(name: &str, robot: &Robot) -> RobotDocument {
+    RobotDocument {
+        name: format!("{ROBOT_PREFIX}{name}"),
+        groups: robot.groups.clone(),
+        expires_at: robot.secret.expires_at.and_then(rfc3339),
+        expired: robot.secret.expires_at.is_some_and(|end| end <= now()),
+        previous_until: robot
+            .previous
+            .and_then(|it| it.expires_at)
+            .filter(|end| now() < *end)
+            .and_then(rfc3339),
+        created_at: rfc3339(robot.created_at),
+        created_by: robot.created_by.clone(),
+    }
+}
+
+fn unknown(name: &str) -> AdminError {
+    AdminError::NotFound(format!("there is no {ROBOT_PREFIX}{name}: `trow robot list` names the robots"))
+}
+
+fn life(text: &str) -> Result<Option<u64>, AdminError> {
+    match (text != "never").then(|| milliseconds("expires", text)).transpose()? {
+        Some(0) => Err(AdminError::BadRequest("expires: expected more than 0s, or never".to_owned())),
+        life => Ok(life),
+    }
+}
+
+fn milliseconds(field: &str, text: &str) -> Result<u64, AdminError> {
+    // Refuse `6m`: somebody who means months would get six minutes.
+    let time = humantime::parse_duration(text)
+        .ok()
+        .filter(|time| *time <= TIME_MAX && !text.trim_end().ends_with('m'));
+    let why =
+        || format!("{field}: expected a time such as 90d, 12h or 30min, of 100 years at most, not {text:?}");
+    time.map(|time| time.as_millis() as u64).ok_or_else(|| AdminError::BadRequest(why()))
+}
+
+fn groups(mut groups: Vec<String>) -> Result<Vec<String>, AdminError> {
+    groups.sort();
+    groups.dedup();
+    match groups.iter().find(|group| !is_plain_name(group)) {
+        Some(bad) => Err(AdminError::BadRequest(format!(
+            "{bad:?}: a group's name is at most 64 lower-case letters, digits, '.', '_' and '-', without group:"
+        ))),
+        None if groups.len() > GROUPS_MAX => {
+            Err(AdminError::BadRequest(format!("a robot is in {GROUPS_MAX} groups at most")))
+        }
+        None => Ok(groups),
+    }
+}
