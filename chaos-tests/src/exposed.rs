@@ -19,6 +19,8 @@ pub enum Values {
     Host,
     /// A rule of a policy: one of few kinds, or a place in one of its two lists up to a bound.
     Rule,
+    /// The name of a robot, which only administrators choose.
+    Robot,
 }
 
 /// Whether a metric must be seen to change.
@@ -47,7 +49,7 @@ pub struct Metric {
 }
 
 use Changes::{Elsewhere, Here, Never};
-use Values::{Build, Host, Number, OneOf, Rule};
+use Values::{Build, Host, Number, OneOf, Robot, Rule};
 
 const fn metric(
     kind: &'static str,
@@ -187,6 +189,7 @@ pub const METRICS: &[Metric] = &[
         Here,
     ),
     metric("gauge", "trow_kubernetes_silent_since_timestamp_seconds", &[], Elsewhere),
+    metric("gauge", "trow_robot_expiry_timestamp_seconds", &[("robot", Robot)], Here),
     metric("gauge", "trow_tls_certificate_expiry_timestamp_seconds", &[], Here),
     metric("counter", "trow_admission_decisions", &[("verdict", VERDICTS), ("rule", Rule)], Here),
     metric(
@@ -230,6 +233,7 @@ impl Metric {
             Some(Number) => value.parse::<f64>().is_err(),
             Some(Build | Host) => value.is_empty(),
             Some(Rule) => !is_rule(value),
+            Some(Robot) => !value.starts_with("robot+"),
             None => true,
         });
         if let Some((key, value)) = strange {

@@ -92,8 +92,8 @@ async fn run_once(
     let store = disk.open_store(planted).await?;
     let me = settings::member(config, disk.identity.id(), &addresses, &store);
     tracing::info!(node = %me.id, name = me.name, client = me.client, peer = me.peer, ops = %addresses.ops, webhook = addresses.webhook.map(tracing::field::display), data = %disk.data.path().display(), "starting");
-    let cluster = cluster::open(config, &disk, me, planted).await?;
-    let rules = api.auth.rules(cluster.metadata.clone());
+    let cluster = cluster::open(config, &disk, me, &api.auth, planted).await?;
+    let rules = cluster.rules.clone();
     let registries = upstreams::open(config, sources, &closing, &mut tasks);
     api.prefixes = registries.prefixes();
     let namespaces = kubernetes::namespaces(kubernetes);

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use tokio::sync::watch;
 use trow_raft::state::AccessVersions;
-use trow_raft::{Metadata, StateError};
+use trow_raft::{Digest, Metadata, RepoName, StateError};
 
 use super::{AccessDocument, AccessRules, AnonymousLimits};
 
@@ -52,6 +52,23 @@ impl CurrentRules {
     /// The state cannot be read.
     pub fn get(&self) -> Result<Arc<AccessRules>, StateError> {
         Ok(self.with_versions()?.0)
+    }
+
+    /// Whether all who may pull from `asked` may pull the blob anyway: from `origin`, or from a repository that links it.
+    ///
+    /// # Errors
+    /// The state cannot be read.
+    pub fn may_share(
+        &self,
+        asked: &RepoName,
+        origin: Option<&RepoName>,
+        blob: &Digest,
+    ) -> Result<bool, StateError> {
+        let rules = self.get()?;
+        let is_open_to_them = |other: &RepoName| rules.readers_may_also_pull(asked, other);
+        Ok(rules.revision().is_none()
+            || origin.is_some_and(is_open_to_them)
+            || self.0.metadata.local().repos_of(blob)?.iter().any(is_open_to_them))
     }
 
     /// What the settings let callers without a name do.

@@ -138,7 +138,7 @@ impl AccessRules {
     }
 
     /// Whether everybody who may pull from `asked` may pull from `other` too, as far as the rules plainly say so.
-    pub fn readers_may_also_pull(self: &Arc<Self>, asked: &RepoName, other: &RepoName) -> bool {
+    pub(super) fn readers_may_also_pull(&self, asked: &RepoName, other: &RepoName) -> bool {
         let is_open = |rule: &super::Rule| {
             rule.who.contains(&Who::Anyone) && rule.gives(Verb::Pull, other, Placeholders::default())
         };

@@ -117,6 +117,8 @@ async fn walk(settings: Settings, sent: &[String], expected: impl Fn(Right) -> O
         }
         let body = response.text().await.unwrap();
         assert!(body.contains(&format!("\"code\":\"{code}\"")), "{what}: {body}");
+        // A refusal names the repository that was asked for, and nothing that is in it.
+        let body = body.replace(" from nowhere:", " from a:");
         assert_eq!(told.entry(right).or_insert_with(|| body.clone()), &body, "{what}");
     }
 }

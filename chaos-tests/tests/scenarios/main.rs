@@ -3,6 +3,7 @@
 //! They are one program, so that they are linked once and wait side by side; `scenario` in
 //! `chaos_tests::report` says which of them run at once. `chaos-tests/README.md` lists them.
 
+mod access;
 mod admission;
 mod air_gap;
 mod at_once;

@@ -13,7 +13,7 @@ mod hostile;
 mod kubelet;
 mod logins;
 mod names;
-mod private;
+pub mod private;
 mod registries;
 mod settings;
 mod site;

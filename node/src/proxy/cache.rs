@@ -80,14 +80,16 @@ pub struct Parts {
     pub blobs: ClusterBlobs,
     /// The upstreams.
     pub registries: Registries,
+    /// What the access document says of a blob that is asked for under another name.
+    pub may_share: origins::MayShare,
 }
 
 impl Cache {
     /// Needs a Tokio runtime.
     pub fn new(parts: Parts) -> Cache {
-        let Parts { me, store, agreed, peers, blobs, registries } = parts;
+        let Parts { me, store, agreed, peers, blobs, registries, may_share } = parts;
         let ring = FetcherRing::new(me, agreed.clone(), peers.silence_unless_slow());
-        let local_blobs = LocalBlobs::new(store, registries.clone());
+        let local_blobs = LocalBlobs::new(store, registries.clone(), may_share);
         let local_manifests = Arc::new(LocalManifests::new(agreed.clone()));
         let manifests = Arc::new(Manifests::new(manifests::Parts {
             registries: registries.clone(),

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use tokio::task::JoinHandle;
+use trow_api::AuthSettings;
+use trow_api::access::CurrentRules;
 use trow_raft::{ClusterId, Member, Metadata, Planted};
 
 use super::disk::OnDisk;
@@ -16,6 +18,8 @@ use crate::kubernetes::{Founding, Kubernetes};
 pub(super) struct Cluster {
     pub peers: Peers,
     pub metadata: Metadata,
+    /// Who may do what, by the metadata.
+    pub rules: CurrentRules,
 }
 
 /// Opens both. The other nodes are answered only once [`super::peer_server`] has started.
@@ -23,6 +27,7 @@ pub(super) async fn open(
     config: &Config,
     disk: &OnDisk,
     me: Member,
+    auth: &AuthSettings,
     planted: Planted,
 ) -> anyhow::Result<Cluster> {
     let peers = Peers::new(PeerSettings {
@@ -54,7 +59,7 @@ pub(super) async fn open(
     if let Some(cluster) = metadata.local().cluster()? {
         peers.set_cluster(cluster);
     }
-    Ok(Cluster { peers, metadata })
+    Ok(Cluster { peers, rules: auth.rules(metadata.clone()), metadata })
 }
 
 impl Cluster {

@@ -78,6 +78,7 @@ impl Health {
             disks: content.disks.clone(),
             limits: settings::limits(config),
         }));
+        registry.register_collector(Box::new(metrics::robots::RobotMetrics(cluster.metadata.clone())));
         cluster.metadata.register(&mut registry);
         upkeep.repair.meter().register(&mut registry);
         content.cache.register(&mut registry);

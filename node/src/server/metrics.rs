@@ -4,6 +4,7 @@
 //! state and file system, so its cost depends neither on other nodes nor on how many blobs there are.
 
 pub mod process;
+pub mod robots;
 
 use std::fmt;
 use std::time::Duration;

@@ -1,6 +1,7 @@
 //! Every client as a user who logs in and as nobody, where anybody may pull and where nobody may without a login:
 //! at a node in plain HTTP, at one that speaks TLS, and at a proxy that ends TLS and gives each request to the next
-//! node; and at all three by turns while two of them are of the released version.
+//! node; and at all three by turns while two of them are of the released version. And under an access document, over TLS:
+//! as a robot, and after a node was killed with the token of an issuer.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -14,6 +15,7 @@ use chaos_tests::containerd::Containerd;
 use chaos_tests::content::Content;
 use chaos_tests::docker::Docker;
 use chaos_tests::front::Front;
+use chaos_tests::issuer::{Algorithm, Issuer};
 use chaos_tests::layout::Layout;
 use chaos_tests::report::scenario;
 use chaos_tests::require;
@@ -48,7 +50,7 @@ const CLIENTS: [Client; 10] = [
         program: "skopeo",
         first: &[],
         before: &[],
-        login: "login {containers} -u alice --password-stdin {at}",
+        login: "login {containers} -u {name} --password-stdin {at}",
         looks: true,
         push: "copy --all {to} oci:{layout} docker://{image}",
         pull: "copy --all {from} docker://{image} oci:{back}",
@@ -58,7 +60,7 @@ const CLIENTS: [Client; 10] = [
         program: "podman",
         first: &[],
         before: &["import {layer} {image}"],
-        login: "login {containers} -u alice --password-stdin {at}",
+        login: "login {containers} -u {name} --password-stdin {at}",
         looks: true,
         push: "push {containers} {image}",
         pull: "pull {containers} {image}",
@@ -68,7 +70,7 @@ const CLIENTS: [Client; 10] = [
         program: "buildah",
         first: &["from --name made scratch", "commit made localhost/made"],
         before: &[],
-        login: "login {containers} -u alice --password-stdin {at}",
+        login: "login {containers} -u {name} --password-stdin {at}",
         looks: true,
         push: "push {containers} localhost/made docker://{image}",
         pull: "pull --policy always {containers} docker://{image}",
@@ -78,7 +80,7 @@ const CLIENTS: [Client; 10] = [
         program: "docker",
         first: &[],
         before: &["import {layer} {image}"],
-        login: "login -u alice --password-stdin {at}",
+        login: "login -u {name} --password-stdin {at}",
         looks: true,
         push: "push {image}",
         pull: "pull {image}",
@@ -98,7 +100,7 @@ const CLIENTS: [Client; 10] = [
         program: "crane",
         first: &[],
         before: &[],
-        login: "auth login {at} -u alice --password-stdin",
+        login: "auth login {at} -u {name} --password-stdin",
         looks: false,
         push: "push {layout} {image}",
         pull: "pull --format oci {image} {back}",
@@ -108,7 +110,7 @@ const CLIENTS: [Client; 10] = [
         program: "oras",
         first: &[],
         before: &[],
-        login: "login {go} -u alice --password-stdin {at}",
+        login: "login {go} -u {name} --password-stdin {at}",
         looks: true,
         push: "push {go} --disable-path-validation {image} {layer}:text/plain",
         pull: "pull {go} --allow-path-traversal -o {back} {image}",
@@ -118,7 +120,7 @@ const CLIENTS: [Client; 10] = [
         program: "regctl",
         first: &[],
         before: &["registry set --skip-check {regctl} {at}"],
-        login: "registry login -u alice --pass-stdin {at}",
+        login: "registry login -u {name} --pass-stdin {at}",
         looks: true,
         push: "image copy ocidir://{layout}:multi {image}",
         pull: "image copy {image} ocidir://{back}:v1",
@@ -128,7 +130,7 @@ const CLIENTS: [Client; 10] = [
         program: "helm",
         first: &["create app", "package app --version 1.2.3"],
         before: &[],
-        login: "registry login {go} -u alice --password-stdin {at}",
+        login: "registry login {go} -u {name} --password-stdin {at}",
         looks: true,
         push: "push {go} app-1.2.3.tgz oci://{at}/{repo}",
         pull: "pull {go} oci://{at}/{repo}/app --version 1.2.3 -d {home}",
@@ -138,7 +140,7 @@ const CLIENTS: [Client; 10] = [
         program: "cosign",
         first: &["generate-key-pair"],
         before: &[],
-        login: "login {at} -u alice --password-stdin",
+        login: "login {at} -u {name} --password-stdin",
         looks: false,
         push: "sign --yes --key cosign.key {cosign} --use-signing-config=false --tlog-upload=false {signed}",
         pull: "verify --key cosign.pub --insecure-ignore-tlog=true {cosign} {signed}",
@@ -148,36 +150,59 @@ const CLIENTS: [Client; 10] = [
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_client_logs_in_pushes_and_pulls_and_nobody_else_does_more_than_pull() {
-    with_all("clients with users", true, false).await;
+    with_all("clients with users", Setup::AnybodyPulls).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_client_logs_in_to_pull_where_nobody_else_may() {
-    with_all("clients with users alone", false, false).await;
+    with_all("clients with users alone", Setup::UsersAlone).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_client_logs_in_while_most_nodes_are_of_the_released_version() {
     if binary::released().is_some() {
-        with_all("clients with users and old nodes", false, true).await;
+        with_all("clients with users and old nodes", Setup::OldNodes).await;
     }
 }
 
-async fn with_all(name: &str, anonymous_pull: bool, mixed: bool) {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_client_is_held_to_the_rules_as_a_robot_and_with_an_issuers_token_while_a_node_is_dead() {
+    with_all("clients with rules", Setup::Rules).await;
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Setup {
+    AnybodyPulls,
+    UsersAlone,
+    OldNodes,
+    /// The settings let anybody pull, and the document does not.
+    Rules,
+}
+
+async fn with_all(name: &str, setup: Setup) {
     let mut programs: Vec<&str> = CLIENTS.iter().map(|client| client.program).collect();
     programs.extend(["containerd", "dockerd", "tar", "unshare"]);
     if !rustix::process::geteuid().is_root() {
         require::not_run("containerd and dockerd take root");
     } else if require::tools(&programs) {
-        scenario(name, Duration::from_secs(300), run(anonymous_pull, mixed)).await;
+        scenario(name, Duration::from_secs(300), run(setup)).await;
     }
 }
 
-/// An address at which clients reach the nodes.
+/// An address at which clients reach the nodes, and who logs in there.
+#[derive(Clone)]
 struct Door {
     name: &'static str,
     at: String,
     speaks_tls: bool,
+    user: &'static str,
+    password: String,
+}
+
+impl Door {
+    fn for_alice(name: &'static str, at: String, speaks_tls: bool) -> Door {
+        Door { name, at, speaks_tls, user: "alice", password: PASSWORD.to_owned() }
+    }
 }
 
 /// What all clients work with.
@@ -190,7 +215,9 @@ struct Site {
     archive: PathBuf,
 }
 
-async fn run(anonymous_pull: bool, mixed: bool) -> Result<()> {
+async fn run(setup: Setup) -> Result<()> {
+    let (anonymous_pull, mixed) =
+        (matches!(setup, Setup::AnybodyPulls | Setup::Rules), setup == Setup::OldNodes);
     let own = tempfile::tempdir()?;
     let users = own.path().join("users");
     std::fs::write(&users, USERS)?;
@@ -212,15 +239,19 @@ async fn run(anonymous_pull: bool, mixed: bool) -> Result<()> {
     let from = layout.dir.display().to_string();
     let tar = Tool::new("tar", &dir)?;
     tar.run(&["-C", &from, "-cf", &archive.display().to_string(), "."]).await?;
-    let site = Site { cluster, layout, signed: away::index("signed", 10), layer, archive };
+    let mut site = Site { cluster, layout, signed: away::index("signed", 10), layer, archive };
 
     let mut headers = HeaderMap::new();
     if !mixed {
         headers.insert("x-forwarded-proto", HeaderValue::from_static("https"));
     }
-    let behind = if mixed { &site.cluster.nodes[..] } else { &site.cluster.nodes[..2] };
+    let behind = match setup {
+        Setup::OldNodes => &site.cluster.nodes[..],
+        Setup::Rules => &site.cluster.nodes[1..2],
+        _ => &site.cluster.nodes[..2],
+    };
     let front = Front::saying(headers, behind, &dir.join("front.log")).await?;
-    let mut doors = vec![Door { name: "by-turns", at: front.address.clone(), speaks_tls: false }];
+    let mut doors = vec![Door::for_alice("by-turns", front.address.clone(), false)];
     let mut _proxy = None;
     if !mixed {
         let ca = own.path().join("ca.crt");
@@ -230,13 +261,19 @@ async fn run(anonymous_pull: bool, mixed: bool) -> Result<()> {
         std::fs::write(&all, [std::fs::read(&all)?, std::fs::read(&ca)?].concat())?;
         let (plain, speaks) = (&site.cluster.nodes[0].client, &site.cluster.nodes[2].client);
         doors = vec![
-            Door { name: "plain", at: plain.clone(), speaks_tls: false },
-            Door { name: "tls", at: speaks.clone(), speaks_tls: true },
-            Door { name: "proxy", at: format!("127.0.0.1:{}", tls.port), speaks_tls: true },
+            Door::for_alice("plain", plain.clone(), false),
+            Door::for_alice("tls", speaks.clone(), true),
+            Door::for_alice("proxy", format!("127.0.0.1:{}", tls.port), true),
         ];
         _proxy = Some(tls);
     }
 
+    let issuer = Issuer::with(Algorithm::Es256).await?;
+    if setup == Setup::Rules {
+        doors = with_rules(&site.cluster, &issuer, &doors).await?;
+    }
+
+    let mut tools = Vec::new();
     let (containerd, dockerd) = (Containerd::start(&dir)?, Docker::start(&dir)?);
     for client in &CLIENTS {
         let mut tool = Tool::new(client.program, &dir)?.env("COSIGN_PASSWORD", "");
@@ -262,14 +299,35 @@ async fn run(anonymous_pull: bool, mixed: bool) -> Result<()> {
         for words in client.first {
             tool.run(&as_str(&words_of(&site, client, &doors[0], words, false)?)).await?;
         }
-        for door in &doors {
-            let done = at(&site, &tool, client, door, anonymous_pull).await;
+        tools.push(tool);
+    }
+    for door in &doors {
+        for (client, tool) in CLIENTS.iter().zip(&tools) {
+            let done = at(&site, tool, client, door, setup).await;
             done.with_context(|| format!("{} at {}", client.program, door.name))?;
+        }
+        if setup == Setup::Rules && site.cluster.nodes[0].is_running() {
+            site.cluster.nodes[0].kill();
         }
     }
     alice_deletes_nothing(&site, doors[0].name).await?;
     site.cluster.done();
     Ok(())
+}
+
+/// Sets the rules, and returns the doors that speak TLS: one for a robot, one for the token of an issuer.
+async fn with_rules(cluster: &Cluster, issuer: &Issuer, doors: &[Door]) -> Result<Vec<Door>> {
+    let (file, server) = (cluster.root().join("access.yaml"), &cluster.nodes[0].client);
+    let rules = "[{ who: [alice], can: [push], repos: [users/**] }, \
+                  { who: [robot+ci, 'github:repo:acme/*'], can: [push], repos: [users/**], except: [users/*-closed, users/*-closed/**] }]";
+    std::fs::write(&file, format!("version: 1\nissuers: {{ github: {} }}\nrules: {rules}", issuer.entry()))?;
+    let (_, secret, _) = cluster.admin.run(server, &["robot", "create", "ci", "--expires", "1d"]).await?;
+    let (code, _, why) = cluster.admin.run(server, &["access", "set", &file.display().to_string()]).await?;
+    ensure!(code == 0, "{why}");
+    Ok(vec![
+        Door { user: "robot+ci", password: secret.trim().to_owned(), ..doors[1].clone() },
+        Door { user: "workflow", password: issuer.token(serde_json::json!({})), ..doors[2].clone() },
+    ])
 }
 
 async fn alice_deletes_nothing(site: &Site, door: &str) -> Result<()> {
@@ -288,15 +346,19 @@ fn as_str(words: &[String]) -> Vec<&str> {
 }
 
 /// One client at one door.
-async fn at(site: &Site, tool: &Tool, client: &Client, door: &Door, anonymous_pull: bool) -> Result<()> {
+async fn at(site: &Site, tool: &Tool, client: &Client, door: &Door, setup: Setup) -> Result<()> {
     let words = |template, user| words_of(site, client, door, template, user);
-    match client.program {
-        "cosign" => to_sign(site, door).await?,
-        "ctr" => write_hosts(site.cluster.root(), tool, door)?,
-        _ => {}
-    }
-    for template in client.before {
-        tool.run(&as_str(&words(template, false)?)).await?;
+    let closed =
+        (setup == Setup::Rules && door.name == "tls").then(|| Door { name: "closed", ..door.clone() });
+    for door in closed.iter().chain([door]) {
+        match client.program {
+            "cosign" => to_sign(site, door).await?,
+            "ctr" => write_hosts(site.cluster.root(), tool, door)?,
+            _ => {}
+        }
+        for template in client.before {
+            tool.run(&as_str(&words_of(site, client, door, template, false)?)).await?;
+        }
     }
     tool.refused(&as_str(&words(client.push, false)?)).await?;
     let login = words(client.login, false)?;
@@ -304,10 +366,13 @@ async fn at(site: &Site, tool: &Tool, client: &Client, door: &Door, anonymous_pu
         ensure!(tool.run_with(&as_str(&login), "looking-glass").await.is_err(), "a wrong password is taken");
     }
     if !login.is_empty() {
-        tool.run_with(&as_str(&login), PASSWORD).await?;
+        tool.run_with(&as_str(&login), &door.password).await?;
     }
     for template in [client.push, client.pull] {
         tool.run(&as_str(&words(template, true)?)).await?;
+    }
+    if let Some(closed) = &closed {
+        tool.refused(&as_str(&words_of(site, client, closed, client.push, true)?)).await?;
     }
     match client.logout {
         // What it remembers is its home's.
@@ -315,7 +380,7 @@ async fn at(site: &Site, tool: &Tool, client: &Client, door: &Door, anonymous_pu
         logout => drop(tool.run(&as_str(&words(logout, false)?)).await?),
     }
     let pull = words(client.pull, false)?;
-    match anonymous_pull {
+    match setup == Setup::AnybodyPulls {
         true => tool.run(&as_str(&pull)).await.map(drop),
         false => tool.refused(&as_str(&pull)).await.map(drop),
     }
@@ -343,13 +408,14 @@ fn words_of(site: &Site, client: &Client, door: &Door, template: &str, user: boo
             "{cosign}" => plain_or(&["--allow-http-registry"], &[&format!("--registry-cacert={ca}")]),
             "{regctl}" if door.speaks_tls => vec!["--cacert".to_owned(), std::fs::read_to_string(&ca)?],
             "{regctl}" => vec!["--tls".to_owned(), "disabled".to_owned()],
-            "{user}" if user => vec!["--user".to_owned(), format!("alice:{PASSWORD}")],
+            "{user}" if user => vec!["--user".to_owned(), format!("{}:{}", door.user, door.password)],
             "{user}" => Vec::new(),
             _ => {
                 let path = |path: &Path| path.display().to_string();
                 let known = [
                     ("{image}", format!("{}/{repo}:v1", door.at)),
                     ("{signed}", format!("{}/{repo}@{}", door.at, Digest::sha256(&site.signed))),
+                    ("{name}", door.user.to_owned()),
                     ("{at}", door.at.clone()),
                     ("{repo}", repo.clone()),
                     ("{layout}", path(&site.layout.dir)),
@@ -380,7 +446,7 @@ fn write_hosts(dir: &Path, ctr: &Tool, door: &Door) -> Result<()> {
 /// Pushes what is to be signed, as alice.
 async fn to_sign(site: &Site, door: &Door) -> Result<()> {
     let (node, path) =
-        (site.cluster.nodes[0].client(), format!("/v2/users/cosign-{}/manifests/v1", door.name));
+        (site.cluster.nodes[1].client(), format!("/v2/users/cosign-{}/manifests/v1", door.name));
     let put = node.request(Method::PUT, &path).header("content-type", away::INDEX).body(site.signed.clone());
     let answer = node.send("PUT manifest", put.basic_auth("alice", Some(PASSWORD))).await?;
     ensure!(answer.status == 201, "{answer}");

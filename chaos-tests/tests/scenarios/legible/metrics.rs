@@ -80,6 +80,7 @@ async fn run() -> Result<()> {
     read_and_delete(&cluster, &nodes, &pushed).await?;
     pull_through(&upstream, &nodes[0], &watch).await?;
     another_authority(&cluster, &watch).await?;
+    a_robot_gets_more_time(&cluster, &watch).await?;
     let token = nodes[0].start_upload(REPO).await?;
     let open = location(&token).context("an upload")?;
     ensure!(nodes[0].patch(&open, Content::random(1 << 20)).await?.status == 202, "a chunk");
@@ -124,6 +125,16 @@ async fn pull_through(upstream: &Upstream, client: &Client, watch: &Watch) -> Re
             watch.until(&name, "", |seen| seen == f64::from(value)).await?;
         }
         watch.once("trow_cache_bytes").await?;
+    }
+    Ok(())
+}
+
+async fn a_robot_gets_more_time(cluster: &Cluster, watch: &Watch) -> Result<()> {
+    for (verb, days) in [("create", 1), ("rotate", 1000)] {
+        let words = ["robot", verb, "ci", "--expires", &format!("{days}d")];
+        ensure!(cluster.admin.run(&cluster.nodes[0].client, &words).await?.0 == 0, "robot {verb}");
+        let soon = std::time::UNIX_EPOCH.elapsed()?.as_secs_f64() + f64::from(days - 1) * 86_400.0;
+        watch.until("trow_robot_expiry_timestamp_seconds", "", |end| end > soon).await?;
     }
     Ok(())
 }

@@ -79,7 +79,7 @@ async fn run() -> Result<()> {
 
 /// Settings by which `hub` is docker.io and fetched from with credentials, `open` is open.example, and alice is a
 /// user.
-fn with_a_login(dir: &Path, open: &Upstream, hub: &Upstream) -> Result<String> {
+pub fn with_a_login(dir: &Path, open: &Upstream, hub: &Upstream) -> Result<String> {
     let file = |name: &str, text: &str| -> Result<String> {
         let path = dir.join(name);
         std::fs::write(&path, text)?;

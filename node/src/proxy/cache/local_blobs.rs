@@ -7,7 +7,7 @@ use trow_api::proxy::{PullError, UpstreamName};
 use trow_api::registry::storage::ByteStream;
 use trow_raft::{Digest, RepoName};
 
-use super::origins::Origins;
+use super::origins::{MayShare, Origins};
 use crate::blobs::read;
 use crate::blobs::store::{ReadError, SMALL, Store};
 use crate::proxy::upstream::Registries;
@@ -31,8 +31,8 @@ pub struct LocalBlobs {
 
 impl LocalBlobs {
     /// Those in this store.
-    pub fn new(store: Store, registries: Registries) -> LocalBlobs {
-        LocalBlobs { origins: Origins::new(store.clone(), registries), store }
+    pub fn new(store: Store, registries: Registries, may_share: MayShare) -> LocalBlobs {
+        LocalBlobs { origins: Origins::new(store.clone(), registries, may_share), store }
     }
 
     /// The size of the blob, if its file is here and may be given under the name.

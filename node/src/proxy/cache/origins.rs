@@ -10,6 +10,10 @@
 //!
 //! Blobs that were pushed here count as private. So do cached blobs of unknown origin, unless no upstream
 //! ever had credentials. Callers are authenticated by the API, not here.
+//!
+//! The same trick would work under a private name, for somebody whom the access document keeps from the blob's own
+//! repository. So a private blob is served under a private name only if its origin is in the same registry, which
+//! has checked that repository's manifests, or if all who may pull that name may pull the blob anyway.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -23,30 +27,38 @@ use crate::proxy::upstream::Registries;
 /// How many origins of blobs in memory are remembered.
 const HEARD_MAX: usize = 16 << 10;
 
+/// Whether all who may pull the repository may pull the blob anyway: from its origin, if it has one, or from a
+/// repository that it was pushed to.
+pub type MayShare = Arc<dyn Fn(&RepoName, Option<&RepoName>, &Digest) -> bool + Send + Sync>;
+
 /// Where the blobs that are here came from. Cheap to clone; clones are the same.
 #[derive(Clone)]
 pub(super) struct Origins {
     store: Store,
     registries: Registries,
+    may_share: MayShare,
     /// The origins of small blobs from other nodes, which are only in memory. An entry may outlive its blob.
     heard: Arc<Mutex<HashMap<Digest, RepoName>>>,
 }
 
 impl Origins {
     /// Of the files in this store.
-    pub(super) fn new(store: Store, registries: Registries) -> Origins {
-        Origins { store, registries, heard: Arc::default() }
+    pub(super) fn new(store: Store, registries: Registries, may_share: MayShare) -> Origins {
+        Origins { store, registries, may_share, heard: Arc::default() }
     }
 
     /// Whether the local copy may be served under this name. The caller has checked that the repository has
     /// the blob.
     pub(super) fn may_give(&self, name: &UpstreamName, digest: &Digest) -> bool {
-        let is_for_everybody = || match self.of(digest) {
-            Some(origin) => self.is_public(Some(&origin)),
-            // A blob that is not cached was pushed here, to a repository that may have been deleted since.
-            None => self.is_public(None) && self.store.cached().contains(digest),
-        };
-        self.registries.needs_user(name) || is_for_everybody()
+        let origin = self.of(digest);
+        // A blob that has no origin and is not cached was pushed here, to a repository that may have been deleted since.
+        let is_for_everybody =
+            self.is_public(origin.as_ref()) && (origin.is_some() || self.store.cached().contains(digest));
+        let is_of_same_registry =
+            || origin.as_ref().is_some_and(|it| it.as_str().starts_with(&name.host().stored_prefix()));
+        is_for_everybody
+            || self.registries.needs_user(name)
+                && (is_of_same_registry() || (self.may_share)(name.as_stored(), origin.as_ref(), digest))
     }
 
     /// The origin of the local copy, if it is known.

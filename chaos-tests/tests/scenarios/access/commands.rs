@@ -1,0 +1,160 @@
+//! `trow access`, and what older commands do under its rules.
+
+use anyhow::{Result, ensure};
+use chaos_tests::image::{Image, MANIFEST};
+use chaos_tests::report::scenario;
+use reqwest::Method;
+
+use super::{PASSWORD, admin, ask, file, logged_in, set, with_users};
+use crate::reclaim::site::{LIMIT, Site};
+
+const RULES: &str = "version: 1
+rules:
+  - { who: [alice], can: [push, delete], repos: [shop/**] }
+  - { who: [alice], cluster: [view] }
+  - { who: [bob], cluster: [admin] }
+immutable:
+  - { repos: [shop/**], tags: [v*] }
+";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn immutable_tags_hold_against_races_and_older_commands_and_a_bad_document_changes_nothing() {
+    scenario("access-commands", LIMIT, run()).await;
+}
+
+async fn run() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let site = Site::start(with_users(3, dir.path(), "")?).await?;
+    site.says(0, "access get", "{ who: [users], can: [push]").await?;
+    // It has moved before it became immutable.
+    let alice = logged_in(&site.nodes[0], "alice", PASSWORD);
+    let (old, new) = (Image::random(&[100]), Image::random(&[100]));
+    old.push(&alice, "shop/app", "v1").await?;
+    let exported = dir.path().join("exported").display().to_string();
+    site.ends(0, &format!("export shop/app:v1 --to {exported}")).await?;
+    new.push(&alice, "shop/app", "v1").await?;
+    set(&site, RULES).await?;
+
+    races(&site).await?;
+    older_commands(&site, &exported, &new).await?;
+    questions(&site).await?;
+    bad_documents(&site).await?;
+    site.done()
+}
+
+async fn races(site: &Site) -> Result<()> {
+    let clients: Vec<_> = site.nodes.iter().map(|node| logged_in(node, "alice", PASSWORD)).collect();
+    let images: Vec<Image> = clients.iter().map(|_| Image::random(&[100])).collect();
+    for image in &images {
+        ensure!(image.push(&clients[0], "shop/race", "latest").await?.status == 201);
+    }
+    for round in 0..20 {
+        let tag = format!("v{round}");
+        let puts = clients
+            .iter()
+            .zip(&images)
+            .map(|(client, image)| client.put_manifest("shop/race", &tag, MANIFEST, image.manifest.clone()));
+        let answers = futures::future::try_join_all(puts).await?;
+        let winners: Vec<_> =
+            images.iter().zip(&answers).filter(|(_, answer)| answer.status == 201).collect();
+        let [(winner, _)] = winners[..] else { anyhow::bail!("{} of three pushes set {tag}", winners.len()) };
+        let stays = format!("shop/race:{tag} stays at {}", winner.digest);
+        ensure!(
+            answers.iter().all(|it| it.status == 201 || it.status == 403 && it.to_string().contains(&stays))
+        );
+        ensure!(clients[round % 3].manifest("shop/race", &tag).await?.body == winner.manifest);
+    }
+    Ok(())
+}
+
+async fn older_commands(site: &Site, exported: &str, image: &Image) -> Result<()> {
+    let (alice, bob) = (file(site, "alice", "alice:wonderland\n")?, file(site, "bob", "bob:wonderland\r\n")?);
+    let client = logged_in(&site.nodes[1], "alice", PASSWORD);
+    for reference in ["v1".to_owned(), image.digest.to_string()] {
+        let answer = ask(&client, Method::DELETE, &format!("/v2/shop/app/manifests/{reference}")).await?;
+        ensure!(answer.status == 403, "DELETE {reference}: {answer}");
+    }
+    site.says(1, "tag restore shop/app:v1", "it is immutable").await?;
+    site.says(1, &format!("import {exported}"), "shop/app:v1 stays at").await?;
+    for words in ["shop/app:v1", "shop/app", &format!("shop/app@{}", image.digest), "shop/app:v1 --purge"] {
+        site.says(1, &format!("delete {words}"), "shop/app:v1 is immutable").await?;
+    }
+    site.ends(0, &format!("tag history shop/app:v1 --token-file {alice}")).await?;
+    for words in [
+        "delete shop/app:v1 --force",
+        "undelete shop/app",
+        "tag restore shop/app:v1",
+        "robot list",
+        "access log-out",
+    ] {
+        site.says(1, &format!("{words} --token-file {alice}"), "alice may not do this").await?;
+    }
+    let bytes = format!("/-/trow/v1/blobs/{}/bytes", image.blobs[0].0);
+    ensure!(ask(&client, Method::GET, &bytes).await?.status == 403, "view gives content");
+    ensure!(client.manifest("shop/app", "v1").await?.body == image.manifest, "the tag has moved");
+
+    // An administrator deletes it, under that name; undelete does not take the tag from what was pushed since.
+    site.ends(0, &format!("delete shop/app@{} --force --token-file {bob}", image.digest)).await?;
+    ensure!(site.json("tag history shop/app:v1").await?[0]["ended_by"] == "bob");
+    let later = Image::random(&[100]);
+    ensure!(later.push(&client, "shop/app", "v1").await?.status == 201);
+    site.ends(0, "undelete shop/app").await?;
+    ensure!(client.manifest("shop/app", "v1").await?.body == later.manifest, "undelete has moved the tag");
+    ensure!(ask(&admin(site, 2)?, Method::DELETE, "/v2/shop/app/manifests/v1").await?.status == 202);
+    Ok(())
+}
+
+async fn questions(site: &Site) -> Result<()> {
+    site.says(0, "access test alice push shop/app", "by rules[0], line 3").await?;
+    site.says(1, "access test alice pull other", "denied").await?;
+    site.says(1, "access test anyone pull shop/app", "denied").await?;
+    site.says(0, "access explain alcie shop/app", "there is no user \"alcie\"").await?;
+    site.says(0, "access explain alice shop/app", "tags that never move there: v*").await?;
+    let who = site.json("access who shop/app").await?;
+    let names: Vec<_> = who["holders"].as_array().into_iter().flatten().map(|it| &it["who"]).collect();
+    ensure!(names == ["alice", "bob", "admin"], "{who}");
+    let other = file(
+        site,
+        "other.yaml",
+        &RULES.replace("shop/**] }\n  - { who: [alice]", "lab/**] }\n  - { who: [alice]"),
+    )?;
+    site.says(
+        0,
+        &format!("access diff {other}"),
+        "+  - { who: [alice], can: [push, delete], repos: [lab/**] }",
+    )
+    .await?;
+    site.ends(0, &format!("access test --file {other} alice delete lab/x --server http://127.0.0.1:1"))
+        .await
+        .map(drop)
+}
+
+async fn bad_documents(site: &Site) -> Result<()> {
+    let (before, bob) = (site.json("access get").await?, file(site, "bob", "bob:wonderland")?);
+    let locks_out = RULES.replace("[bob]", "[bbo]");
+    for (document, flags, said) in [
+        (
+            RULES.replace("immutable:", "imutable:"),
+            String::new(),
+            "line 6, column 1: imutable: there is no such field",
+        ),
+        (
+            format!("{RULES}groups:\n  dev: []\n"),
+            String::new(),
+            "line 9, column 3: groups.dev: has no members",
+        ),
+        (format!("{RULES}# more\n"), " --revision 1".to_owned(), "its revision is"),
+        (locks_out.clone(), String::new(), "would be locked out"),
+        (locks_out.clone(), format!(" --force --token-file {bob}"), "would be locked out"),
+    ] {
+        site.says(1, &format!("access set {}{flags}", file(site, "bad.yaml", &document)?), said).await?;
+    }
+    ensure!(site.json("access get").await? == before, "a refused document is in force");
+    site.says(
+        0,
+        &format!("access set {} --force", file(site, "bad.yaml", &locks_out)?),
+        "there is no user \"bbo\"",
+    )
+    .await?;
+    site.says(1, &format!("cluster status --token-file {bob}"), "bob may not do this").await
+}
