@@ -13,6 +13,7 @@
 //! - [`webhook`]: asking as an API server does;
 //! - [`upstream`], [`way`]: a registry to pull from, which counts what it is asked and can be made to behave badly,
 //!   and what may lie before it;
+//! - [`issuer`]: an issuer of tokens that plays GitHub's;
 //! - [`exposed`]: every metric there is;
 //! - [`history`], [`check`], [`load`], [`kept`], [`mixed`], [`audit`]: what clients saw, and whether it was right;
 //! - [`fault`], [`failpoint`], [`disk`], [`powered`], [`strace`], [`steps`], [`link`], [`away`]: what is
@@ -44,6 +45,7 @@ pub mod conformance;
 pub mod containerd;
 pub mod docker;
 pub mod front;
+pub mod issuer;
 pub mod layout;
 pub mod registry;
 pub mod tool;

@@ -14,6 +14,7 @@ mod cluster;
 mod config;
 mod failpoint;
 mod image_layout;
+mod issuers;
 mod kubernetes;
 mod proxy;
 mod reclaim;

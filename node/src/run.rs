@@ -14,6 +14,7 @@ mod disk;
 mod end;
 mod health;
 mod initial_sync;
+mod issuers;
 mod kubernetes;
 mod leave;
 mod peer_server;
@@ -102,7 +103,7 @@ async fn run_once(
     let peer_server = peer_server::start(ports.peers, &cluster, &content);
 
     // Clients and the admission webhook. Both listeners open once this node has caught up.
-    let verifier = std::sync::Arc::new(trow_api::access::issuer::NoVerifier);
+    let verifier = issuers::start(&disk, &cluster, &rules, kubernetes, &health, &mut tasks);
 
     let trail = std::sync::Arc::new(trow_api::audit::NoTrail);
 

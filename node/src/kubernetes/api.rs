@@ -208,6 +208,18 @@ impl KubernetesApi {
     }
 }
 
+impl super::Kubernetes {
+    /// What the API has at a path that is no object's, such as the keys that sign the tokens of service accounts.
+    ///
+    /// # Errors
+    /// It does not answer, or refuses.
+    pub async fn text_at(&self, path: &'static str) -> Result<String, ApiError> {
+        let mut request = http::Request::new(Vec::new());
+        *request.uri_mut() = http::Uri::from_static(path);
+        self.api.ask(self.api.client.request_text(request)).await
+    }
+}
+
 fn by_us() -> PatchParams {
     PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() }
 }

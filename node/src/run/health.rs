@@ -53,6 +53,11 @@ pub(super) fn serve(config: &Config, id: NodeId, listener: TcpListener, tasks: &
 }
 
 impl Health {
+    /// Adds the metrics of a part that is read at each scrape.
+    pub(super) fn collect(&self, part: Box<dyn prometheus_client::collector::Collector>) {
+        self.registry.lock().unwrap_or_else(std::sync::PoisonError::into_inner).register_collector(part);
+    }
+
     /// Adds the metrics of all parts. `certificates` are those of the clients' listener and of the webhook.
     pub(super) fn register(
         &self,

@@ -1,0 +1,189 @@
+//! Checks the tokens of other issuers, such as GitHub or the API server of Kubernetes, and keeps their keys at hand.
+//!
+//! Every node fetches keys by itself and in the background, so no request waits for an issuer unless its token has a key
+//! that this node has never seen. Always holds: only addresses that the access document leads to are asked, never one that
+//! a token names, and the holder of a token is told nothing of addresses, files or causes.
+
+mod fetch;
+mod files;
+mod key_set;
+mod keyring;
+mod meter;
+mod source;
+#[cfg(test)]
+mod tests;
+mod token;
+
+use std::collections::HashMap;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::SystemTime;
+
+use async_trait::async_trait;
+use futures::future::join_all;
+use tokio::sync::watch;
+use trow_api::access::CurrentRules;
+use trow_api::access::issuer::{Issuer, IssuerProblem, TokenRefusal, TokenVerifier, VerifiedToken};
+
+use crate::blobs::store::blocking;
+pub use fetch::AskKubernetes;
+use fetch::{FetchError, Fetcher};
+use files::KeyFiles;
+use key_set::KeySet;
+use keyring::Keyring;
+use source::Source;
+use token::{Flaw, Token};
+
+const NO_KUBERNETES: &str = "this node is in no Kubernetes (kubernetes.set is empty), so tokens of this issuer are refused: \
+                             give it `keys`, which `kubectl get --raw /openid/v1/jwks` prints";
+
+/// The keys of all issuers. Cheap to clone.
+#[derive(Clone)]
+pub struct Issuers(Arc<Inner>);
+
+struct Inner {
+    fetcher: Fetcher,
+    files: KeyFiles,
+    /// Issuers that differ in name and audience alone share one.
+    keyrings: Mutex<HashMap<Source, Arc<Keyring>>>,
+    /// Those of the document in force, by the names that it gives them.
+    named: Mutex<Vec<(String, Arc<Keyring>)>>,
+}
+
+impl Issuers {
+    /// Keeps keys below `data_dir`. `kubernetes` is none outside of Kubernetes.
+    pub fn new(data_dir: &Path, kubernetes: Option<AskKubernetes>) -> Issuers {
+        let (fetcher, files) = (Fetcher { kubernetes }, KeyFiles::below(data_dir));
+        Issuers(Arc::new(Inner { fetcher, files, keyrings: Mutex::default(), named: Mutex::default() }))
+    }
+
+    /// Keeps the keys of the issuers in force fresh. `applied` changes with the metadata.
+    ///
+    /// Each new revision of the document has all keys fetched at once. That is how an administrator gets rid of a key that
+    /// its issuer has withdrawn, without waiting for the hour to end.
+    pub async fn follow(self, rules: CurrentRules, mut applied: watch::Receiver<u64>) {
+        loop {
+            // A state that cannot be read ends the process elsewhere.
+            let Ok(current) = rules.get() else { return };
+            let keyrings = self.put_in_force(current.issuers());
+            let (files, sources) =
+                (self.0.files.clone(), Vec::from_iter(lock(&self.0.keyrings).keys().cloned()));
+            blocking(move || files.remove_old(&sources)).await;
+            let keep = async {
+                join_all(keyrings.iter().map(Keyring::keep_fresh)).await;
+                std::future::pending().await
+            };
+            let next_revision = async {
+                while rules.get().is_ok_and(|now| now.revision() == current.revision()) {
+                    applied.changed().await?;
+                }
+                Ok::<(), watch::error::RecvError>(())
+            };
+            let changed = tokio::select! { never = keep => never, changed = next_revision => changed };
+            if changed.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Forgets the keys of all other issuers, and returns the keyrings of these.
+    fn put_in_force(&self, issuers: &[Issuer]) -> Vec<Arc<Keyring>> {
+        let mut named = Vec::new();
+        for issuer in issuers.iter().filter(|issuer| issuer.keys.is_none()) {
+            match self.keyring(issuer) {
+                Some(keyring) => named.push((issuer.name.clone(), keyring)),
+                None => tracing::warn!(issuer = issuer.name, "{NO_KUBERNETES}"),
+            }
+        }
+        let mut keyrings = lock(&self.0.keyrings);
+        keyrings.retain(|_, keyring| named.iter().any(|(_, named)| Arc::ptr_eq(named, keyring)));
+        *lock(&self.0.named) = named;
+        keyrings.values().cloned().collect()
+    }
+
+    /// None for Kubernetes, if this node is in none.
+    fn keyring(&self, issuer: &Issuer) -> Option<Arc<Keyring>> {
+        if issuer.is_kubernetes() && self.0.fetcher.kubernetes.is_none() {
+            return None;
+        }
+        let new =
+            |source: &Source| Keyring::new(source.clone(), self.0.fetcher.clone(), self.0.files.clone());
+        Some(lock(&self.0.keyrings).entry(Source::of(issuer)).or_insert_with_key(new).clone())
+    }
+
+    async fn check_signature(&self, issuer: &Issuer, token: &Token<'_>) -> Result<(), Flaw> {
+        match &issuer.keys {
+            // With `kubernetes: true` there is no `iss` to compare: the keys alone say which cluster is meant.
+            Some(keys) => KeySet::parse(keys).map_err(|_| Flaw::UnknownKey)?.check(token),
+            None => self.keyring(issuer).ok_or(Flaw::UnknownIssuer)?.check(token).await,
+        }
+    }
+
+    async fn verify_now(&self, issuers: &[Issuer], text: &str) -> Result<VerifiedToken, Flaw> {
+        let token = Token::parse(text)?;
+        let candidates = token.candidates(issuers)?;
+        // Before the signature, so that an old token with an old key makes nobody ask the issuer.
+        let expires_at = token.check_times(now())?;
+        let mut flaw = Flaw::UnknownIssuer;
+        for issuer in candidates {
+            match self.check_signature(issuer, &token).await {
+                Ok(()) => {
+                    return Ok(VerifiedToken {
+                        issuer: issuer.name.clone(),
+                        claims: token.claims,
+                        expires_at,
+                    });
+                }
+                Err(other) if flaw != Flaw::KeyNotAtHand => flaw = other,
+                Err(_) => {}
+            }
+        }
+        Err(flaw)
+    }
+}
+
+#[async_trait]
+impl TokenVerifier for Issuers {
+    async fn verify(&self, issuers: &[Issuer], token: &str) -> Result<VerifiedToken, TokenRefusal> {
+        self.verify_now(issuers, token).await.map_err(|flaw| match flaw {
+            Flaw::KeyNotAtHand => TokenRefusal::Unavailable(flaw.to_string()),
+            _ => TokenRefusal::Invalid(flaw.to_string()),
+        })
+    }
+
+    async fn check(&self, issuer: &Issuer) -> Option<IssuerProblem> {
+        if let Some(Err(why)) = issuer.ca.as_deref().map(source::certificates) {
+            return Some(IssuerProblem::Mistake(why));
+        }
+        if let Some(keys) = &issuer.keys {
+            let why = KeySet::parse(keys).err()?;
+            return Some(IssuerProblem::Mistake(format!(
+                "keys {why}: paste what the issuer has at its jwks_uri"
+            )));
+        }
+        if issuer.is_kubernetes() && self.0.fetcher.kubernetes.is_none() {
+            return Some(IssuerProblem::Warning(NO_KUBERNETES.to_owned()));
+        }
+        let source = Source::of(issuer);
+        let error = self.0.fetcher.fetch(&source).await.err()?;
+        let keyring = lock(&self.0.keyrings).get(&source).cloned();
+        let age = match keyring {
+            Some(keyring) => keyring.last_good().await.map(|keys| keys.age(now())),
+            None => None,
+        };
+        // An issuer that has worked before is no mistake, or its outage would keep anybody from taking a right away.
+        Some(match (age, &error) {
+            (None, FetchError::Wrong(_)) => IssuerProblem::Mistake(error.to_string()),
+            _ => IssuerProblem::Warning(format!("{error}; {}", keyring::meanwhile(age))),
+        })
+    }
+}
+
+/// Seconds since 1970.
+fn now() -> u64 {
+    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs())
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,86 @@
+//! The last good keys of each issuer on disk, for a node that starts while the issuer is away.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use trow_raft::disk::atomic_file;
+
+use super::key_set::KeySet;
+use super::source::{KEYS_LIFE, Published, Source};
+
+/// The directory `issuers` of the data directory. It is made when there is something to keep.
+#[derive(Clone)]
+pub(super) struct KeyFiles(PathBuf);
+
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    issuer: String,
+    fetched_at: u64,
+    keys: String,
+}
+
+impl KeyFiles {
+    pub fn below(data_dir: &Path) -> KeyFiles {
+        KeyFiles(data_dir.join("issuers"))
+    }
+
+    /// None if there is no good file. That is logged, unless it is missing and not `expected`.
+    pub fn read(&self, source: &Source, expected: bool) -> Option<Published> {
+        let path = self.0.join(name(source));
+        let why = match fs::read(&path).map(|bytes| parse(&bytes)) {
+            Ok(Some(published)) => return Some(published),
+            Ok(None) => "is damaged".to_owned(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                expected.then_some("has vanished")?.to_owned()
+            }
+            Err(error) => format!("cannot be read ({error})"),
+        };
+        tracing::warn!(issuer = %source, file = %path.display(), "the file with an issuer's keys {why}; it is written anew as soon as this node has them");
+        None
+    }
+
+    /// A failure is logged: the keys count all the same until the node stops.
+    pub fn write(&self, source: &Source, published: &Published) {
+        let Published { issuer, text, fetched_at, .. } = published;
+        let stored = Stored { issuer: issuer.clone(), fetched_at: *fetched_at, keys: text.clone() };
+        let write = || {
+            fs::create_dir_all(&self.0)?;
+            atomic_file::write(&self.0, &name(source), &serde_json::to_vec(&stored)?)
+        };
+        if let Err(error) = write() {
+            tracing::warn!(issuer = %source, dir = %self.0.display(), cause = %error, "cannot keep an issuer's keys on disk, so this node needs the issuer at its next start; check the disk");
+        }
+    }
+
+    /// Removes the files of all other sources, once they are too old to count.
+    ///
+    /// Not sooner, since a node that starts may go through documents that are older than its files.
+    pub fn remove_old(&self, in_use: &[Source]) {
+        let names: Vec<String> = in_use.iter().map(name).collect();
+        for file in fs::read_dir(&self.0).into_iter().flatten().flatten() {
+            let age = file.metadata().and_then(|it| it.modified()).ok().and_then(|at| at.elapsed().ok());
+            let is_old = age.is_some_and(|age| age.as_secs() >= KEYS_LIFE);
+            if is_old && !names.iter().any(|name| file.file_name() == name.as_str()) {
+                // What stays is a few KiB, and is tried again with the next document.
+                let _ = fs::remove_file(file.path());
+            }
+        }
+    }
+}
+
+fn parse(bytes: &[u8]) -> Option<Published> {
+    let Stored { issuer, fetched_at, keys: text } = serde_json::from_slice(bytes).ok()?;
+    Some(Published { issuer, keys: KeySet::parse(&text).ok()?, text, fetched_at })
+}
+
+fn name(source: &Source) -> String {
+    match source {
+        Source::Kubernetes => "kubernetes.json".to_owned(),
+        Source::Discovery { url, ca } => {
+            let hash = Sha256::digest(format!("{url}\n{}", ca.as_deref().unwrap_or_default()));
+            format!("{}.json", hex::encode(&hash[..16]))
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! The keys of one issuer on this node, and when they are fetched.
+//!
+//! Always holds: one fetch at a time; a token whose key is here waits for none; a fetch that fails changes no key; and
+//! however many tokens come with unknown keys, they cause one fetch a minute.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::sync::OnceCell;
+use tokio::time::{Instant, sleep};
+
+use super::fetch::Fetcher;
+use super::files::KeyFiles;
+use super::source::{KEYS_LIFE, Published, Source};
+use super::token::{Flaw, Token};
+use super::{lock, now};
+use crate::blobs::store::blocking;
+use crate::text::human_duration;
+
+const HOUR: Duration = Duration::from_secs(3600);
+/// Between two fetches that tokens cause, and the longest pause after a failure.
+const MINUTE: Duration = Duration::from_secs(60);
+/// The first pause after a failure. It doubles.
+const RETRY: Duration = Duration::from_secs(2);
+
+pub(super) struct Keyring {
+    source: Source,
+    fetcher: Fetcher,
+    files: KeyFiles,
+    /// Set once the file has been read.
+    loaded: OnceCell<()>,
+    state: Mutex<State>,
+    /// Held during a fetch. It has the time of the last one that a token caused.
+    turn: tokio::sync::Mutex<Option<Instant>>,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct State {
+    /// However old they are.
+    pub last_good: Option<Arc<Published>>,
+    /// What was logged of the last fetch, if that failed.
+    trouble: Option<(String, bool)>,
+    pub failures: u64,
+}
+
+impl Keyring {
+    pub fn new(source: Source, fetcher: Fetcher, files: KeyFiles) -> Arc<Keyring> {
+        let (loaded, state, turn) = Default::default();
+        Arc::new(Keyring { source, fetcher, files, loaded, state, turn })
+    }
+
+    pub fn state(&self) -> State {
+        lock(&self.state).clone()
+    }
+
+    /// The keys that were fetched last, also before this node started.
+    pub async fn last_good(&self) -> Option<Arc<Published>> {
+        let load = async || {
+            let (files, source) = (self.files.clone(), self.source.clone());
+            let kept = blocking(move || files.read(&source, false)).await;
+            lock(&self.state).last_good = kept.map(Arc::new);
+        };
+        self.loaded.get_or_init(load).await;
+        lock(&self.state).last_good.clone()
+    }
+
+    /// Whether this issuer signed the token.
+    pub async fn check(self: &Arc<Self>, token: &Token<'_>) -> Result<(), Flaw> {
+        let by_keys_at_hand = async || match self.last_good().await.filter(|keys| keys.counts(now())) {
+            Some(keys) => keys.check(token),
+            None => Err(Flaw::KeyNotAtHand),
+        };
+        let is_final = |verdict: &Result<(), Flaw>| matches!(verdict, Ok(()) | Err(Flaw::Signature));
+        let verdict = by_keys_at_hand().await;
+        if is_final(&verdict) {
+            return verdict;
+        }
+        // A fetch that is under way may bring the key, and then this minute's is not spent.
+        drop(self.turn.lock().await);
+        let verdict = by_keys_at_hand().await;
+        if is_final(&verdict) {
+            return verdict;
+        }
+        self.in_turn(|caused| {
+            let is_due = caused.is_none_or(|at| at.elapsed() >= MINUTE);
+            if is_due {
+                *caused = Some(Instant::now());
+            }
+            is_due
+        })
+        .await;
+        match by_keys_at_hand().await {
+            Err(Flaw::UnknownKey) if lock(&self.state).trouble.is_some() => Err(Flaw::KeyNotAtHand),
+            verdict => verdict,
+        }
+    }
+
+    /// Fetches now, every hour, and soon again after a failure. Never returns.
+    pub async fn keep_fresh(self: &Arc<Self>) {
+        let mut retry = RETRY;
+        loop {
+            self.in_turn(|_| true).await;
+            let has_failed = lock(&self.state).trouble.is_some();
+            sleep(if has_failed { retry } else { HOUR }).await;
+            retry = if has_failed { MINUTE.min(retry * 2) } else { RETRY };
+        }
+    }
+
+    /// Fetches if it `is_due` when its turn has come. In a task, so that a client that hangs up spoils it for no other.
+    async fn in_turn(self: &Arc<Self>, is_due: fn(&mut Option<Instant>) -> bool) {
+        let this = self.clone();
+        let task = tokio::spawn(async move {
+            let mut turn = this.turn.lock().await;
+            if is_due(&mut turn) {
+                this.fetch().await;
+            }
+        });
+        // It fails only while the process ends.
+        let _ = task.await;
+    }
+
+    async fn fetch(&self) {
+        let before = self.last_good().await;
+        let fetched = self.fetcher.fetch(&self.source).await.map(Arc::new);
+        match &fetched {
+            Ok(keys) => self.note_success(keys),
+            Err(error) => self.note_failure(error.to_string()),
+        }
+        let (files, source) = (self.files.clone(), self.source.clone());
+        blocking(move || {
+            let lost = before.filter(|_| files.read(&source, true).is_none());
+            if let Some(keys) = fetched.ok().or(lost) {
+                files.write(&source, &keys);
+            }
+        })
+        .await;
+    }
+
+    fn note_success(&self, keys: &Arc<Published>) {
+        let mut state = lock(&self.state);
+        let before = state.last_good.replace(keys.clone());
+        if state.trouble.take().is_some() || before.is_none_or(|before| before.text != keys.text) {
+            tracing::info!(issuer = %self.source, keys = keys.keys.count(), "fetched the keys of an issuer");
+        }
+    }
+
+    /// Logs once for each cause, and again when the keys cease to count.
+    fn note_failure(&self, why: String) {
+        let mut state = lock(&self.state);
+        state.failures += 1;
+        let age = state.last_good.as_ref().map(|keys| keys.age(now()));
+        let trouble = (why, age.is_some_and(|age| age < KEYS_LIFE));
+        if state.trouble.as_ref() != Some(&trouble) {
+            tracing::warn!(issuer = %self.source, cause = trouble.0, "cannot fetch the keys of an issuer; {}", meanwhile(age));
+        }
+        state.trouble = Some(trouble);
+    }
+}
+
+/// What becomes of tokens while their issuer is away, if the last good keys have this age.
+pub(super) fn meanwhile(age: Option<u64>) -> String {
+    match age.filter(|age| *age < KEYS_LIFE) {
+        Some(age) => {
+            format!("the last good keys count for another {}", human_duration((KEYS_LIFE - age) * 1000))
+        }
+        None => "its tokens get 503 until it answers, or the access document has its `keys`".to_owned(),
+    }
+}

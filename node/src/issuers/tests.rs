@@ -1,0 +1,1 @@
+//! Tokens and issuers that tests make themselves.

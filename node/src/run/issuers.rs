@@ -1,0 +1,35 @@
+//! The other issuers whose tokens are believed.
+
+use std::sync::Arc;
+
+use tokio::task::JoinSet;
+use trow_api::access::CurrentRules;
+use trow_api::access::issuer::TokenVerifier;
+
+use super::cluster::Cluster;
+use super::disk::OnDisk;
+use super::health::Health;
+use crate::issuers::{AskKubernetes, Issuers};
+use crate::kubernetes::Kubernetes;
+
+/// Starts to keep their keys, and returns what checks their tokens.
+pub(super) fn start(
+    disk: &OnDisk,
+    cluster: &Cluster,
+    rules: &CurrentRules,
+    kubernetes: Option<&Kubernetes>,
+    health: &Health,
+    tasks: &mut JoinSet<()>,
+) -> Arc<dyn TokenVerifier> {
+    let issuers = Issuers::new(disk.data.path(), kubernetes.cloned().map(ask));
+    health.collect(Box::new(issuers.clone()));
+    tasks.spawn(issuers.clone().follow(rules.clone(), cluster.metadata.applied()));
+    Arc::new(issuers)
+}
+
+fn ask(kubernetes: Kubernetes) -> AskKubernetes {
+    Arc::new(move |path| {
+        let kubernetes = kubernetes.clone();
+        Box::pin(async move { kubernetes.text_at(path).await.map_err(|error| error.to_string()) })
+    })
+}
