@@ -20,7 +20,7 @@ pub(super) struct PeerServer {
 
 /// Starts to answer the other nodes.
 pub(super) fn start(listener: TcpListener, cluster: &Cluster, content: &Content) -> PeerServer {
-    let Cluster { peers, metadata } = cluster;
+    let Cluster { peers, metadata, .. } = cluster;
     poll::start(peers, metadata, content.status.clone());
     let raft = tonic::service::Routes::new(metadata.service());
     let blobs = content.blobs.peer_router().merge(content.cache.peer_router());
