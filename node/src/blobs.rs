@@ -22,7 +22,7 @@ pub mod slow_disks;
 pub mod store;
 
 mod agreed_state;
-mod candidates;
+pub(crate) mod candidates;
 mod durability;
 mod fault;
 pub(crate) mod read;

@@ -134,7 +134,7 @@ impl Runtime {
 
 /// The answer as JSON.
 #[derive(Debug, Serialize)]
-struct Document {
+struct ConfigReport {
     files: Vec<FileDocument>,
     to_do: &'static [&'static str],
 }
@@ -263,7 +263,7 @@ fn show(
 ) -> Result<(), Failure> {
     if output == Output::Json {
         let file = |(path, content, written)| FileDocument { path, content, written };
-        return print_json(&Document { files: files.into_iter().map(file).collect(), to_do });
+        return print_json(&ConfigReport { files: files.into_iter().map(file).collect(), to_do });
     }
     match files.as_slice() {
         [(path, content, None)] => {

@@ -57,7 +57,7 @@ struct Row {
 }
 
 #[derive(Debug, Serialize)]
-struct Document<'a> {
+struct WarmReport<'a> {
     images: &'a [Row],
 }
 
@@ -116,7 +116,7 @@ impl Warm {
             row.error = Some("the server ended the connection".to_owned());
         }
         match self.output {
-            Output::Json => print_json(&Document { images: &rows })?,
+            Output::Json => print_json(&WarmReport { images: &rows })?,
             Output::Table => print_line(&shown(&rows).to_string())?,
         }
         let failed: Vec<&str> =

@@ -57,7 +57,7 @@ enum Client {
 
 /// A batch was not taken.
 #[derive(Debug)]
-struct Refused {
+struct BatchError {
     why: String,
     /// Trying again may help.
     is_temporary: bool,
@@ -113,14 +113,14 @@ impl Clients {
     }
 
     /// Tries each protocol once. If all fail, the error is that of the first one.
-    async fn once(&self, request: &ExportTraceServiceRequest) -> Result<(), Refused> {
+    async fn once(&self, request: &ExportTraceServiceRequest) -> Result<(), BatchError> {
         let first = self.first.load(Ordering::Relaxed);
         // A client that hangs must leave time for the next one.
         let share = self.timeout / self.all.len().max(1) as u32;
         let mut refusals = Vec::new();
         for at in (first..self.all.len()).chain(0..first) {
             let sent = tokio::time::timeout(share, self.all[at].send(request)).await;
-            let late = || Refused { why: format!("no answer within {share:?}"), is_temporary: true };
+            let late = || BatchError { why: format!("no answer within {share:?}"), is_temporary: true };
             match sent.unwrap_or_else(|_| Err(late())) {
                 Ok(()) => {
                     self.first.store(at, Ordering::Relaxed);
@@ -131,12 +131,12 @@ impl Clients {
         }
         let is_temporary = refusals.iter().any(|refused| refused.is_temporary);
         let why = refusals.into_iter().map(|refused| refused.why).next().unwrap_or_default();
-        Err(Refused { why, is_temporary })
+        Err(BatchError { why, is_temporary })
     }
 }
 
 impl Client {
-    async fn send(&self, request: &ExportTraceServiceRequest) -> Result<(), Refused> {
+    async fn send(&self, request: &ExportTraceServiceRequest) -> Result<(), BatchError> {
         match self {
             Client::Grpc { client, headers } => {
                 let metadata = MetadataMap::from_headers(headers.clone());
@@ -145,14 +145,14 @@ impl Client {
             }
             Client::Http { client, url, headers } => {
                 let request = client.post(url.clone()).headers(headers.clone()).body(request.encode_to_vec());
-                let answer = request.send().await.map_err(|error| Refused {
+                let answer = request.send().await.map_err(|error| BatchError {
                     why: format!("HTTP: {}", with_causes(&error.without_url())),
                     is_temporary: true,
                 })?;
                 let status = answer.status();
                 // Some gRPC servers answer 200 to requests that they do not know.
                 if let Some(code) = answer.headers().get("grpc-status") {
-                    return Err(Refused {
+                    return Err(BatchError {
                         why: format!("HTTP: it speaks gRPC, and answers {code:?}"),
                         is_temporary: false,
                     });
@@ -167,14 +167,14 @@ impl Client {
                         | StatusCode::SERVICE_UNAVAILABLE
                         | StatusCode::GATEWAY_TIMEOUT
                 );
-                Err(Refused { why: format!("HTTP: it answers {status}"), is_temporary })
+                Err(BatchError { why: format!("HTTP: it answers {status}"), is_temporary })
             }
         }
     }
 }
 
 /// The collector's own message is left out, because it may repeat headers.
-fn refused_call(status: &tonic::Status) -> Refused {
+fn refused_call(status: &tonic::Status) -> BatchError {
     let code = status.code();
     let cause = std::error::Error::source(status)
         .map(|cause| format!(": {}", with_causes(cause)))
@@ -189,7 +189,7 @@ fn refused_call(status: &tonic::Status) -> Refused {
             | Code::DataLoss
             | Code::ResourceExhausted
     );
-    Refused { why: format!("gRPC: {code:?}{cause}"), is_temporary }
+    BatchError { why: format!("gRPC: {code:?}{cause}"), is_temporary }
 }
 
 fn grpc(settings: &Settings) -> Result<Client, String> {

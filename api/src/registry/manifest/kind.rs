@@ -20,7 +20,7 @@ const SCHEMA_1: [&str; 2] = [
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Document {
+struct KindFields {
     schema_version: Option<u64>,
     media_type: Option<String>,
     config: Option<Config>,
@@ -43,7 +43,7 @@ pub fn is_manifest_type(content_type: &str) -> bool {
 
 /// The media type of a manifest that came with this `Content-Type`. None if neither tells.
 pub fn of(bytes: &Bytes, content_type: Option<&str>) -> Option<String> {
-    let document: Option<Document> = serde_json::from_slice(bytes).ok();
+    let document: Option<KindFields> = serde_json::from_slice(bytes).ok();
     let stated = document.as_ref().and_then(|document| document.media_type.as_deref());
     let stated = stated.filter(|stated| !stated.is_empty());
     let is_known = |media_type: &&str| known(media_type).is_some() || SCHEMA_1.contains(media_type);
@@ -54,7 +54,7 @@ pub fn of(bytes: &Bytes, content_type: Option<&str>) -> Option<String> {
 }
 
 /// The type that a document without `mediaType` has by its fields.
-fn type_by_fields(document: &Document) -> Option<&'static str> {
+fn type_by_fields(document: &KindFields) -> Option<&'static str> {
     match (document.schema_version, &document.config, &document.layers, &document.manifests) {
         (Some(1), ..) => Some(SCHEMA_1[usize::from(document.signatures.is_some())]),
         (Some(2), None, None, Some(_)) => Some(INDEX),

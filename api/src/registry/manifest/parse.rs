@@ -27,7 +27,7 @@ pub struct Parsed {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Document {
+struct ManifestFields {
     schema_version: Option<serde_json::Value>,
     media_type: Option<String>,
     artifact_type: Option<String>,
@@ -80,7 +80,7 @@ pub fn parse(digest: Digest, content_type: Option<&str>, bytes: Bytes) -> Result
             .detail(json!({ "line": why.line(), "column": why.column() }))
     };
     check_unambiguous(&bytes).map_err(malformed)?;
-    let document: Document = serde_json::from_slice(&bytes).map_err(malformed)?;
+    let document: ManifestFields = serde_json::from_slice(&bytes).map_err(malformed)?;
     check_case(&document.others, &KEYS)?;
     let (media_type, kind) = media_type_of(content_type, document.media_type.as_deref())?;
     check_shape(kind, &document).map_err(|error| error.detail(json!({ "mediaType": media_type })))?;
@@ -166,7 +166,7 @@ fn media_type_of(content_type: Option<&str>, declared: Option<&str>) -> Result<(
 }
 
 /// Refuses a document that one reader takes for an image and another for an index.
-fn check_shape(kind: Kind, document: &Document) -> Result<(), Error> {
+fn check_shape(kind: Kind, document: &ManifestFields) -> Result<(), Error> {
     let version = document.schema_version.as_ref();
     if version.is_some_and(|version| version.as_u64() != Some(2)) {
         return Err(invalid("schemaVersion must be 2"));

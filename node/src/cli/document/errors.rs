@@ -11,7 +11,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::{Output, print_json};
 
 #[derive(Serialize)]
-struct Document<'a> {
+struct ErrorList<'a> {
     errors: Vec<ErrorDocument<'a>>,
 }
 
@@ -60,7 +60,7 @@ fn print(output: Output, errors: &[Invalid]) -> Result<(), Failure> {
 
 fn print_errors(output: Output, errors: Vec<ErrorDocument<'_>>) -> Result<(), Failure> {
     match output {
-        Output::Json => print_json(&Document { errors }),
+        Output::Json => print_json(&ErrorList { errors }),
         Output::Table => Ok(()),
     }
 }

@@ -51,7 +51,7 @@ struct Row<'a> {
 }
 
 #[derive(Serialize)]
-struct Document<'a, T> {
+struct TransferJson<'a, T> {
     repositories: Vec<Row<'a>>,
     #[serde(flatten)]
     summary: T,
@@ -70,7 +70,7 @@ pub fn print(
         amount: contents.blobs.iter().map(|blob| blob.size).collect(),
     });
     if output == Output::Json {
-        return print_json(&Document { repositories: rows.collect(), summary });
+        return print_json(&TransferJson { repositories: rows.collect(), summary });
     }
     let mut table = Table::new(["REPOSITORY", "TAGS", "MANIFESTS", "BLOBS", "SIZE"]);
     for Row { name, tags, manifests, amount: Amount { blobs, bytes } } in rows {

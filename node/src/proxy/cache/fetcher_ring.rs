@@ -6,16 +6,14 @@
 //! upstream.
 
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use hashring::HashRing;
 use trow_raft::metadata::Silence;
 use trow_raft::{MemberState, NodeId};
 
 use crate::blobs::AgreedState;
+use crate::blobs::candidates::HEALTHY;
 
-/// A member that was heard within this time is healthy.
-const HEALTHY: Duration = Duration::from_secs(2);
 /// Points on the ring for each member. More points spread the keys more evenly.
 const PLACES: u16 = 256;
 

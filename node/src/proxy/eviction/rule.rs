@@ -9,7 +9,7 @@ use crate::blobs::store::Acknowledged;
 
 /// What becomes of a blob.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum Fate {
     /// It is evicted.
     Evict,
     /// It stays, since it is not a cached blob.
@@ -32,17 +32,17 @@ pub(super) fn verdict(
     acknowledged: Acknowledged,
     cached: bool,
     pinned: &HashSet<Digest>,
-) -> Result<Verdict, StateError> {
+) -> Result<Fate, StateError> {
     Ok(if !cached {
-        Verdict::NotCached
+        Fate::NotCached
     } else if acknowledged.now || acknowledged.before {
-        Verdict::Acknowledged
+        Fate::Acknowledged
     } else if view.blob(digest)?.is_some() {
-        Verdict::Durable
+        Fate::Durable
     } else if pinned.contains(digest) {
-        Verdict::Pinned
+        Fate::Pinned
     } else {
-        Verdict::Evict
+        Fate::Evict
     })
 }
 

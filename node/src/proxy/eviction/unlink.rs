@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use trow_raft::Digest;
 
-use super::rule::{self, Verdict};
+use super::rule::{self, Fate};
 use super::{EvictError, Evicted, Meter};
 use crate::blobs::AgreedState;
 use crate::blobs::removal::Fence;
@@ -59,14 +59,14 @@ impl Unlinker {
                 break;
             }
             match self.evict_one(blob, &pinned).await? {
-                Verdict::Evict => {
+                Fate::Evict => {
                     tracing::debug!(digest = %blob.digest, size = blob.size, "evicted");
                     self.meter.evicted(blob.size);
                     evicted.blobs += 1;
                     evicted.bytes += blob.size;
                 }
                 verdict => {
-                    evicted.acknowledged += u64::from(verdict == Verdict::Acknowledged);
+                    evicted.acknowledged += u64::from(verdict == Fate::Acknowledged);
                     stay.insert(blob.digest);
                 }
             }
@@ -75,11 +75,7 @@ impl Unlinker {
     }
 
     /// Unlinks a blob if it may go.
-    async fn evict_one(
-        &self,
-        blob: &CachedBlob,
-        pinned: &Arc<HashSet<Digest>>,
-    ) -> Result<Verdict, EvictError> {
+    async fn evict_one(&self, blob: &CachedBlob, pinned: &Arc<HashSet<Digest>>) -> Result<Fate, EvictError> {
         let (digest, pinned) = (blob.digest, Arc::clone(pinned));
         let (state, store) = (self.state.clone(), self.store.clone());
         let (said, verdict) = std::sync::mpsc::channel();
@@ -87,16 +83,16 @@ impl Unlinker {
             let cached = store.cached().contains(&digest);
             let decided =
                 (state.view)().and_then(|view| rule::verdict(&view, &digest, acknowledged, cached, &pinned));
-            let goes = matches!(decided, Ok(Verdict::Evict));
+            let goes = matches!(decided, Ok(Fate::Evict));
             let _ = said.send(decided);
             goes
         };
         let unlinked = self.store.unlink(&digest, decide).await?;
         match verdict.try_recv() {
             // It was gone already.
-            Ok(Ok(Verdict::Evict)) if !unlinked => Ok(Verdict::NotCached),
+            Ok(Ok(Fate::Evict)) if !unlinked => Ok(Fate::NotCached),
             Ok(decided) => Ok(decided?),
-            Err(_) => Ok(Verdict::NotCached),
+            Err(_) => Ok(Fate::NotCached),
         }
     }
 }

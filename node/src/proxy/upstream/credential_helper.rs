@@ -38,9 +38,9 @@ pub(super) struct CredentialHelpers {
 }
 
 /// The answer for one server, locked while the helper runs.
-type Slot = tokio::sync::Mutex<Option<Answer>>;
+type Slot = tokio::sync::Mutex<Option<HelperOutput>>;
 
-struct Answer {
+struct HelperOutput {
     login: Result<Option<Login>, String>,
     until: Instant,
 }
@@ -85,7 +85,7 @@ impl CredentialHelpers {
             tracing::warn!(helper, server, cause = why, "no credentials for an upstream");
         }
         let until = Instant::now() + if login.is_ok() { CACHED } else { CACHED_FAILURE };
-        *answer = Some(Answer { login: login.clone(), until });
+        *answer = Some(HelperOutput { login: login.clone(), until });
         login
     }
 }

@@ -88,7 +88,7 @@ pub(super) struct HostCredentials {
 }
 
 #[derive(Deserialize)]
-struct Document {
+struct DockerConfig {
     #[serde(default)]
     auths: Option<BTreeMap<String, Value>>,
     #[serde(default, rename = "credHelpers")]
@@ -124,10 +124,10 @@ impl Credentials {
     /// # Errors
     /// What is wrong, without anything from the file.
     pub(super) fn parse(bytes: &[u8]) -> Result<Credentials, String> {
-        let document: Document = serde_json::from_slice(bytes).map_err(|error| {
+        let document: DockerConfig = serde_json::from_slice(bytes).map_err(|error| {
             format!("is not a dockerconfigjson (line {}, column {})", error.line(), error.column())
         })?;
-        let Document { auths, helpers, store } = document;
+        let DockerConfig { auths, helpers, store } = document;
         let (mut entries, mut invalid) = (Vec::new(), Vec::new());
         let store = store.filter(|store| !store.is_empty());
         let store = store.filter(|store| {

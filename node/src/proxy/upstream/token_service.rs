@@ -40,7 +40,7 @@ pub(super) struct Token {
 }
 
 #[derive(Deserialize)]
-struct Answer {
+struct TokenReply {
     token: Option<String>,
     access_token: Option<String>,
     expires_in: Option<u64>,
@@ -81,7 +81,7 @@ pub(super) async fn get(
         UpstreamError::unavailable(host, format_args!("its token service {at} broke off"), RETRY)
     })?;
     let no_token = || UpstreamError::bad(host, format_args!("its token service {at} gave no token"));
-    let answer: Answer = serde_json::from_slice(&bytes).map_err(|_| no_token())?;
+    let answer: TokenReply = serde_json::from_slice(&bytes).map_err(|_| no_token())?;
     let token = answer.token.or(answer.access_token).filter(|token| !token.is_empty());
     let token = token.ok_or_else(no_token)?;
     let mut header = HeaderValue::try_from(format!("Bearer {token}")).map_err(|_| no_token())?;

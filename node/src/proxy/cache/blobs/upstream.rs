@@ -38,7 +38,7 @@ pub struct UpstreamBody {
 
 /// Why an upstream gives no bytes.
 #[derive(Debug)]
-pub enum Refused {
+pub enum NoBytes {
     /// Asking again makes no sense.
     Never(PullError),
     /// Perhaps soon.
@@ -58,16 +58,16 @@ impl Upstream {
         digest: &Digest,
         size: u64,
         at: u64,
-    ) -> Result<UpstreamBody, Refused> {
+    ) -> Result<UpstreamBody, NoBytes> {
         let rules = self.registries.rules(name);
-        rules.allowed.map_err(|why| Refused::Never(PullError::Denied(why)))?;
+        rules.allowed.map_err(|why| NoBytes::Never(PullError::Denied(why)))?;
         if rules.offline {
-            return Err(Refused::Never(PullError::Offline));
+            return Err(NoBytes::Never(PullError::Offline));
         }
-        let bad = |why: String| Refused::Never(PullError::Bad(format!("upstream {}: {why}", name.host())));
+        let bad = |why: String| NoBytes::Never(PullError::Bad(format!("upstream {}: {why}", name.host())));
         let arriving = self.registries.blob(name, digest, at).await.map_err(|error| match error {
-            error @ UpstreamError::Unavailable { .. } => Refused::NotNow(errors::from_upstream(error)),
-            error => Refused::Never(errors::from_upstream(error)),
+            error @ UpstreamError::Unavailable { .. } => NoBytes::NotNow(errors::from_upstream(error)),
+            error => NoBytes::Never(errors::from_upstream(error)),
         })?;
         if let Some(other) = arriving.size.filter(|other| *other != size) {
             return Err(bad(format!("gives {other} bytes for the blob {digest}, which has {size}")));
@@ -95,7 +95,7 @@ impl Upstream {
         let permit = Arc::clone(&self.straight).try_acquire_owned().map_err(|_| busy())?;
         let opened = match self.open(name, digest, *size, range.start).await {
             Ok(opened) => opened,
-            Err(Refused::Never(error) | Refused::NotNow(error)) => return Err(error),
+            Err(NoBytes::Never(error) | NoBytes::NotNow(error)) => return Err(error),
         };
         let state = (opened.bytes, range.end - range.start, permit);
         Ok(Box::pin(stream::try_unfold(state, |(mut body, left, permit)| async move {

@@ -10,7 +10,7 @@ use trow_raft::{Digest, Tag};
 use crate::proxy::cache::errors;
 use crate::proxy::cache::local_manifests::LocalManifests;
 use crate::proxy::cache::refresh::download::ManifestDownloads;
-use crate::proxy::cache::refresh::freshness::{Answer, RepoRules, Stale, Verdict, decide};
+use crate::proxy::cache::refresh::freshness::{Answer, RepoRules, Stale, TagAction, decide};
 use crate::proxy::cache::refresh::last_answers::LastAnswers;
 use crate::proxy::cache::refresh::record::{NewRecord, Recorder};
 use crate::proxy::cache::refresh::tag::TagRefresh;
@@ -84,11 +84,11 @@ impl ManifestFetcher {
         }
         let memory = self.answers.get(name.as_stored(), reference);
         match decide(None, &memory, rules, self.answers.now()) {
-            Verdict::Serve { stale: None, .. } => self.serve(request, digest, None).await,
-            Verdict::Serve { .. } | Verdict::Ask { .. } => self.refreshed(request).await,
-            Verdict::Missing => Err(PullError::NotFound),
-            Verdict::Offline => Err(PullError::Offline),
-            Verdict::Down { kind, why, retry } => Err(kind.error(why, retry)),
+            TagAction::Serve { stale: None, .. } => self.serve(request, digest, None).await,
+            TagAction::Serve { .. } | TagAction::Ask { .. } => self.refreshed(request).await,
+            TagAction::Missing => Err(PullError::NotFound),
+            TagAction::Offline => Err(PullError::Offline),
+            TagAction::Down { kind, why, retry } => Err(kind.error(why, retry)),
         }
     }
 
@@ -97,17 +97,17 @@ impl ManifestFetcher {
         let recorded = self.local.tag(name.as_stored(), tag)?;
         let memory = self.answers.get(name.as_stored(), reference);
         match decide(recorded, &memory, rules, self.answers.now()) {
-            Verdict::Serve { digest, stale, refresh } => {
+            TagAction::Serve { digest, stale, refresh } => {
                 if refresh {
                     self.tags.refresh_in_background(name, reference);
                 }
                 self.serve(request, &digest, stale).await
             }
-            Verdict::Ask { instead: None } => self.refreshed(request).await,
-            Verdict::Ask { instead: Some(digest) } => self.refreshed_or(request, &digest).await,
-            Verdict::Missing => Err(PullError::NotFound),
-            Verdict::Offline => Err(PullError::Offline),
-            Verdict::Down { kind, why, retry } => Err(kind.error(why, retry)),
+            TagAction::Ask { instead: None } => self.refreshed(request).await,
+            TagAction::Ask { instead: Some(digest) } => self.refreshed_or(request, &digest).await,
+            TagAction::Missing => Err(PullError::NotFound),
+            TagAction::Offline => Err(PullError::Offline),
+            TagAction::Down { kind, why, retry } => Err(kind.error(why, retry)),
         }
     }
 

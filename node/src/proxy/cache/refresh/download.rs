@@ -7,7 +7,7 @@ use trow_api::proxy::{PullError, UpstreamName};
 use trow_raft::Reference;
 use trow_raft::{Digest, RepoName};
 
-use super::freshness::{Answer, LastAnswer, RepoRules, Verdict, decide};
+use super::freshness::{Answer, LastAnswer, RepoRules, TagAction, decide};
 use super::last_answers::LastAnswers;
 use super::record::{NewRecord, Recorder};
 use crate::proxy::cache::local_manifests::LocalManifests;
@@ -68,10 +68,10 @@ impl ManifestDownloads {
         let memory = self.answers.get(name.as_stored(), &reference);
         let rules = RepoRules::of(&self.registries, name)?;
         match decide(None, &memory, &rules, asked_at) {
-            Verdict::Missing => return Err(PullError::NotFound),
-            Verdict::Offline => return Err(PullError::Offline),
-            Verdict::Down { kind, why, retry } => return Err(kind.error(why, retry)),
-            Verdict::Serve { .. } | Verdict::Ask { .. } => {}
+            TagAction::Missing => return Err(PullError::NotFound),
+            TagAction::Offline => return Err(PullError::Offline),
+            TagAction::Down { kind, why, retry } => return Err(kind.error(why, retry)),
+            TagAction::Serve { .. } | TagAction::Ask { .. } => {}
         }
         let fetched = self.registries.manifest(name, &reference).await;
         match fetched.and_then(|fetched| checked(name, digest, fetched)) {

@@ -134,7 +134,7 @@ pub enum Stale {
 
 /// What to do with a request for a tag.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum TagAction {
     /// Serve this at once.
     Serve {
         /// Of the manifest.
@@ -196,7 +196,7 @@ impl Memory {
 }
 
 /// Decides. `tag` is the tag as the state has it; there is none for a digest.
-pub fn decide(tag: Option<RecordedTag>, memory: &Memory, rules: &RepoRules, now: Instant) -> Verdict {
+pub fn decide(tag: Option<RecordedTag>, memory: &Memory, rules: &RepoRules, now: Instant) -> TagAction {
     let last = memory.valid(tag);
     let cached = match last.map(|last| &last.answer) {
         Some(Answer::Is { digest, .. }) => Some(*digest),
@@ -204,27 +204,27 @@ pub fn decide(tag: Option<RecordedTag>, memory: &Memory, rules: &RepoRules, now:
         Some(Answer::Gone) | None => tag.map(|tag| tag.digest),
     };
     if rules.offline {
-        let serve = |digest| Verdict::Serve { digest, stale: Some(Stale::Offline), refresh: false };
-        return cached.map_or(Verdict::Offline, serve);
+        let serve = |digest| TagAction::Serve { digest, stale: Some(Stale::Offline), refresh: false };
+        return cached.map_or(TagAction::Offline, serve);
     }
     match last {
         Some(last) if last.answer == Answer::Gone => gone(last, cached, memory, rules, now),
         Some(last) => {
-            let Some(digest) = cached else { return Verdict::Ask { instead: None } };
+            let Some(digest) = cached else { return TagAction::Ask { instead: None } };
             let fresh = last.is_fresh(rules, now);
             match memory.failed(now) {
-                _ if fresh => Verdict::Serve { digest, stale: None, refresh: false },
+                _ if fresh => TagAction::Serve { digest, stale: None, refresh: false },
                 Some(failure) => failing(digest, failure),
                 None if last.age(now) < rules.freshness * 2 => {
-                    Verdict::Serve { digest, stale: None, refresh: true }
+                    TagAction::Serve { digest, stale: None, refresh: true }
                 }
-                None => Verdict::Ask { instead: Some(digest) },
+                None => TagAction::Ask { instead: Some(digest) },
             }
         }
         None => match (memory.failed(now), cached) {
             (Some(failure), Some(digest)) => failing(digest, failure),
             (Some(failure), None) => down(failure, now),
-            (None, instead) => Verdict::Ask { instead },
+            (None, instead) => TagAction::Ask { instead },
         },
     }
 }
@@ -236,25 +236,25 @@ fn gone(
     memory: &Memory,
     rules: &RepoRules,
     now: Instant,
-) -> Verdict {
+) -> TagAction {
     let failure = memory.failed(now);
     let Some(digest) = kept else {
         return match failure {
-            _ if last.age(now) < NEGATIVE => Verdict::Missing,
+            _ if last.age(now) < NEGATIVE => TagAction::Missing,
             Some(failure) => down(failure, now),
-            None => Verdict::Ask { instead: None },
+            None => TagAction::Ask { instead: None },
         };
     };
     // The answer is marked as stale either way, so do not wait for the upstream.
     let refresh = failure.is_none() && !last.is_fresh(rules, now);
-    Verdict::Serve { digest, stale: Some(Stale::Deleted), refresh }
+    TagAction::Serve { digest, stale: Some(Stale::Deleted), refresh }
 }
 
-fn failing(digest: Digest, failure: &Failure) -> Verdict {
-    Verdict::Serve { digest, stale: Some(Stale::Failed(failure.why.clone())), refresh: false }
+fn failing(digest: Digest, failure: &Failure) -> TagAction {
+    TagAction::Serve { digest, stale: Some(Stale::Failed(failure.why.clone())), refresh: false }
 }
 
-fn down(failure: &Failure, now: Instant) -> Verdict {
+fn down(failure: &Failure, now: Instant) -> TagAction {
     let Failure { kind, why, until } = failure.clone();
-    Verdict::Down { kind, why, retry: until.saturating_duration_since(now) }
+    TagAction::Down { kind, why, retry: until.saturating_duration_since(now) }
 }

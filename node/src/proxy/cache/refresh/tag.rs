@@ -15,7 +15,7 @@ use trow_raft::Reference;
 use trow_raft::{Digest, RepoName};
 
 use super::download::{ManifestDownloads, supported};
-use super::freshness::{Answer, LastAnswer, Memory, RepoRules, Verdict, decide};
+use super::freshness::{Answer, LastAnswer, Memory, RepoRules, TagAction, decide};
 use super::last_answers::LastAnswers;
 use super::record::{NewRecord, Recorder};
 use crate::proxy::cache::local_manifests::recent::UpstreamManifest;
@@ -188,18 +188,18 @@ impl TagRefresh {
 /// Whether the upstream still has to be asked. Another refresh may have finished since the caller checked.
 fn is_needed(before: &Before, rules: &RepoRules) -> Result<bool, PullError> {
     match decide(before.tag, &before.memory, rules, before.asked_at) {
-        Verdict::Serve { refresh: true, .. } | Verdict::Ask { .. } => Ok(true),
-        Verdict::Serve { stale: None, .. } | Verdict::Missing => Ok(false),
+        TagAction::Serve { refresh: true, .. } | TagAction::Ask { .. } => Ok(true),
+        TagAction::Serve { stale: None, .. } | TagAction::Missing => Ok(false),
         // Only an old answer is there. If the upstream failed a moment ago, it is not asked again.
-        Verdict::Serve { .. } => match &before.memory.failure {
+        TagAction::Serve { .. } => match &before.memory.failure {
             Some(failure) if before.asked_at < failure.until => {
                 let retry = failure.until.saturating_duration_since(before.asked_at);
                 Err(failure.kind.error(failure.why.clone(), retry))
             }
             _ => Ok(false),
         },
-        Verdict::Offline => Err(PullError::Offline),
-        Verdict::Down { kind, why, retry } => Err(kind.error(why, retry)),
+        TagAction::Offline => Err(PullError::Offline),
+        TagAction::Down { kind, why, retry } => Err(kind.error(why, retry)),
     }
 }
 

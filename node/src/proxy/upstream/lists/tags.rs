@@ -19,7 +19,7 @@ use crate::proxy::upstream::registry::Registry;
 const TAG_OVERHEAD: usize = 32;
 
 #[derive(Deserialize)]
-struct Document {
+struct TagList {
     tags: Option<Vec<String>>,
 }
 
@@ -120,7 +120,7 @@ async fn read_first(
 async fn read_page(list: &List<'_>, page: &Page) -> Result<ReadPage, UpstreamError> {
     let answer = list.registry.check(list.ask(page).await?)?;
     let (headers, json) = list.read(answer).await?;
-    let document: Result<Document, _> = serde_json::from_slice(&json);
+    let document: Result<TagList, _> = serde_json::from_slice(&json);
     let document = document.map_err(|_| list.registry.bad("sent something else than a list of tags"))?;
     let tags = document.tags.unwrap_or_default();
     let next = Page::next(&headers, tags.last().map(String::as_str));

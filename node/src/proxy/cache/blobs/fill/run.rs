@@ -19,7 +19,7 @@ use super::Fill;
 pub use super::sink::Ended;
 use super::sink::{Sink, SinkError};
 use super::sources::{Opened, SentBy, Sources};
-use crate::proxy::cache::blobs::upstream::{Refused, STALL};
+use crate::proxy::cache::blobs::upstream::{NoBytes, STALL};
 use crate::proxy::cache::local_blobs::LocalBlobs;
 
 /// How long received bytes may stay in the buffer.
@@ -110,9 +110,9 @@ impl Transfer<'_> {
                         Err(Left::Broke(why)) => PullError::Unavailable { why, retry: RETRY },
                     }
                 }
-                Err(Refused::Never(error)) => return Err(error),
-                Err(Refused::NotNow(error)) if self.sink.at() == 0 => return Err(error),
-                Err(Refused::NotNow(error)) => error,
+                Err(NoBytes::Never(error)) => return Err(error),
+                Err(NoBytes::NotNow(error)) if self.sink.at() == 0 => return Err(error),
+                Err(NoBytes::NotNow(error)) => error,
             };
             let at = self.sink.at();
             if at >= progress + PROGRESS {

@@ -11,7 +11,7 @@ use trow_raft::{NodeId, RepoName};
 
 use super::Fill;
 use crate::blobs::peers::{PeerBlobs, Wanted};
-use crate::proxy::cache::blobs::upstream::{Refused, Upstream, UpstreamBody};
+use crate::proxy::cache::blobs::upstream::{NoBytes, Upstream, UpstreamBody};
 use crate::proxy::cache::fetcher_ring::FetcherRing;
 
 /// Other nodes, and the upstreams.
@@ -56,7 +56,7 @@ impl Sources {
     }
 
     /// The next source, at byte `at`: the first of `nodes` that sends the bytes, else the upstream.
-    pub async fn open(&self, nodes: &mut VecDeque<NodeId>, fill: &Fill, at: u64) -> Result<Opened, Refused> {
+    pub async fn open(&self, nodes: &mut VecDeque<NodeId>, fill: &Fill, at: u64) -> Result<Opened, NoBytes> {
         let (repo, digest, size) = (fill.name.as_stored(), &fill.digest, fill.size);
         while let Some(node) = nodes.pop_front() {
             let for_user = self.upstream.registries.needs_user(&fill.name);

@@ -42,19 +42,19 @@ fn who_comes_while_an_upstream_is_left_alone_is_told_in_what_way_it_failed() {
     for kind in [FailureKind::Unavailable, FailureKind::Denied, FailureKind::Bad] {
         let failure = Failure { kind, why: "upstream x: no".into(), until: now + Duration::from_secs(3) };
         let memory = Memory { last_answer: None, failure: Some(failure) };
-        let down = Verdict::Down { kind, why: "upstream x: no".into(), retry: Duration::from_secs(3) };
+        let down = TagAction::Down { kind, why: "upstream x: no".into(), retry: Duration::from_secs(3) };
         assert_eq!(decide(None, &memory, &rules(), now), down);
     }
 }
 
 /// What a row of the table expects, in short.
-fn short(verdict: &Verdict) -> String {
+fn short(verdict: &TagAction) -> String {
     let name = |found: &Digest| {
         let all = ["old", "new"];
         all.into_iter().find(|name| digest(name) == *found).expect("one of them").to_owned()
     };
     match verdict {
-        Verdict::Serve { digest, stale, refresh } => {
+        TagAction::Serve { digest, stale, refresh } => {
             let stale = match stale {
                 None => "",
                 Some(Stale::Offline) => " offline",
@@ -63,11 +63,11 @@ fn short(verdict: &Verdict) -> String {
             };
             format!("answer {}{stale}{}", name(digest), if *refresh { " and refresh" } else { "" })
         }
-        Verdict::Ask { instead: Some(digest) } => format!("ask, else {}", name(digest)),
-        Verdict::Ask { instead: None } => "ask".into(),
-        Verdict::Missing => "missing".into(),
-        Verdict::Offline => "not cached".into(),
-        Verdict::Down { retry, .. } => format!("down {}", retry.as_secs()),
+        TagAction::Ask { instead: Some(digest) } => format!("ask, else {}", name(digest)),
+        TagAction::Ask { instead: None } => "ask".into(),
+        TagAction::Missing => "missing".into(),
+        TagAction::Offline => "not cached".into(),
+        TagAction::Down { retry, .. } => format!("down {}", retry.as_secs()),
     }
 }
 
@@ -274,30 +274,30 @@ proptest! {
                 Step::Asked => {
                     let verdict = decide(world.row, &world.memory, &world.rules, world.now);
                     let failing = world.memory.failure.as_ref().is_some_and(|failure| world.now < failure.until);
-                    let asks = matches!(verdict, Verdict::Ask { .. } | Verdict::Serve { refresh: true, .. });
+                    let asks = matches!(verdict, TagAction::Ask { .. } | TagAction::Serve { refresh: true, .. });
                     prop_assert!(!(failing && asks), "who failed just now is asked again");
                     match verdict {
-                        Verdict::Serve { digest, stale: None, refresh } => {
+                        TagAction::Serve { digest, stale: None, refresh } => {
                             prop_assert!(!offline, "an answer that nobody confirmed is not marked");
                             prop_assert!(world.was(digest, FRESHNESS * 2), "an old answer is not marked");
                             if refresh { world.ask(percent); }
                         }
-                        Verdict::Serve { stale: Some(stale), refresh, .. } => {
+                        TagAction::Serve { stale: Some(stale), refresh, .. } => {
                             prop_assert!(!(refresh && offline));
                             prop_assert_eq!(stale == Stale::Offline, offline);
                             prop_assert!(stale != Stale::Deleted || !follow_deletes);
                             if refresh { world.ask(percent); }
                         }
-                        Verdict::Ask { instead } => {
+                        TagAction::Ask { instead } => {
                             prop_assert!(!offline, "somebody is asked");
                             prop_assert!(world.row.is_none() || instead.is_some() || follow_deletes);
                             world.ask(percent);
                         }
-                        Verdict::Missing => {
+                        TagAction::Missing => {
                             prop_assert!(!offline && (world.row.is_none() || follow_deletes));
                         }
-                        Verdict::Offline => prop_assert!(offline && world.row.is_none()),
-                        Verdict::Down { .. } => prop_assert!(!offline && world.memory.failure.is_some()),
+                        TagAction::Offline => prop_assert!(offline && world.row.is_none()),
+                        TagAction::Down { .. } => prop_assert!(!offline && world.memory.failure.is_some()),
                     }
                 }
             }
