@@ -11,6 +11,7 @@ mod client;
 mod cluster;
 mod common;
 mod connect_error;
+mod credential_provider;
 mod delete;
 mod dev;
 mod document;
@@ -142,6 +143,8 @@ enum Action {
     Webhook(webhook::Webhook),
     /// Print or write the files that make containerd, CRI-O or Docker pull through Trow
     NodeConfig(node_config::NodeConfig),
+    /// Answer a kubelet that asks for credentials: a Pod's token is its password
+    CredentialProvider(credential_provider::CredentialProvider),
     /// Measure a registry from outside, alone or compared with another one
     #[command(subcommand)]
     Bench(bench::Bench),
@@ -223,6 +226,7 @@ impl Cli {
             Action::Policy(policy) => policy.run(),
             Action::Webhook(webhook) => webhook.run(),
             Action::NodeConfig(config) => config.run(),
+            Action::CredentialProvider(provider) => provider.run(),
             Action::Bench(bench) => bench.run(),
             Action::Completions { shell } => {
                 let mut script = Vec::new();

@@ -1,0 +1,132 @@
+//! `trow credential-provider`: the kubelet's plugin that makes a Pod's token its password (KEP-4412).
+//!
+//! It asks no server and reads no file. No message repeats the request, which has a token: kubelets log what a plugin
+//! writes to standard error.
+
+use std::io::{IsTerminal as _, Read as _};
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::failure::Failure;
+use super::output::print_json;
+
+/// The only version whose requests have a token.
+const API_VERSION: &str = "credentialprovider.kubelet.k8s.io/v1";
+/// A token counts under any name that is no user's, and no user can have this one.
+const USER: &str = "anonymous";
+/// A request has a token and some annotations, of which an object has at most 256 KiB.
+const LENGTH_MAX: u64 = 1 << 20;
+const NO_REQUEST: &str = "expected a CredentialProviderRequest with an image, as JSON on standard input: a kubelet runs \
+                          this command, see `trow credential-provider --help`";
+
+const HELP: &str = "\
+Copy this program into the kubelet's --image-credential-provider-bin-dir, and name it in the file of \
+--image-credential-provider-config with `args: [credential-provider]` and `tokenAttributes`. These need the \
+audience of the access document and `cacheType: Token`, or the kubelet refuses the answer.
+
+Let `matchImages` name this registry alone: every registry that matches gets the token.";
+
+/// It has no arguments.
+#[derive(Debug, clap::Args)]
+#[command(after_help = HELP)]
+pub struct CredentialProvider {}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Request {
+    api_version: String,
+    kind: String,
+    image: String,
+    /// Static Pods have none.
+    service_account_token: Option<String>,
+}
+
+impl CredentialProvider {
+    /// Answers the request on standard input.
+    pub fn run(self) -> Result<(), Failure> {
+        let (input, mut request) = (std::io::stdin(), Vec::new());
+        if !input.is_terminal() {
+            let read = input.take(LENGTH_MAX).read_to_end(&mut request);
+            read.map_err(|error| Failure::Failed(format!("read standard input: {error}")))?;
+        }
+        print_json(&answer(&request).map_err(Failure::Usage)?)
+    }
+}
+
+fn answer(request: &[u8]) -> Result<Value, String> {
+    let request = serde_json::from_slice::<Request>(request).ok();
+    let request = request.filter(|it| it.kind == "CredentialProviderRequest" && !it.image.is_empty());
+    let Request { api_version, image, service_account_token, .. } = request.ok_or(NO_REQUEST)?;
+    if api_version != API_VERSION {
+        return Err(format!(
+            "the request is of another version: give the provider `apiVersion: {API_VERSION}`"
+        ));
+    }
+    // Without credentials too, a kubelet wants a `cacheKeyType`. It keeps nothing, since it renews tokens by itself.
+    let mut response = json!({
+        "apiVersion": API_VERSION,
+        "kind": "CredentialProviderResponse",
+        "cacheKeyType": "Registry",
+        "cacheDuration": "0s",
+    });
+    if let Some(token) = service_account_token.filter(|token| !token.is_empty()) {
+        // Not the whole name: a kubelet drops `/v1` and `/v2` from the start of a key's path, which then matches nothing.
+        let registry = image.split('/').next().unwrap_or_default();
+        response["auth"] = json!({ registry: { "username": USER, "password": token } });
+    }
+    Ok(response)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn request(changes: Value) -> Vec<u8> {
+        let mut request = json!({
+            "kind": "CredentialProviderRequest",
+            "apiVersion": "credentialprovider.kubelet.k8s.io/v1",
+            "image": "trow.example.com:5000/v2/app",
+            "serviceAccountToken": "hush",
+            "serviceAccountAnnotations": { "a": "b" },
+        });
+        let fields = request.as_object_mut().unwrap();
+        fields.extend(changes.as_object().unwrap().clone());
+        fields.retain(|_, value| !value.is_null());
+        request.to_string().into_bytes()
+    }
+
+    #[test]
+    fn the_token_is_the_password_for_the_registry_of_the_image_and_is_not_cached() {
+        let expected = json!({
+            "apiVersion": "credentialprovider.kubelet.k8s.io/v1",
+            "kind": "CredentialProviderResponse",
+            "cacheKeyType": "Registry",
+            "cacheDuration": "0s",
+            "auth": { "trow.example.com:5000": { "username": "anonymous", "password": "hush" } },
+        });
+        assert_eq!(answer(&request(json!({}))), Ok(expected));
+    }
+
+    #[test]
+    fn a_pod_without_a_token_gets_no_credentials_and_no_error() {
+        for token in [Value::Null, json!("")] {
+            let response = answer(&request(json!({ "serviceAccountToken": token }))).unwrap();
+            assert_eq!((response.get("auth"), &response["cacheKeyType"]), (None, &json!("Registry")));
+        }
+    }
+
+    #[test]
+    fn a_wrong_request_is_refused_without_repeating_the_token() {
+        for wrong in [
+            Vec::new(),
+            b"\"hush\"".to_vec(),
+            request(json!({ "kind": "hush" })),
+            request(json!({ "image": "" })),
+            request(json!({ "image": null })),
+            request(json!({ "apiVersion": "credentialprovider.kubelet.k8s.io/v1beta1" })),
+        ] {
+            assert!(!answer(&wrong).unwrap_err().contains("hush"));
+        }
+    }
+}
