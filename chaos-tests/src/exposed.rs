@@ -19,6 +19,8 @@ pub enum Values {
     Host,
     /// A rule of a policy: one of few kinds, or a place in one of its two lists up to a bound.
     Rule,
+    /// The name of an issuer in the access document.
+    Issuer,
 }
 
 /// Whether a metric must be seen to change.
@@ -47,7 +49,7 @@ pub struct Metric {
 }
 
 use Changes::{Elsewhere, Here, Never};
-use Values::{Build, Host, Number, OneOf, Rule};
+use Values::{Build, Host, Issuer, Number, OneOf, Rule};
 
 const fn metric(
     kind: &'static str,
@@ -186,6 +188,9 @@ pub const METRICS: &[Metric] = &[
         &[("kind", OneOf(&["raft", "control", "blob"])), ("direction", WAYS)],
         Here,
     ),
+    metric("gauge", "trow_issuer_keys", &[("issuer", Issuer)], Here),
+    metric("gauge", "trow_issuer_keys_age_seconds", &[("issuer", Issuer)], Here),
+    metric("counter", "trow_issuer_fetch_failures", &[("issuer", Issuer)], Here),
     metric("gauge", "trow_kubernetes_silent_since_timestamp_seconds", &[], Elsewhere),
     metric("gauge", "trow_tls_certificate_expiry_timestamp_seconds", &[], Here),
     metric("counter", "trow_admission_decisions", &[("verdict", VERDICTS), ("rule", Rule)], Here),
@@ -228,7 +233,7 @@ impl Metric {
         let strange = labels.iter().find(|(key, value)| match allowed.get(key.as_str()) {
             Some(OneOf(values)) => !values.contains(&value.as_str()),
             Some(Number) => value.parse::<f64>().is_err(),
-            Some(Build | Host) => value.is_empty(),
+            Some(Build | Host | Issuer) => value.is_empty(),
             Some(Rule) => !is_rule(value),
             None => true,
         });

@@ -19,6 +19,7 @@ mod fault_tools;
 mod front;
 mod fsync;
 mod growth;
+mod issuers;
 mod kills;
 mod legible;
 mod levels;

@@ -20,8 +20,6 @@ use crate::text::human_duration;
 const HOUR: Duration = Duration::from_secs(3600);
 /// Between two fetches that tokens cause, and the longest pause after a failure.
 const MINUTE: Duration = Duration::from_secs(60);
-/// The first pause after a failure. It doubles.
-const RETRY: Duration = Duration::from_secs(2);
 
 pub(super) struct Keyring {
     source: Source,
@@ -38,7 +36,7 @@ pub(super) struct Keyring {
 pub(super) struct State {
     /// However old they are.
     pub last_good: Option<Arc<Published>>,
-    /// What was logged of the last fetch, if that failed.
+    /// If the last fetch failed: why, and whether the keys still counted.
     trouble: Option<(String, bool)>,
     pub failures: u64,
 }
@@ -81,14 +79,7 @@ impl Keyring {
         if is_final(&verdict) {
             return verdict;
         }
-        self.in_turn(|caused| {
-            let is_due = caused.is_none_or(|at| at.elapsed() >= MINUTE);
-            if is_due {
-                *caused = Some(Instant::now());
-            }
-            is_due
-        })
-        .await;
+        self.in_turn(|caused| may_cause_fetch(caused, Instant::now())).await;
         match by_keys_at_hand().await {
             Err(Flaw::UnknownKey) if lock(&self.state).trouble.is_some() => Err(Flaw::KeyNotAtHand),
             verdict => verdict,
@@ -97,13 +88,17 @@ impl Keyring {
 
     /// Fetches now, every hour, and soon again after a failure. Never returns.
     pub async fn keep_fresh(self: &Arc<Self>) {
-        let mut retry = RETRY;
+        let mut failures = 0u32;
         loop {
-            self.in_turn(|_| true).await;
-            let has_failed = lock(&self.state).trouble.is_some();
-            sleep(if has_failed { retry } else { HOUR }).await;
-            retry = if has_failed { MINUTE.min(retry * 2) } else { RETRY };
+            failures = if self.refresh().await { 0 } else { failures.saturating_add(1) };
+            sleep(pause_after(failures)).await;
         }
+    }
+
+    /// Fetches now, and says whether that worked.
+    pub async fn refresh(self: &Arc<Self>) -> bool {
+        self.in_turn(|_| true).await;
+        lock(&self.state).trouble.is_none()
     }
 
     /// Fetches if it `is_due` when its turn has come. In a task, so that a client that hangs up spoils it for no other.
@@ -155,6 +150,20 @@ impl Keyring {
         }
         state.trouble = Some(trouble);
     }
+}
+
+/// Whether a token may cause a fetch `now`, if the last one was `caused` then. If so, that is noted.
+pub(super) fn may_cause_fetch(caused: &mut Option<Instant>, now: Instant) -> bool {
+    let may = caused.is_none_or(|at| now >= at + MINUTE);
+    if may {
+        *caused = Some(now);
+    }
+    may
+}
+
+/// Until the next fetch in the background, after so many failures in a row.
+pub(super) fn pause_after(failures: u32) -> Duration {
+    if failures == 0 { HOUR } else { MINUTE.min(Duration::from_secs(2u64.saturating_pow(failures))) }
 }
 
 /// What becomes of tokens while their issuer is away, if the last good keys have this age.

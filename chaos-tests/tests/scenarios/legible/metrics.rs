@@ -13,6 +13,7 @@ use chaos_tests::content::Content;
 use chaos_tests::exposed::METRICS;
 use chaos_tests::fault::{Damage, damage};
 use chaos_tests::image::{Image, MANIFEST};
+use chaos_tests::issuer::{Algorithm, Behaviour, Issuer};
 use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
 use chaos_tests::upstream::{Hold, Kind, Rule, Twist, Upstream};
@@ -92,6 +93,7 @@ async fn run() -> Result<()> {
     cluster.admin.run(&cluster.nodes[0].client, &["scrub"]).await?;
     watch.once("trow_scrub_ended_timestamp_seconds").await?;
     all_is_lost(&mut cluster, &pushed[2].blobs[1].0, &watch).await?;
+    issuer_comes_back(&mut watch).await?;
     let speaks_tls = certificate_changes(&mut watch).await?;
     watch.judge()?;
     speaks_tls.done();
@@ -250,6 +252,24 @@ async fn all_is_lost(cluster: &mut Cluster, digest: &Digest, watch: &Watch) -> R
     }
     cluster.start_all().await?;
     watch.until("trow_lost_blobs", "", |lost| lost > 0.0).await
+}
+
+/// A node is told of an issuer that is down at first.
+async fn issuer_comes_back(watch: &mut Watch) -> Result<()> {
+    let (cluster, issuer) = (Cluster::start(Plan::of(1)).await?, Issuer::with(Algorithm::Es256).await?);
+    watch.nodes_of(&cluster);
+    issuer.behave(Behaviour::Down);
+    let file = cluster.root().join("access.yaml");
+    let rules = "rules: [{ who: [anyone], can: [pull], repos: [a] }]";
+    std::fs::write(&file, format!("version: 1\nissuers:\n  ci: {}\n{rules}\n", issuer.entry()))?;
+    let set = ["access", "set", &file.display().to_string()];
+    let (code, _, said) = cluster.admin.run(&cluster.nodes[0].client, &set).await?;
+    ensure!(code == 0, "{said}");
+    watch.until("trow_issuer_fetch_failures_total", "", |failures| failures > 1.0).await?;
+    issuer.behave(Behaviour::Well);
+    watch.until("trow_issuer_keys_age_seconds", "", |age| age > 1.0).await?;
+    cluster.done();
+    Ok(())
 }
 
 /// A node with TLS for its clients is given another certificate.
