@@ -20,6 +20,7 @@ mod fault_tools;
 mod front;
 mod fsync;
 mod growth;
+mod issuers;
 mod kills;
 mod legible;
 mod levels;
