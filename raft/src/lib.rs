@@ -21,6 +21,7 @@ pub mod disk;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 pub mod id;
+pub mod journal;
 pub mod level_rise;
 pub mod limits;
 pub mod member;

@@ -56,6 +56,7 @@ pub use view::{
 use crate::command::{Applied, Envelope};
 use crate::digest::Digest;
 use crate::disk::reserve::Reserve;
+use crate::journal::Record;
 use crate::planted::Planted;
 use overlay::{Base, Overlay};
 use pending::Pending;
@@ -168,10 +169,19 @@ impl State {
     /// # Errors
     /// Nothing was applied; the process must end.
     pub fn apply(&self, entries: &[ApplyEntry]) -> Result<Vec<Applied>, StateError> {
+        self.apply_recorded(entries).map(|(applied, _)| applied)
+    }
+
+    /// As [`State::apply`], and says what the entries changed.
+    pub(crate) fn apply_recorded(
+        &self,
+        entries: &[ApplyEntry],
+    ) -> Result<(Vec<Applied>, Vec<Record>), StateError> {
         let _applying = self.applying.lock().unwrap_or_else(PoisonError::into_inner);
-        let (applied, changes) = apply::batch(self.overlay(), entries, &self.versions, self.planted)?;
+        let (applied, changes, records) =
+            apply::batch(self.overlay(), entries, &self.versions, self.planted)?;
         self.publish(changes);
-        Ok(applied)
+        Ok((applied, records))
     }
 
     /// The changes become visible when the number of the last batch is raised.

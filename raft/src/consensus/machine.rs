@@ -9,13 +9,14 @@
 //! An entry that cannot be decoded, or a state that cannot be written, ends the process.
 
 mod hashes;
+mod journal;
 mod replace;
 
 pub(super) use replace::replay;
 
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, OnceLock, RwLock};
 use std::time::{Duration, Instant};
 
 use futures::{Stream, StreamExt};
@@ -37,6 +38,7 @@ use crate::codec;
 use crate::disk::fatal;
 use crate::disk::reserve::Reserve;
 use crate::id::NodeId;
+use crate::journal::Journal;
 use crate::planted::{Planted, Variant};
 use crate::state::{ApplyEntry, Import, ImportError, State, View};
 
@@ -71,6 +73,7 @@ struct Inner {
     meter: Meter,
     export: SharedExport,
     hashes: hashes::RecentHashes,
+    journal: OnceLock<Arc<dyn Journal>>,
 }
 
 impl Machine {
@@ -118,6 +121,7 @@ impl Machine {
             meter: Meter::default(),
             export: SharedExport::default(),
             hashes: hashes::RecentHashes::default(),
+            journal: OnceLock::new(),
         })))
     }
 
@@ -280,7 +284,12 @@ impl Machine {
                 flushed.wait_for(|flushed| last.is_none_or(|last| *flushed > last)).await.ok()?;
             }
             let began = Instant::now();
-            let saved = background::run("checkpoint", move || state.save()).await;
+            let journaled = machine.clone();
+            let save = move || {
+                journaled.sync_journal();
+                state.save()
+            };
+            let saved = background::run("checkpoint", save).await;
             machine.0.meter.checkpoint(began.elapsed());
             match saved {
                 Ok(Ok(saved)) => Some(saved),
@@ -308,12 +317,14 @@ impl Machine {
             let entries: Vec<ApplyEntry> = entries.iter().map(to_apply).collect();
             let envelopes = entries.iter().filter_map(|entry| entry.envelope.as_ref());
             let commands = envelopes.map(|envelope| &envelope.command);
-            let applied = machine.0.changes.during(commands, || machine.state().apply(&entries));
-            let applied = match applied {
+            let after = machine.journal_position();
+            let applied = machine.0.changes.during(commands, || machine.state().apply_recorded(&entries));
+            let (applied, records) = match applied {
                 Ok(applied) => applied,
                 Err(error) if error.is_too_old() => too_old(&error),
                 Err(error) => fatal("write of the state", &error),
             };
+            machine.tell_journal(after, records);
             machine.note_hash();
             machine.0.cost.add(entries.len(), begin.elapsed());
             applied.iter().map(|applied| Encoded(codec::encode_applied(applied))).collect::<Vec<_>>()
@@ -415,6 +426,7 @@ impl Machine {
                 path
             }
         };
+        self.sync_journal();
         let state = self.0.files.install(&path, self.0.planted, |state| {
             let found = position(&state.view().map_err(io::Error::other)?)?;
             match found.last_log_id == expected {
@@ -425,6 +437,7 @@ impl Machine {
         self.state().retire();
         self.0.hashes.lock().clear();
         *self.0.state.write().unwrap_or_else(|poisoned| poisoned.into_inner()) = Arc::new(state);
+        self.tell_journal(self.journal_position(), Vec::new());
         Ok(())
     }
 }

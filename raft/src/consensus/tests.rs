@@ -5,6 +5,7 @@ mod cut;
 mod export;
 mod files;
 mod full_disk;
+mod journal;
 mod kill;
 mod power;
 mod reopen;

@@ -198,6 +198,9 @@ async fn open_storage(settings: &Settings) -> Result<Storage, OpenError> {
     let path = dir.join("state");
     let machine = Machine::open(&path, log.flushed(), settings.planted, Some(reserve.clone()))
         .map_err(|error| OpenError::State { path, why: error.to_string() })?;
+    if let Some(journal) = &settings.journal {
+        machine.keep_journal(journal.clone());
+    }
     log.prefetch_with(Prefetcher::start(&machine).map_err(io(dir.clone()))?);
     if machine.applied_any() && !log.is_used() {
         return Err(OpenError::LogLost { path: dir.join("log.redb") });

@@ -12,6 +12,7 @@ use tonic::metadata::MetadataMap;
 
 use crate::consensus::network::{Connect, ConnectError};
 use crate::id::NodeId;
+use crate::journal::Journal;
 use crate::member::Member;
 use crate::planted::Planted;
 
@@ -64,6 +65,8 @@ pub struct Settings {
     pub annotate: Annotate,
     /// How to find the others when this node needs their state to start.
     pub find: Find,
+    /// Who is told what applied entries changed.
+    pub journal: Option<Arc<dyn Journal>>,
 }
 
 impl Settings {
@@ -95,6 +98,7 @@ impl Settings {
                 let ids = members.iter().map(|member| member.id).collect();
                 Box::pin(std::future::ready(ids))
             }),
+            journal: None,
         }
     }
 }

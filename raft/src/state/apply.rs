@@ -20,6 +20,7 @@ mod policy;
 mod purge;
 pub(super) mod recent;
 mod reclaim;
+pub(super) mod record;
 mod restore;
 mod retention;
 mod sealed;
@@ -35,6 +36,7 @@ use super::versions::Versions;
 use super::writer::Writer;
 use super::{ApplyEntry, StateError};
 use crate::command::{Applied, BACKUP_LEVEL, Command, Envelope, Outcome, RECLAIM_LEVEL, Refusal, max_level};
+use crate::journal::Record;
 use crate::planted::Planted;
 
 /// The log index of the entry that had the effect of the command, or why it was refused.
@@ -62,20 +64,21 @@ impl Context<'_> {
     }
 }
 
-/// Applies `entries` in order to the state `before`. Returns the outcome of each, and all changes.
+/// Applies `entries` in order to the state `before`. Returns the outcome of each, all changed rows, and the records.
 pub(super) fn batch(
     before: Overlay,
     entries: &[ApplyEntry],
     versions: &Versions,
     planted: Planted,
-) -> Result<(Vec<Applied>, Pending), StateError> {
+) -> Result<(Vec<Applied>, Pending, Vec<Record>), StateError> {
     let first = entries.first().map_or(0, |entry| entry.index);
     let mut writer = Writer::open(before, versions, first)?;
     let mut outcomes = Vec::with_capacity(entries.len());
     for entry in entries {
         outcomes.push(one(&mut writer, entry, planted)?);
     }
-    Ok((outcomes, writer.finish()?))
+    let records = std::mem::take(&mut writer.records);
+    Ok((outcomes, writer.finish()?, records))
 }
 
 fn one(writer: &mut Writer<'_>, entry: &ApplyEntry, planted: Planted) -> Result<Applied, StateError> {
@@ -131,6 +134,8 @@ fn once(
             None => command(writer, &context, &envelope.command)?,
         },
     };
+    let record = record::take(writer, index, envelope, effect.as_ref().ok().copied())?;
+    writer.records.extend(record);
     let applied = match effect {
         Ok(index) => Applied { index, outcome: Outcome::Done },
         Err(refusal) => refused(refusal),

@@ -31,7 +31,7 @@ pub(crate) fn apply(envelope: Envelope) {
         // Twice, as a retry is.
         let again = ApplyEntry { index: LAST + 2, ..entry.clone() };
         match batch(state.overlay(), &[entry, again], &state.versions, Planted::NONE) {
-            Ok((outcomes, _)) => assert_eq!(outcomes.len(), 2),
+            Ok((outcomes, ..)) => assert_eq!(outcomes.len(), 2),
             Err(error) => panic!("a command ends every process: {error}"),
         }
     });

@@ -9,5 +9,6 @@ mod file;
 mod policy;
 mod random;
 mod reclaim;
+mod records;
 mod schedules;
 mod versions;

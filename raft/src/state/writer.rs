@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use super::apply::record::Notes;
 use super::key::{self, Table, meta};
 use super::overlay::Overlay;
 use super::pending::Pending;
@@ -12,6 +13,7 @@ use super::versions::Versions;
 use super::{StateError, hash};
 use crate::command::RECLAIM_LEVEL;
 use crate::digest::Digest;
+use crate::journal::Record;
 use crate::name::RepoName;
 
 /// The state before a batch, with what the batch changed so far.
@@ -23,6 +25,10 @@ pub(super) struct Writer<'t> {
     versions: &'t Versions,
     /// Index of the batch's first entry.
     first: u64,
+    /// What the entry that is being applied has changed so far.
+    pub(super) notes: Notes,
+    /// What the entries before it changed.
+    pub(super) records: Vec<Record>,
 }
 
 /// What one blob's row adds to the counts.
@@ -71,7 +77,15 @@ impl<'t> Writer<'t> {
         let changes = Arc::<Pending>::default();
         before.layers.insert(0, changes.clone());
         let hash = before.number(Table::Consensus, meta::HASH)?;
-        Ok(Writer { rows: before, changes, hash, versions, first })
+        Ok(Writer {
+            rows: before,
+            changes,
+            hash,
+            versions,
+            first,
+            notes: Notes::default(),
+            records: Vec::new(),
+        })
     }
 
     /// The last applied index; 0 before the first.

@@ -117,6 +117,7 @@ pub(super) fn store(
         }
         writer.mark_new(Table::BodyIn, &key::digest_repo(&new.digest, repo))?;
     }
+    writer.notes.image(repo, None, &new.digest);
     // These rows are new: the manifest was not there, or its edges were just removed.
     for blob in &row.blobs {
         writer.mark_new(Table::Use, &key::edge(repo, blob, &new.digest))?;
@@ -193,6 +194,7 @@ pub(super) fn remove(
     for tag in &tags {
         super::tags::remove(writer, cx, repo, tag)?;
     }
+    writer.notes.image(repo, None, digest);
     undo::keep_manifest(writer, cx, repo, digest, &row)?;
     writer.remove(Table::Due, &key::pin(repo, &Reference::Digest(*digest)))?;
     remove_edges(writer, cx, repo, digest, &row)?;

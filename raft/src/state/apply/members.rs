@@ -6,6 +6,7 @@ use super::{Context, Effect, partitions, recent};
 use crate::command::{RECLAIM_LEVEL, Refusal, max_level};
 use crate::digest::PartitionId;
 use crate::id::{ClusterId, Generation, NodeId};
+use crate::journal::{Change, MemberAction};
 use crate::member::{Member, MemberState};
 use crate::planted::Variant;
 use crate::state::StateError;
@@ -19,6 +20,10 @@ const HELD_AWAY: u32 = 4;
 
 fn write(writer: &mut Writer<'_>, member: &Member) -> Result<(), StateError> {
     writer.put(Table::Member, &key::node(member.id), &encode_member(member))
+}
+
+fn note(writer: &mut Writer<'_>, member: &Member, action: MemberAction) {
+    writer.notes.other(Change::Member(member.id, member.name.clone(), action));
 }
 
 /// Fails for a level above that of this build, which does not know what commands mean there.
@@ -74,6 +79,9 @@ pub(super) fn change(writer: &mut Writer<'_>, cx: &Context<'_>, member: &Member)
         weight: member.weight.max(1),
         ..member.clone()
     };
+    if known.is_none() {
+        note(writer, &row, MemberAction::Joined);
+    }
     write(writer, &row)?;
     Ok(Ok(cx.index))
 }
@@ -93,6 +101,9 @@ pub(super) fn set_state(writer: &mut Writer<'_>, cx: &Context<'_>, node: NodeId,
     if !possible {
         return Ok(Err(Refusal::Invalid));
     }
+    if to == Draining && member.state != Draining {
+        note(writer, &member, MemberAction::Draining);
+    }
     write(writer, &Member { state: to, ..member })?;
     Ok(Ok(cx.index))
 }
@@ -102,9 +113,10 @@ pub(super) fn remove(writer: &mut Writer<'_>, cx: &Context<'_>, node: NodeId) ->
     if writer.has(Table::Removed, &key::node(node))? {
         return Ok(Ok(cx.index));
     }
-    if writer.member(node)?.is_none() {
+    let Some(member) = writer.member(node)? else {
         return Ok(Err(Refusal::UnknownMember));
-    }
+    };
+    note(writer, &member, MemberAction::Removed);
     partitions::drop_member(writer, cx, node)?;
     let mut held = BTreeSet::new();
     for suffix in writer.suffixes(Table::Away, &key::node(node))? {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::{Context, Effect};
 use crate::command::Refusal;
 use crate::digest::Digest;
+use crate::journal::Change;
 use crate::limits::PINS_MAX;
 use crate::name::{Reference, RepoName};
 use crate::state::StateError;
@@ -48,6 +49,10 @@ pub(super) fn set(
     for key in &gone {
         writer.remove(Table::Pin, key)?;
     }
+    let pinned = new.iter().filter_map(|at| key::split_pin(at)).map(|(repo, of)| Change::Pinned(repo, of));
+    let unpinned =
+        gone.iter().filter_map(|at| key::split_pin(at)).map(|(repo, of)| Change::Unpinned(repo, of));
+    pinned.chain(unpinned).for_each(|change| writer.notes.other(change));
     if !(new.is_empty() && gone.is_empty()) {
         writer.set_number(Table::Meta, meta::PINS, after)?;
     }

@@ -25,6 +25,9 @@ pub(super) fn purge(
     }
     for (repo, digest) in manifests {
         manifests::remove(writer, cx, repo, digest)?;
+        if writer.has(Table::Deleted, &key::repo_digest(repo, digest))? {
+            writer.notes.image(repo, None, digest);
+        }
         undo::forget_manifest(writer, repo, digest)?;
     }
     // Running backups have all this too. They begin again when they find their hold gone.

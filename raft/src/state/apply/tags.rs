@@ -56,6 +56,7 @@ pub(super) fn set(
     } else {
         writer.put_row(Table::Tag, &key::tag(repo, tag), &row)?;
     }
+    writer.notes.image(repo, Some(tag), digest);
     // This row is new, because the tag did not point there.
     writer.mark_new(Table::TagOf, &key::tag_of(repo, digest, tag))?;
     Ok(cx.index)
@@ -96,5 +97,6 @@ pub(super) fn remove(
     writer.remove(Table::TagOf, &key::tag_of(repo, &digest, tag))?;
     writer.remove(Table::Due, &key::pin(repo, &Reference::Tag(tag.clone())))?;
     undo::keep_tag(writer, cx, repo, tag, row, true)?;
+    writer.notes.image(repo, Some(tag), &digest);
     Ok(Some(digest))
 }

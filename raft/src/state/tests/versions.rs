@@ -84,7 +84,7 @@ fn a_stamp_ends_before_the_change_can_be_seen() {
     let entries: Vec<_> =
         (0..3).map(|n| bench.entry(put("r", if n == 1 { &new } else { &old }, &["t"]))).collect();
     let before_it = bench.state.overlay();
-    let (_, changes) = apply::batch(before_it, &entries, &bench.state.versions, Planted::NONE).unwrap();
+    let (_, changes, _) = apply::batch(before_it, &entries, &bench.state.versions, Planted::NONE).unwrap();
     let meanwhile = bench.view();
     assert_eq!(meanwhile.tag(&repo("r"), &tag("t")).unwrap().unwrap().digest, old.digest);
     assert!(!before.holds(), "the old row would be given after the new one was seen");

@@ -1,0 +1,43 @@
+//! Tells the [`Journal`] what was applied.
+
+use std::sync::Arc;
+
+use super::Machine;
+use crate::disk::fatal;
+use crate::id::ClusterId;
+use crate::journal::{Batch, Journal, Record};
+
+impl Machine {
+    /// From now on `journal` hears of all that is applied. It learns first where the state stands.
+    pub(crate) fn keep_journal(&self, journal: Arc<dyn Journal>) {
+        self.0.journal.get_or_init(|| journal);
+        self.tell_journal(self.journal_position(), Vec::new());
+    }
+
+    /// The index applied. It is 0 until the cluster has its id, since nothing can be changed before.
+    pub(super) fn journal_position(&self) -> u64 {
+        self.position_in_cluster().map_or(0, |(_, applied)| applied)
+    }
+
+    /// Tells it the `records` of all that was applied since the position `after`.
+    pub(super) fn tell_journal(&self, after: u64, records: Vec<Record>) {
+        if let Some((journal, (cluster, through))) = self.0.journal.get().zip(self.position_in_cluster()) {
+            journal.applied(Batch { cluster, after, through, records });
+        }
+    }
+
+    /// Blocks.
+    pub(super) fn sync_journal(&self) {
+        if let Some(journal) = self.0.journal.get() {
+            journal.sync();
+        }
+    }
+
+    fn position_in_cluster(&self) -> Option<(ClusterId, u64)> {
+        let view = self.view();
+        match view.cluster().and_then(|cluster| Ok(cluster.zip(Some(view.applied()?)))) {
+            Ok(position) => position,
+            Err(error) => fatal("read of the state", &error),
+        }
+    }
+}
