@@ -4,6 +4,8 @@ use std::net::IpAddr;
 
 use trow_raft::Digest;
 
+use crate::policy::Mode;
+
 /// Records requests.
 pub trait Trail: Send + Sync {
     /// Never waits and never fails: what cannot be written becomes a gap in the trail. The id of the request is
@@ -54,6 +56,21 @@ pub struct RequestEvent<'a> {
     pub digest: Option<Digest>,
     /// Why it was refused, in a sentence.
     pub reason: Option<&'a str>,
+    /// What an API server asked about.
+    pub reviewed: Option<Reviewed<'a>>,
+}
+
+/// An object of Kubernetes that the admission policy denies.
+#[derive(Clone, Copy, Debug)]
+pub struct Reviewed<'a> {
+    /// Such as `Pod shop/web-0`.
+    pub object: &'a str,
+    /// The image for which it is denied. None if it could not be judged.
+    pub image: Option<&'a str>,
+    /// Whether the denial is enforced.
+    pub mode: Mode,
+    /// Whether the API server only tried the request.
+    pub is_dry_run: bool,
 }
 
 impl RequestEvent<'_> {
@@ -69,6 +86,7 @@ impl RequestEvent<'_> {
             tag: None,
             digest: None,
             reason: None,
+            reviewed: None,
         }
     }
 }

@@ -3,6 +3,7 @@
 //! Every command that prints a table can print the same as JSON.
 
 mod access;
+mod audit;
 mod backup;
 mod bench;
 mod blob;
@@ -134,6 +135,8 @@ enum Action {
     /// Create, rotate, list and delete accounts for programs
     #[command(subcommand)]
     Robot(robot::Robot),
+    /// Show who pushed, deleted, pulled, logged in or was denied, as all nodes have recorded it
+    Audit(audit::Audit),
     /// Show, set and test the policy that says which images may run
     #[command(subcommand)]
     Policy(policy::Policy),
@@ -220,6 +223,7 @@ impl Cli {
             Action::Recover(recover) => recover.run(),
             Action::Access(access) => access.run(),
             Action::Robot(robot) => robot.run(),
+            Action::Audit(audit) => audit.run(),
             Action::Policy(policy) => policy.run(),
             Action::Webhook(webhook) => webhook.run(),
             Action::NodeConfig(config) => config.run(),
@@ -312,6 +316,7 @@ mod tests {
             "access explain --token t a/b",
             "robot create ci --expires never --group a --group b",
             "robot rotate robot+ci --overlap 0s",
+            "audit --since 7d --who robot+* --repo team/** --type image.deleted --type login.* --follow --output json",
             "policy get --output json",
             "policy set policy.yaml --revision 12",
             "policy diff -",

@@ -5,6 +5,7 @@
 //! together.
 
 mod address;
+mod audit;
 mod check;
 mod pod_name;
 pub mod read_again;

@@ -7,11 +7,13 @@
 // `println!` and `eprintln!` panic when nobody reads the output any more.
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
+mod audit;
 mod backup;
 mod blobs;
 mod cli;
 mod cluster;
 mod config;
+mod events;
 mod failpoint;
 mod image_layout;
 mod kubernetes;

@@ -6,6 +6,7 @@
 
 pub mod data_dir;
 
+mod audit;
 mod auth;
 mod clients;
 mod cluster;
@@ -92,7 +93,8 @@ async fn run_once(
     let store = disk.open_store(planted).await?;
     let me = settings::member(config, disk.identity.id(), &addresses, &store);
     tracing::info!(node = %me.id, name = me.name, client = me.client, peer = me.peer, ops = %addresses.ops, webhook = addresses.webhook.map(tracing::field::display), data = %disk.data.path().display(), "starting");
-    let cluster = cluster::open(config, &disk, me, planted).await?;
+    let trail = audit::open(config, &disk, &mut tasks).await?;
+    let cluster = cluster::open(config, &disk, me, trail.clone(), planted).await?;
     let rules = api.auth.rules(cluster.metadata.clone());
     let registries = upstreams::open(config, sources, &closing, &mut tasks);
     api.prefixes = registries.prefixes();
@@ -104,7 +106,7 @@ async fn run_once(
     // Clients and the admission webhook. Both listeners open once this node has caught up.
     let verifier = std::sync::Arc::new(trow_api::access::issuer::NoVerifier);
 
-    let trail = std::sync::Arc::new(trow_api::audit::NoTrail);
+    let audit = audit::start(config, &cluster, &health, &closing, &mut tasks)?;
 
     let auth = auth::build(&api.auth, &disk, &cluster, rules, verifier, trail);
     let drain = stop::for_requests(config.server.stop_within);
@@ -126,7 +128,7 @@ async fn run_once(
         webhook.serve(content.scrub.state.guard(router), limits.drain, metadata, open, closing.clone())
     });
     let trust = webhook::trust(config, &disk, &cluster);
-    let router = clients::router(api, auth, &cluster, &content, metrics, trust.clone(), kubernetes);
+    let router = clients::router(api, (auth, audit), &cluster, &content, metrics, trust.clone(), kubernetes);
     let clients = clients::serve(
         ports.clients,
         content.scrub.state.guard(router),

@@ -7,6 +7,7 @@ use super::images::PodImage;
 use super::metrics::{self, AdmissionMetrics};
 use super::reply::{self, Answer};
 use super::review::AdmissionRequest;
+use crate::audit::{RequestEvent, RequestKind, Reviewed, Trail};
 use crate::policy::{Decision, Mode, Verdict};
 
 /// How many characters of a text in a review are logged.
@@ -124,6 +125,36 @@ pub(super) fn record(
             "more images of this review were judged than have an event each"
         );
     }
+}
+
+/// Adds the images that the policy denies to the audit trail, also if its mode lets them run.
+pub(super) fn audit(trail: &dyn Trail, review: &ReviewToJudge<'_>, decisions: &[Decision]) {
+    let denied = decisions.iter().filter(|decision| decision.verdict == Verdict::Deny);
+    for decision in denied.take(EVENTS_MAX) {
+        denial(trail, review.request, Some(decision), &decision.sentence(None));
+    }
+}
+
+/// Adds a review to the audit trail that is denied because there is no policy to judge it by.
+pub(super) fn audit_unjudged(trail: &dyn Trail, review: &ReviewToJudge<'_>, why: &str) {
+    denial(trail, review.request, None, why);
+}
+
+fn denial(trail: &dyn Trail, request: &AdmissionRequest, decision: Option<&Decision>, why: &str) {
+    let object =
+        format!("{} {}/{}", brief(&request.kind.kind), brief(request.namespace()), brief(request.name()));
+    let reviewed = Reviewed {
+        object: &object,
+        image: decision.map(|decision| decision.image.as_str()),
+        mode: decision.map_or(Mode::Enforce, |decision| decision.mode),
+        is_dry_run: request.is_dry_run(),
+    };
+    trail.record(&RequestEvent {
+        who: Some(&request.user_info.username),
+        reason: Some(why),
+        reviewed: Some(reviewed),
+        ..RequestEvent::of(RequestKind::AdmissionDenied)
+    });
 }
 
 /// Shortens a text from a review for the log.

@@ -24,6 +24,7 @@ use super::mutate;
 use super::namespaces::Namespaces;
 use super::reply::Answer;
 use super::review::{self, AdmissionRequest};
+use crate::audit::{RequestEvent, RequestKind, Trail};
 use crate::http::body::RequestBody;
 use crate::http::error::{Error, Problem};
 use crate::http::memory_budget::MemoryBudget;
@@ -72,6 +73,8 @@ pub struct Admission {
     pub requests: HttpMetrics,
     /// Counts decisions.
     pub metrics: AdmissionMetrics,
+    /// Records what is denied.
+    pub trail: Arc<dyn Trail>,
     /// Joins a request's span to the trace in its headers.
     pub adopt: fn(&Span, &HeaderMap),
 }
@@ -87,6 +90,7 @@ pub fn router(admission: Admission) -> Router {
         policy: CurrentPolicy::new(metadata, max_staleness),
         judge: ImageJudge { names: ImageNames::new(&hostnames, &prefixes), sources },
         metrics: admission.metrics,
+        trail: admission.trail,
         body_memory: memory(BODY_MEMORY),
         parsed_memory: memory(PARSED_MEMORY),
     });
@@ -105,6 +109,7 @@ struct Webhooks {
     policy: Arc<CurrentPolicy>,
     judge: ImageJudge,
     metrics: AdmissionMetrics,
+    trail: Arc<dyn Trail>,
     body_memory: MemoryBudget,
     parsed_memory: MemoryBudget,
 }
@@ -170,7 +175,10 @@ impl Webhooks {
                     why = brief(&why),
                     "a review was not understood, so its request is denied"
                 );
-                Answer::deny(format!("the review cannot be understood, so the request is denied: {why}"))
+                let why = format!("the review cannot be understood, so the request is denied: {why}");
+                let event = RequestEvent::of(RequestKind::AdmissionDenied);
+                self.trail.record(&RequestEvent { reason: Some(&why), ..event });
+                Answer::deny(why)
             }
         };
         Ok(answer.reply(&review.uid))
@@ -190,6 +198,7 @@ impl Webhooks {
                     uid, user, namespace, why,
                     "a review is denied unjudged"
                 );
+                judge_review::audit_unjudged(&*self.trail, &review, &why);
                 Ok(Answer::deny(why))
             }
         }
@@ -225,6 +234,7 @@ impl Webhooks {
             let decisions = self.judge.decide(context, review.images).await;
             if self.policy.is_still_current(&snapshot)? || attempts == ATTEMPTS {
                 judge_review::record(&self.metrics, review, in_force, &decisions);
+                judge_review::audit(&*self.trail, review, &decisions);
                 return Ok(judge_review::answer(in_force, review.images, &decisions));
             }
             snapshot = self.policy.snapshot(until).await?;

@@ -79,6 +79,7 @@ impl Webhook {
             max_staleness,
             requests: HttpMetrics::register(&mut counters),
             metrics: AdmissionMetrics::register(&mut counters),
+            trail: Arc::new(trow_api::audit::NoTrail),
             adopt: |_, _| (),
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

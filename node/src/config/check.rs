@@ -44,6 +44,7 @@ pub(super) fn rules(config: &Config, r: &mut Reader) {
     }
     names(config, r);
     tokens(&config.auth, r);
+    super::audit::check(&config.events, r);
     kubernetes(config, r);
 }
 

@@ -326,3 +326,24 @@ hub = "docker.io"
     }
     assert!(!all.contains("fine") && !all.contains("hub"), "{all}");
 }
+
+#[test]
+fn mistakes_of_a_receiver_are_named_and_its_address_is_not_repeated() {
+    let receiver =
+        |rest: &str| load(&format!("[events.a]\nurl = \"http://a/hook?secret=s3\"\n{rest}"), &[], vec![]);
+    let config = receiver("").unwrap();
+    assert!(config.events[0].types == ["io.trow.image.pushed"] && !format!("{config:?}").contains("s3"));
+    for (rest, why) in [
+        ("types = [\"image.pulled\"]", "is none of image.pushed"),
+        ("types = []", "nothing would be sent"),
+        ("repos = [\"A\"]", "a pattern is"),
+        ("send_secret = true", "needed with send_secret"),
+        ("secret_file = \"none\"", "none cannot be read"),
+        ("ca_file = \"none\"", "events.a.ca_file"),
+        ("[events.b]\nurl = \"ftp://a/s3\"", "events.b.url"),
+        ("[events.b]", "events.b.url"),
+    ] {
+        let problems = receiver(rest).unwrap_err().join("\n");
+        assert!(problems.contains(why) && !problems.contains("a/s3"), "{problems}");
+    }
+}

@@ -10,9 +10,12 @@ use reqwest::Url;
 use trow_api::WithoutQuorum;
 use trow_api::auth::Network;
 
+use super::audit;
 use super::reader::Reader;
 use super::upstream;
 use super::value::{ByteRate, ByteSize, Percent};
+use crate::audit::AuditSettings;
+use crate::events::receiver::ReceiverSettings;
 use crate::proxy::upstream::UpstreamSettings;
 use crate::scrub::ScrubSettings;
 use crate::tls::files::{CertificateFiles, CertificateOf};
@@ -54,6 +57,10 @@ pub struct Config {
     pub registry: Registry,
     /// Who may pull and push.
     pub auth: Auth,
+    /// The audit trail.
+    pub audit: AuditSettings,
+    /// The receivers of events.
+    pub events: Vec<ReceiverSettings>,
     /// How full the cache may make the disk.
     pub cache: CacheSettings,
     /// The Kubernetes cluster that this node runs in.
@@ -277,6 +284,8 @@ impl Config {
                 delete: r.or("registry.delete", true),
             },
             auth,
+            audit: audit::trail(r),
+            events: audit::receivers(r),
             cache: CacheSettings {
                 high: r.or("cache.high", Percent(90)),
                 low: r.or("cache.low", Percent(80)),

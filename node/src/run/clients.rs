@@ -33,7 +33,7 @@ pub(super) const BACKLOG: u32 = 1024;
 /// All that clients and administrators can ask for.
 pub(super) fn router(
     settings: trow_api::Settings,
-    auth: Auth,
+    (auth, audit): (Auth, admin::audit::AuditQueries),
     cluster: &Cluster,
     content: &Content,
     metrics: ApiMetrics,
@@ -50,6 +50,7 @@ pub(super) fn router(
         holds: wiring::holds(&cluster.peers, cluster.metadata.clone(), content.store.clone()),
         scrub: scrub::peers::ask_members(content.scrub.clone(), PeerBlobs::over(&cluster.peers)),
         auth: auth.clone(),
+        audit,
         warmer: Warmer::new(Arc::clone(&upstreams)),
         trust,
         images: admin::images::Images::new(

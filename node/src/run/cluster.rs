@@ -7,6 +7,7 @@ use trow_raft::{ClusterId, Member, Metadata, Planted};
 
 use super::disk::OnDisk;
 use super::settings;
+use crate::audit::Audit;
 use crate::cluster::bootstrap::{self, Bootstrap, BootstrapError, Newcomer, Overseer};
 use crate::cluster::peers::{self, PeerSettings, Peers, discovery};
 use crate::config::Config;
@@ -16,6 +17,8 @@ use crate::kubernetes::{Founding, Kubernetes};
 pub(super) struct Cluster {
     pub peers: Peers,
     pub metadata: Metadata,
+    /// The account of what was agreed, and asked for.
+    pub audit: Arc<Audit>,
 }
 
 /// Opens both. The other nodes are answered only once [`super::peer_server`] has started.
@@ -23,6 +26,7 @@ pub(super) async fn open(
     config: &Config,
     disk: &OnDisk,
     me: Member,
+    audit: Arc<Audit>,
     planted: Planted,
 ) -> anyhow::Result<Cluster> {
     let peers = Peers::new(PeerSettings {
@@ -48,13 +52,14 @@ pub(super) async fn open(
         silence: peers.silence_fn(),
         annotate: Arc::new(peers::annotate),
         find: discovery::find(&peers),
+        journal: Some(audit.clone()),
     })
     .await?;
     // Before any peer is answered: it may be one of another cluster that has the same members.
     if let Some(cluster) = metadata.local().cluster()? {
         peers.set_cluster(cluster);
     }
-    Ok(Cluster { peers, metadata })
+    Ok(Cluster { peers, metadata, audit })
 }
 
 impl Cluster {

@@ -3,7 +3,7 @@
 //! It answers before the state is open, however long that takes, and until the last request is finished. Each metric
 //! appears once its part is open. Whether the node is ready is decided in [`super::ready`].
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
@@ -53,6 +53,11 @@ pub(super) fn serve(config: &Config, id: NodeId, listener: TcpListener, tasks: &
 }
 
 impl Health {
+    /// For a part that adds its metrics itself.
+    pub(super) fn registry(&self) -> anyhow::Result<MutexGuard<'_, Registry>> {
+        self.registry.lock().map_err(|_| anyhow::anyhow!("the registry of metrics is lost"))
+    }
+
     /// Adds the metrics of all parts. `certificates` are those of the clients' listener and of the webhook.
     pub(super) fn register(
         &self,
@@ -63,8 +68,7 @@ impl Health {
         upkeep: &Upkeep,
         kubernetes: Option<&Kubernetes>,
     ) -> anyhow::Result<ApiMetrics> {
-        let mut registry =
-            self.registry.lock().map_err(|_| anyhow::anyhow!("the registry of metrics is lost"))?;
+        let mut registry = self.registry()?;
         let requests = HttpMetrics::register(&mut registry);
         let admission = AdmissionMetrics::register(&mut registry);
         let manifest_cache = content.manifest_cache.clone();

@@ -29,7 +29,7 @@ pub(super) async fn leave(kubernetes: &Kubernetes, cluster: &Cluster, signals: &
 }
 
 async fn until_removed(kubernetes: &Kubernetes, cluster: &Cluster) -> Result<(), StateError> {
-    let Cluster { peers, metadata } = cluster;
+    let Cluster { peers, metadata, .. } = cluster;
     let (id, removed, mut tell_at) = (metadata.id(), peers.removed(), Instant::now());
     loop {
         let view = metadata.local();

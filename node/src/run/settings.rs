@@ -116,7 +116,7 @@ fn auth(config: &Config, closing: &CancellationToken) -> anyhow::Result<AuthSett
         anonymous_push: config.auth.anonymous_push,
         token_life: config.auth.token_life,
         login_life: config.auth.login_life,
-        record_addresses: true,
+        record_addresses: config.audit.addresses,
         realm: config.auth.realm.as_ref().map(ToString::to_string),
         trusted_proxies: config.server.trusted_proxies.clone(),
         tls: config.server.tls.is_some(),

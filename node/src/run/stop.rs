@@ -48,6 +48,7 @@ impl Running {
         hand_over(self.listeners, &self.cluster.metadata, &self.uploads).await;
         self.tasks.shutdown().await;
         self.cluster.metadata.shutdown().await;
+        self.cluster.audit.close().await;
         self.peer_server.stop().await;
         self.cluster.peers.close();
         watchdog.abort();

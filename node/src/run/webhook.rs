@@ -79,6 +79,7 @@ pub(super) fn router(
         max_staleness: config.webhook.max_staleness,
         requests: metrics.requests.clone(),
         metrics: metrics.admission.clone(),
+        trail: cluster.audit.clone(),
         adopt: traces::adopt,
     })
 }

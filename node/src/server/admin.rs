@@ -4,6 +4,7 @@
 //! said about other nodes was asked at that moment, or is at most two seconds old.
 
 mod access;
+pub mod audit;
 pub mod backup;
 mod blob;
 mod cache;
@@ -79,6 +80,8 @@ pub struct Admin {
     pub scrub: AskMembers,
     /// Tells who a caller is, and what it may do.
     pub auth: Auth,
+    /// Reads the audit trail.
+    pub audit: audit::AuditQueries,
     /// The certificates that callers of the webhook must trust.
     pub trust: Trust,
     /// Deleting, undo, retention and reclaiming.
@@ -166,6 +169,7 @@ async fn answer(
             access::answer(&admin.auth, rights, (method, rest), uri, body).await
         }
         (method, ["robots", rest @ ..]) => robots::answer(&admin.auth, actor, (method, rest), body).await,
+        (&Method::GET, ["audit"]) => admin.audit.get(&admin.auth, head),
         (&Method::GET, ["blobs", digest]) => blob::locate(metadata, blobs, digest).await.map(json),
         (&Method::GET, ["blobs", digest, "bytes"]) => {
             backup::bytes(metadata, blobs, request::parsed(digest)?, request::query(uri)?).await
@@ -205,7 +209,7 @@ async fn answer(
         (&Method::POST, ["webhook", "ca"]) => webhook::replace_ca(metadata, actor, trust).await.map(json),
         (
             _,
-            ["status" | "health" | "cache" | "policy"]
+            ["status" | "health" | "cache" | "policy" | "audit"]
             | ["cache", "pins" | "warm"]
             | ["policy", "explain"]
             | ["scrub" | "backups" | "restore" | "recovery"]

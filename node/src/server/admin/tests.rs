@@ -131,6 +131,10 @@ impl Node {
                 let answers = answers.collect();
                 Box::pin(async move { answers })
             }),
+            audit: super::audit::AuditQueries {
+                trails: crate::audit::tests::trails(&[]),
+                closing: Default::default(),
+            },
             warmer: Warmer::new(upstreams),
             auth: Auth::new(trow_api::auth::AuthParts {
                 metadata: metadata.clone(),

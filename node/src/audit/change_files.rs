@@ -1,0 +1,229 @@
+//! Writes changes to their files.
+//!
+//! A file is labelled with its cluster and the log index after which it begins. Always holds: up to where the next one
+//! begins, it has all lines of each entry in the order of the log, or a gap that covers the entry. Most entries have no
+//! lines, so how far the newest file reaches is noted beside it, in `<cluster>.synced`.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+
+use trow_raft::ClusterId;
+use trow_raft::disk::atomic_file;
+
+use super::change_lines;
+use super::change_page::{Entries, Missing, Source};
+use super::change_queue::Queued;
+use super::files::{Files, Part, count_lines};
+use super::line::{self, Line};
+
+const NOT_APPLIED: &str = "the node got these entries as a snapshot, or applied them before it kept a trail";
+const QUEUE_FULL: &str = "changes came faster than the disk took them";
+const DROPPED: &str = "older changes were dropped, by audit.keep or audit.max_size";
+
+pub(super) struct ChangeFiles {
+    files: Files,
+    /// For the node's cluster, and those that it was in before a recovery or a restore.
+    reach: BTreeMap<ClusterId, Reach>,
+    /// Why the entries between `written` and `applied` are missing, if that is known.
+    loss: Option<String>,
+    /// The cluster of the last batch.
+    cluster: Option<ClusterId>,
+}
+
+/// How far the files of one cluster are, as log indexes.
+#[derive(Clone, Copy, Default)]
+struct Reach {
+    synced: u64,
+    written: u64,
+    applied: u64,
+}
+
+/// The cluster of a file, and the index after which it begins.
+fn label(part: &Part) -> Option<(ClusterId, u64)> {
+    let (cluster, after) = part.label.split_once('-')?;
+    Some((cluster.parse().ok()?, after.parse().ok()?))
+}
+
+impl ChangeFiles {
+    /// Finds out how far the files reach, and cuts off what a crash has left half written.
+    pub(super) fn open(mut files: Files) -> io::Result<ChangeFiles> {
+        let mut reach = BTreeMap::new();
+        for part in files.parts.iter_mut().rev() {
+            let Some((cluster, after)) = label(part).filter(|(cluster, _)| !reach.contains_key(cluster))
+            else {
+                continue;
+            };
+            let note = fs::read_to_string(files.dir.join(format!("{cluster}.synced"))).unwrap_or_default();
+            let noted = note.trim().strip_prefix(&format!("{} {} ", part.number, part.len));
+            let written = match noted.and_then(|index| index.parse().ok()) {
+                Some(index) => index,
+                None => repair(part, after, &note)?,
+            };
+            reach.insert(cluster, Reach { synced: written, written, applied: written });
+        }
+        Ok(ChangeFiles { files, reach, loss: None, cluster: None })
+    }
+
+    /// Writes the entries of a batch that the files do not have yet.
+    pub(super) fn write(&mut self, Queued { batch, dropped }: Queued) {
+        let cluster = *self.cluster.insert(batch.cluster);
+        let reach = self.reach.entry(cluster).or_default();
+        reach.applied = reach.applied.max(batch.after);
+        let known = reach.applied;
+        if dropped > 0 && reach.written < known {
+            self.files.meter.lost.inc_by(dropped);
+            self.loss = Some(QUEUE_FULL.to_owned());
+        }
+        let mut can_write = self.write_gap();
+        // Entry by entry, so that no file grows far beyond its size.
+        for record in batch.records.iter().filter(|record| record.index > known) {
+            let mut lines = Vec::new();
+            change_lines::write(cluster, record, &mut lines);
+            self.files.print(cluster, &lines);
+            can_write = can_write && self.append(cluster, &lines, record.index);
+            if !can_write {
+                self.files.meter.lost.inc_by(count_lines(&lines));
+            }
+        }
+        if can_write && batch.through > known {
+            self.append(cluster, &[], batch.through);
+        }
+        self.reach.entry(cluster).or_default().applied = known.max(batch.through);
+    }
+
+    /// Writes a gap for what was applied and not written. Returns whether nothing is left unsaid.
+    pub(super) fn write_gap(&mut self) -> bool {
+        let Some(cluster) = self.cluster else { return true };
+        let Reach { written, applied, .. } = self.reach(cluster);
+        if written >= applied {
+            return true;
+        }
+        let mut gap = Vec::new();
+        let why = self.loss.clone().unwrap_or_else(|| NOT_APPLIED.to_owned());
+        Line::gap_in_log(cluster, (written, applied), line::now(), &why).write(&mut gap);
+        let is_written = self.append(cluster, &gap, applied);
+        if is_written {
+            self.files.print(cluster, &gap);
+            self.loss = None;
+        }
+        is_written
+    }
+
+    /// Adds `lines`, with which the files reach `through`. Returns whether that was done.
+    fn append(&mut self, cluster: ClusterId, lines: &[u8], through: u64) -> bool {
+        let appended = self.begin_if_due(cluster, line::now()).and_then(|()| self.files.append(lines));
+        let reach = self.reach.entry(cluster).or_default();
+        reach.applied = reach.applied.max(through);
+        match &appended {
+            Ok(()) => reach.written = through,
+            Err(error) => self.fail(error),
+        }
+        appended.is_ok()
+    }
+
+    fn begin_if_due(&mut self, cluster: ClusterId, now: u64) -> io::Result<()> {
+        let is_ours = self.files.parts.last().and_then(label).is_some_and(|(of, _)| of == cluster);
+        if is_ours && !self.files.is_due(now) {
+            return Ok(());
+        }
+        self.sync_lines(cluster)?;
+        self.files.begin(&format!("{cluster}-{}", self.reach(cluster).written), now)
+    }
+
+    fn sync_lines(&mut self, cluster: ClusterId) -> io::Result<()> {
+        let (synced, reach) = (self.files.sync(), self.reach.entry(cluster).or_default());
+        match synced {
+            Ok(()) => reach.synced = reach.written,
+            Err(_) => reach.written = reach.synced,
+        }
+        synced
+    }
+
+    /// Makes the lines durable, and the note of how far they reach.
+    pub(super) fn sync(&mut self) {
+        let Some(cluster) = self.cluster else { return };
+        if let Err(error) = self.sync_lines(cluster) {
+            return self.fail(&error);
+        }
+        let Some((_, newest)) = self.parts(cluster).pop() else { return };
+        let note = format!("{} {} {}\n", newest.number, newest.len, self.reach(cluster).synced);
+        // Without the note the next start reports a gap where no line is missing.
+        if let Err(error) = atomic_file::write(&self.files.dir, &format!("{cluster}.synced"), note.as_bytes())
+        {
+            self.files.complain(&error);
+        }
+    }
+
+    pub(super) fn drop_old(&mut self, now: u64) {
+        if let Some(cluster) = self.cluster.filter(|_| self.files.is_due(now))
+            && let Err(error) = self.begin_if_due(cluster, now)
+        {
+            self.files.complain(&error);
+        }
+        self.files.drop_old(now);
+    }
+
+    /// The last entry of `cluster` that this node can say anything about.
+    pub(super) fn end(&self, cluster: ClusterId) -> u64 {
+        self.reach(cluster).applied
+    }
+
+    /// Where the entries after `after` are. Files with nothing but lines before `since` are passed over.
+    pub(super) fn source(&self, cluster: ClusterId, after: u64, since: u64) -> io::Result<Source> {
+        let (Reach { written, applied, .. }, parts) = (self.reach(cluster), self.parts(cluster));
+        let missing =
+            |through, time, why: &str| Ok(Source::Missing(Missing { through, time, why: why.to_owned() }));
+        if after >= applied {
+            return Ok(Source::End);
+        } else if after >= written {
+            return missing(applied, line::now(), self.loss.as_deref().unwrap_or(NOT_APPLIED));
+        }
+        let (before, later) = parts.split_at(parts.partition_point(|(begins, _)| *begins <= after));
+        let (part, next) = (before.last().map(|(_, part)| *part), later.first());
+        let through = next.map_or(written, |(begins, _)| *begins);
+        let ended = next.map(|(_, next)| *next).or(self.files.parts.first().filter(|_| part.is_none()));
+        let time = ended.map_or_else(line::now, |next| next.began);
+        match part {
+            None => missing(through, time, DROPPED),
+            Some(_) if ended.is_some_and(|next| next.began_before(since)) => Ok(Source::TooOld { through }),
+            Some(part) => {
+                let is_followed = ended.is_none_or(|next| next.number - part.number == 1);
+                Ok(Source::File { file: File::open(&part.path)?, len: part.len, through, is_followed, time })
+            }
+        }
+    }
+
+    /// The files of `cluster`, each with the index after which it begins.
+    fn parts(&self, cluster: ClusterId) -> Vec<(u64, &Part)> {
+        let begins = |part| label(part).filter(|(of, _)| *of == cluster).map(|(_, after)| (after, part));
+        self.files.parts.iter().filter_map(begins).collect()
+    }
+
+    fn reach(&self, cluster: ClusterId) -> Reach {
+        self.reach.get(&cluster).copied().unwrap_or_default()
+    }
+
+    fn fail(&mut self, error: &io::Error) {
+        self.files.complain(error);
+        self.loss.get_or_insert_with(|| format!("changes could not be written: {error}"));
+    }
+}
+
+/// Keeps what the `note` says was synced, and the whole entries that follow. Returns the index that the file reaches then.
+fn repair(part: &mut Part, after: u64, note: &str) -> io::Result<u64> {
+    let numbers: Vec<u64> = note.split_whitespace().filter_map(|number| number.parse().ok()).collect();
+    let (mut len, mut through) = match numbers[..] {
+        [number, len, through] if number == part.number && len <= part.len => (len, through),
+        _ => (0, after),
+    };
+    let file = File::open(&part.path)?;
+    let mut entries = Entries::new(&file, len, part.len)?;
+    while let Some(entry) = entries.next()?.filter(|entry| !entry.follows_damage) {
+        (len, through) = (entries.offset, entry.index);
+    }
+    part.truncate(len)?;
+    // A process that was killed has left these lines in memory only.
+    file.sync_data()?;
+    Ok(through)
+}

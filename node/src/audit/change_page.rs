@@ -1,0 +1,186 @@
+//! Reads changes from their files, a page at a time.
+
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, Take};
+
+use serde::{Deserialize, Serialize};
+
+use super::change_lines::REMOVED;
+use super::files::read_between;
+use super::filter::Filter;
+use super::line::{Line, kind};
+
+/// A page ends once so many bytes were read for it. That limits its size, and the time that a node takes to answer.
+pub(super) const PAGE: u64 = 512 << 10;
+/// So many bytes are read from their start, and not searched by halves.
+const SHORT: u64 = 8 << 10;
+const DAMAGED: &str = "a file of changes is damaged, or was deleted";
+
+/// What a node says about the entries after some index.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ChangePage {
+    /// All wanted lines of the entries up to `through`.
+    Lines { lines: Vec<String>, through: u64 },
+    /// It lacks them.
+    Missing(Missing),
+    /// It has applied none.
+    End,
+}
+
+/// Entries whose changes are not known.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Missing {
+    /// The last of them.
+    pub through: u64,
+    /// They are older than this, in milliseconds since 1970.
+    pub time: u64,
+    /// The reason.
+    pub why: String,
+}
+
+/// Where a page comes from. It is read without holding up the writer.
+pub(super) enum Source {
+    /// The next file begins after `through`, at `time`. Unless it `is_followed` by that one, files in between are gone.
+    File {
+        file: File,
+        len: u64,
+        through: u64,
+        is_followed: bool,
+        time: u64,
+    },
+    TooOld {
+        through: u64,
+    },
+    Missing(Missing),
+    End,
+}
+
+impl Source {
+    pub(super) fn page(self, after: u64, filter: &Filter) -> io::Result<ChangePage> {
+        let (file, len, end, is_followed, time) = match self {
+            Source::File { file, len, through, is_followed, time } => (file, len, through, is_followed, time),
+            Source::TooOld { through } => return Ok(ChangePage::Lines { lines: Vec::new(), through }),
+            Source::Missing(missing) => return Ok(ChangePage::Missing(missing)),
+            Source::End => return Ok(ChangePage::End),
+        };
+        let start = find(&file, len, after)?;
+        let mut entries = Entries::new(&file, start, len)?;
+        let (mut lines, mut through) = (Vec::new(), after);
+        let damaged = |through, time| Some(Missing { through, time, why: DAMAGED.to_owned() });
+        let missing = loop {
+            match entries.next()? {
+                Some(entry) if entry.index <= after => {}
+                Some(entry) if entry.follows_damage && entry.first > through + 1 => {
+                    break damaged(entry.first - 1, entry.time);
+                }
+                Some(Entry { gap: Some(why), index, time, first, .. }) => {
+                    through = through.max(first.saturating_sub(1));
+                    break Some(Missing { through: index, time, why });
+                }
+                Some(entry) => {
+                    lines.extend(entry.lines.into_iter().filter(|text| is_wanted(text, filter)));
+                    through = entry.index;
+                    if entries.offset - start >= PAGE {
+                        break None;
+                    }
+                }
+                None if entries.is_damaged || entries.offset < len || !is_followed => {
+                    break damaged(end, time);
+                }
+                None => {
+                    through = end;
+                    break None;
+                }
+            }
+        };
+        Ok(missing
+            .filter(|_| through == after)
+            .map_or(ChangePage::Lines { lines, through }, ChangePage::Missing))
+    }
+}
+
+/// Whoever asks is also told of members that were removed, because their requests are gone with them.
+fn is_wanted(text: &str, filter: &Filter) -> bool {
+    Line::parse(text.as_bytes()).is_some_and(|line| filter.matches(&line) || is_removal(&line))
+}
+
+pub(super) fn is_removal(line: &Line<'_>) -> bool {
+    line.kind == kind::MEMBER && line.data.action == REMOVED
+}
+
+/// The start of an entry that is not after `after` and is near it, or the start of the file.
+fn find(file: &File, len: u64, after: u64) -> io::Result<u64> {
+    let (mut low, mut high) = (0, len);
+    while high - low > SHORT {
+        let middle = low.midpoint(high);
+        let mut entries = Entries::new(file, middle, high)?;
+        match entries.next()? {
+            Some(entry) if entry.index <= after => low = entry.offset,
+            _ => high = middle,
+        }
+    }
+    Ok(low)
+}
+
+/// All lines of one log entry, or a gap.
+pub(super) struct Entry {
+    pub index: u64,
+    /// Whether something that is no whole entry came just before it.
+    pub follows_damage: bool,
+    /// The first index of a gap; else `index`.
+    first: u64,
+    gap: Option<String>,
+    time: u64,
+    offset: u64,
+    lines: Vec<String>,
+}
+
+/// Reads the whole entries of a file.
+pub(super) struct Entries<'f> {
+    reader: BufReader<Take<&'f File>>,
+    /// After the last line that was read.
+    pub offset: u64,
+    /// Whether the file ends in something that is no whole entry.
+    is_damaged: bool,
+}
+
+impl<'f> Entries<'f> {
+    pub(super) fn new(file: &'f File, from: u64, to: u64) -> io::Result<Self> {
+        Ok(Entries { reader: read_between(file, from, to)?, offset: from, is_damaged: false })
+    }
+
+    pub(super) fn next(&mut self) -> io::Result<Option<Entry>> {
+        let (start, mut begun, mut text) = (self.offset, None::<Entry>, Vec::new());
+        loop {
+            text.clear();
+            let offset = self.offset;
+            if self.reader.read_until(b'\n', &mut text)? == 0 {
+                self.is_damaged = offset > start;
+                return Ok(None);
+            }
+            self.offset += text.len() as u64;
+            let whole =
+                text.strip_suffix(b"\n").and_then(|text| Line::parse(text).zip(str::from_utf8(text).ok()));
+            let Some((index, (line, text))) = whole.and_then(|whole| Some((whole.0.data.log_id?, whole)))
+            else {
+                continue;
+            };
+            let entry = begun.take().filter(|entry| entry.index == index);
+            let mut entry = entry.unwrap_or_else(|| Entry {
+                index,
+                follows_damage: offset > start,
+                first: line.data.first_log_id.unwrap_or(index),
+                gap: (line.kind == kind::GAP).then(|| line.data.reason.to_string()),
+                time: line.millis(),
+                offset,
+                lines: Vec::new(),
+            });
+            entry.lines.push(text.to_owned());
+            if entry.lines.len() as u64 >= line.data.parts.unwrap_or(1) {
+                return Ok(Some(entry));
+            }
+            begun = Some(entry);
+        }
+    }
+}

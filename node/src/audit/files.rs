@@ -1,0 +1,187 @@
+//! A directory of numbered files of lines. The newest is appended to, and the oldest go by age and size.
+//!
+//! Always holds: the length that is noted for a file ends after a whole line, and nothing beyond it is read.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, BufReader, ErrorKind, Read as _, Seek as _, SeekFrom, Take};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
+use std::path::{Path, PathBuf};
+
+use trow_raft::ClusterId;
+
+use super::AuditSettings;
+use super::meter::FilesMeter;
+use super::stdout::Stdout;
+
+/// A file holds about this part of the size and the time that are allowed, so that little goes at once.
+const SHARE: u64 = 16;
+const FILE_MAX: u64 = 8 << 20;
+/// The trail leaves this much of the disk free. On a full disk the log needs the space that its reserve gives back.
+const LEFT_FREE: u64 = 16 << 20;
+/// A line has the time of the node that was asked, whose clock may be this many milliseconds ahead.
+const SKEW: u64 = 10 * 60 * 1000;
+
+/// One file, named `<number>-<began>[-<label>].jsonl`.
+#[derive(Clone, Debug)]
+pub(super) struct Part {
+    /// Counts from 1.
+    pub number: u64,
+    /// When it was made, in milliseconds since 1970.
+    pub began: u64,
+    pub label: String,
+    pub len: u64,
+    pub path: PathBuf,
+}
+
+impl Part {
+    fn at(path: PathBuf) -> Option<Part> {
+        let mut name = path.file_name()?.to_str()?.strip_suffix(".jsonl")?.splitn(3, '-');
+        let (number, began) = (name.next()?.parse().ok()?, name.next()?.parse().ok()?);
+        let (label, len) = (name.next().unwrap_or_default().to_owned(), path.metadata().ok()?.len());
+        Some(Part { number, began, label, len, path })
+    }
+
+    /// Whether all lines of the files before it are older than `since`.
+    pub(super) fn began_before(&self, since: u64) -> bool {
+        self.began.saturating_add(SKEW) < since
+    }
+
+    /// Cuts off what a crash has left behind `len`.
+    pub(super) fn truncate(&mut self, len: u64) -> io::Result<()> {
+        if std::mem::replace(&mut self.len, len) != len {
+            OpenOptions::new().write(true).open(&self.path)?.set_len(len)?;
+        }
+        Ok(())
+    }
+}
+
+/// Reads `file` from one offset up to another.
+pub(super) fn read_between(mut file: &File, from: u64, to: u64) -> io::Result<BufReader<Take<&File>>> {
+    file.seek(SeekFrom::Start(from))?;
+    Ok(BufReader::new(file.take(to.saturating_sub(from))))
+}
+
+pub(super) fn count_lines(lines: &[u8]) -> u64 {
+    lines.iter().filter(|byte| **byte == b'\n').count() as u64
+}
+
+pub(super) struct Files {
+    pub dir: PathBuf,
+    /// The oldest first.
+    pub parts: Vec<Part>,
+    pub meter: FilesMeter,
+    pub stdout: Option<Stdout>,
+    max_size: u64,
+    keep: u64,
+    /// The newest file, while it has lines that are not synced, and how much of it is.
+    unsynced: Option<(File, u64)>,
+    is_failing: bool,
+}
+
+impl Files {
+    /// Writes nothing, so that a node starts on a full disk too.
+    pub(super) fn open(
+        dir: PathBuf,
+        settings: AuditSettings,
+        meter: FilesMeter,
+        stdout: Option<Stdout>,
+    ) -> io::Result<Files> {
+        let mut parts = Vec::new();
+        match fs::read_dir(&dir) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            entries => {
+                entries?.try_for_each(|entry| entry.map(|entry| parts.extend(Part::at(entry.path()))))?
+            }
+        }
+        parts.sort_by_key(|part| part.number);
+        let (max_size, keep) =
+            (settings.max_size / 2, u64::try_from(settings.keep.as_millis()).unwrap_or(u64::MAX));
+        Ok(Files { dir, parts, meter, stdout, max_size, keep, unsynced: None, is_failing: false })
+    }
+
+    /// Whether a new file has to begin.
+    pub(super) fn is_due(&self, now: u64) -> bool {
+        let is_full = |part: &Part| part.len >= (self.max_size / SHARE).min(FILE_MAX);
+        let is_old = |part: &Part| part.len > 0 && now.saturating_sub(part.began) > self.keep / SHARE;
+        self.parts.last().is_none_or(|part| is_full(part) || is_old(part))
+    }
+
+    /// Begins a new file. The one before must be synced.
+    pub(super) fn begin(&mut self, label: &str, now: u64) -> io::Result<()> {
+        let number = self.parts.last().map_or(1, |part| part.number.saturating_add(1));
+        let dash = if label.is_empty() { "" } else { "-" };
+        let path = self.dir.join(format!("{number:08}-{now}{dash}{label}.jsonl"));
+        // Names and addresses of people are nothing for other users of this machine.
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
+        File::create(&path)?;
+        self.parts.push(Part { number, began: now, label: label.to_owned(), len: 0, path });
+        File::open(&self.dir)?.sync_all()
+    }
+
+    /// Adds all of `lines` to the newest file, or nothing.
+    pub(super) fn append(&mut self, lines: &[u8]) -> io::Result<()> {
+        let part = self.parts.last_mut().ok_or(ErrorKind::NotFound)?;
+        if lines.is_empty() {
+            return Ok(());
+        }
+        check_room(&self.dir, lines.len() as u64)?;
+        let (file, _) = match &self.unsynced {
+            Some(open) => open,
+            None => self.unsynced.insert((OpenOptions::new().write(true).open(&part.path)?, part.len)),
+        };
+        file.write_all_at(lines, part.len).inspect_err(|_| drop(file.set_len(part.len)))?;
+        part.len += lines.len() as u64;
+        self.meter.lines.inc_by(count_lines(lines));
+        if std::mem::take(&mut self.is_failing) {
+            tracing::info!(dir = %self.dir.display(), "the audit trail is written again");
+        }
+        Ok(())
+    }
+
+    /// Makes what was appended durable. If that fails it is cut off: a second try could succeed without the lines.
+    pub(super) fn sync(&mut self) -> io::Result<()> {
+        let Some(((file, synced), part)) = self.unsynced.take().zip(self.parts.last_mut()) else {
+            return Ok(());
+        };
+        file.sync_data().inspect_err(|_| drop(part.truncate(synced)))
+    }
+
+    /// Deletes the oldest files while there is too much, or all of their lines are too old. The newest stays.
+    pub(super) fn drop_old(&mut self, now: u64) {
+        let mut size: u64 = self.parts.iter().map(|part| part.len).sum();
+        while let [oldest, next, ..] = self.parts.as_slice()
+            && (size > self.max_size || now.saturating_sub(next.began) > self.keep)
+        {
+            match fs::remove_file(&oldest.path) {
+                Err(error) if error.kind() != ErrorKind::NotFound => {
+                    self.complain(&error);
+                    break;
+                }
+                _ => size -= self.parts.remove(0).len,
+            }
+        }
+        self.meter.bytes.set(size.try_into().unwrap_or(i64::MAX));
+    }
+
+    /// Copies lines to standard output if that is wanted, whatever becomes of them on the disk.
+    pub(super) fn print(&self, cluster: ClusterId, lines: &[u8]) {
+        if let Some(stdout) = self.stdout.as_ref().filter(|_| !lines.is_empty()) {
+            stdout.print(cluster, lines);
+        }
+    }
+
+    /// Logs the first of a row of failures.
+    pub(super) fn complain(&mut self, error: &io::Error) {
+        if !std::mem::replace(&mut self.is_failing, true) {
+            tracing::warn!(dir = %self.dir.display(), cause = %error, "the audit trail cannot be written and gets a gap, while the node goes on: make room on the disk, or repair it");
+        }
+    }
+}
+
+fn check_room(dir: &Path, bytes: u64) -> io::Result<()> {
+    let disk = rustix::fs::statvfs(dir)?;
+    match disk.f_bavail.saturating_mul(disk.f_frsize) >= LEFT_FREE + bytes {
+        true => Ok(()),
+        false => Err(io::Error::new(ErrorKind::StorageFull, "the disk is full")),
+    }
+}

@@ -1,0 +1,84 @@
+//! Which lines somebody wants.
+
+use serde::{Deserialize, Serialize};
+use trow_api::proxy::pattern::{InvalidPattern, Pattern};
+use trow_raft::request::within;
+
+use super::line::{Line, PREFIX, kind};
+
+/// A line must meet all of it. What is empty asks for nothing.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Filter {
+    /// The earliest time, in milliseconds since 1970.
+    pub since: u64,
+    /// A name, in which `*` stands for any part.
+    pub who: Option<String>,
+    /// The repository.
+    pub repo: Option<RepoPattern>,
+    /// Whole types, see [`types`].
+    pub types: Vec<String>,
+}
+
+/// A pattern of repositories.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct RepoPattern(Pattern);
+
+impl TryFrom<String> for RepoPattern {
+    type Error = InvalidPattern;
+
+    fn try_from(text: String) -> Result<Self, InvalidPattern> {
+        // The port of another registry is written so in the names of its repositories.
+        let has_host = text.starts_with("f/");
+        if has_host { text.replacen(':', "__", 1) } else { text }.parse().map(RepoPattern)
+    }
+}
+
+impl From<RepoPattern> for String {
+    fn from(pattern: RepoPattern) -> String {
+        pattern.0.to_string()
+    }
+}
+
+impl RepoPattern {
+    /// Whether the line is about such a repository.
+    pub fn matches(&self, line: &Line<'_>) -> bool {
+        !line.data.repository.is_empty() && self.0.matches(&line.data.repository)
+    }
+}
+
+impl Filter {
+    /// Whether the line is wanted. A gap may hide anything, so only its time counts.
+    pub fn matches(&self, line: &Line<'_>) -> bool {
+        let is_about_it = || {
+            self.wants(&line.kind)
+                && self.who.as_ref().is_none_or(|who| within(who, &line.data.who))
+                && self.repo.as_ref().is_none_or(|repo| repo.matches(line))
+        };
+        (line.kind == kind::GAP || is_about_it()) && line.millis() >= self.since
+    }
+
+    /// Whether lines of this type may be wanted.
+    pub fn wants(&self, kind: &str) -> bool {
+        self.types.is_empty() || self.types.iter().any(|wanted| wanted == kind)
+    }
+}
+
+/// Those of `all` types that `written` names, such as `image.pushed` or `image.*`.
+///
+/// # Errors
+/// It names none.
+pub fn types(written: &str, all: &[&[&str]]) -> Result<Vec<String>, String> {
+    fn short(kind: &str) -> &str {
+        kind.strip_prefix(PREFIX).unwrap_or(kind)
+    }
+    let all = all.concat();
+    let named = all.iter().filter(|kind| within(short(written), short(kind)));
+    let named: Vec<String> = named.map(|kind| (*kind).to_owned()).collect();
+    if named.is_empty() {
+        let all: Vec<&str> = all.into_iter().map(short).collect();
+        return Err(format!("{written:?} is none of {}", all.join(", ")));
+    }
+    Ok(named)
+}

@@ -1,0 +1,39 @@
+//! Metrics of the trail.
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+type Labels = [(&'static str, &'static str); 1];
+
+/// The metrics of one node.
+#[derive(Default)]
+pub(super) struct Meter {
+    lines: Family<Labels, Counter>,
+    lost: Family<Labels, Counter>,
+    bytes: Family<Labels, Gauge>,
+}
+
+/// Those of the changes, or those of the requests.
+pub(super) struct FilesMeter {
+    pub lines: Counter,
+    pub lost: Counter,
+    pub bytes: Gauge,
+}
+
+impl Meter {
+    pub(super) fn register(&self, registry: &mut Registry) {
+        registry.register("trow_audit_lines", "Lines written to the audit trail", self.lines.clone());
+        let help = "Lines that could not be written to the audit trail, and are a gap there";
+        registry.register("trow_audit_lost_lines", help, self.lost.clone());
+        registry.register("trow_audit_bytes", "Size of the audit trail on this node", self.bytes.clone());
+    }
+
+    pub(super) fn of(&self, kind: &'static str) -> FilesMeter {
+        let labels = [("kind", kind)];
+        let (lines, lost) =
+            (self.lines.get_or_create(&labels).clone(), self.lost.get_or_create(&labels).clone());
+        FilesMeter { lines, lost, bytes: self.bytes.get_or_create(&labels).clone() }
+    }
+}

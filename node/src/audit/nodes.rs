@@ -1,0 +1,194 @@
+//! Asks the members for their trails, and answers them. Neither needs a quorum.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, to_bytes};
+use axum::extract::State;
+use axum::routing::post;
+use axum::{Json, Router, middleware};
+use futures::future::BoxFuture;
+use http::{Request, StatusCode, header};
+use serde::{Deserialize, Serialize};
+use trow_raft::{ClusterId, Metadata, NodeId, StateError};
+
+use super::filter::Filter;
+use super::request_files::{Cursor, RequestPage};
+use super::{Audit, ChangePage, Missing};
+use crate::blobs::peers::answer::only_peers;
+use crate::blobs::store::blocking;
+use crate::cluster::peers::Peers;
+
+const PATH: &str = "/audit";
+/// How long a member that lives may take to answer.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// A page has whole entries, and one that deletes an image has a line for each of its tags.
+const ANSWER_MAX: usize = 64 << 20;
+
+/// What a member is asked.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Question {
+    /// How far its trail is.
+    Ends { cluster: ClusterId },
+    /// For the changes after a log index.
+    Changes { cluster: ClusterId, after: u64, filter: Filter },
+    /// For the requests after a place.
+    Requests { from: Cursor, filter: Filter },
+}
+
+/// The answer to the [`Question`] of the same name.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Answer {
+    /// With the `gaps` that it cannot write.
+    Ends { changes: u64, requests: Cursor, gaps: Vec<String> },
+    /// A page.
+    Changes(ChangePage),
+    /// A page.
+    Requests(RequestPage),
+}
+
+/// Why there is no answer.
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum NoAnswer {
+    /// It may answer later.
+    #[error("does not answer")]
+    Silent,
+    /// It has nothing to say.
+    #[error("runs a version without an audit trail")]
+    TooOld,
+    /// Its disk fails.
+    #[error("cannot read its trail ({0})")]
+    Unreadable(String),
+}
+
+/// Who can be asked, and about what.
+#[derive(Clone, Debug, Default)]
+pub struct Roster {
+    /// The members with their names, this node first.
+    pub members: Vec<(NodeId, String)>,
+    /// The clusters that a recovery or a restore has replaced, oldest first, each with its last log index.
+    pub replaced: Vec<(ClusterId, u64)>,
+    /// The present one.
+    pub cluster: ClusterId,
+}
+
+type Ask = dyn Fn(NodeId, Question) -> BoxFuture<'static, Result<Answer, NoAnswer>> + Send + Sync;
+
+/// The trails of all members.
+#[derive(Clone)]
+pub struct Trails {
+    /// As this node knows it.
+    pub roster: Arc<dyn Fn() -> Result<Roster, StateError> + Send + Sync>,
+    /// Asks one of them, which may be this node.
+    pub ask: Arc<Ask>,
+}
+
+/// What the members have of the entries after some index.
+pub struct Found {
+    /// Lines if any member has them; else the shortest gap.
+    pub page: ChangePage,
+    /// The members that were asked and did not answer.
+    pub silent: Vec<(NodeId, NoAnswer)>,
+    /// Whether one that answered has not applied them yet.
+    pub is_one_behind: bool,
+}
+
+impl Trails {
+    /// Those of `audit` and of the other members.
+    pub fn new(audit: Arc<Audit>, peers: Peers, metadata: Metadata) -> Trails {
+        let (me, name) = (peers.id(), peers.me().name.clone());
+        let roster = move || {
+            let view = metadata.local();
+            let others = view.members()?.into_iter().filter(|member| member.id != me);
+            let members =
+                [(me, name.clone())].into_iter().chain(others.map(|member| (member.id, member.name)));
+            let mut replaced = view.replaced()?;
+            replaced.sort_by_key(|(_, last)| *last);
+            Ok(Roster { members: members.collect(), replaced, cluster: view.cluster()?.unwrap_or_default() })
+        };
+        let ask = move |node, question| -> BoxFuture<'static, _> {
+            let (audit, peers) = (audit.clone(), peers.clone());
+            Box::pin(async move {
+                if node == me {
+                    return audit.answer(question).await;
+                }
+                let answer = tokio::time::timeout(PATIENCE, call(&peers, node, &question)).await;
+                answer.ok().flatten().unwrap_or(Err(NoAnswer::Silent))
+            })
+        };
+        Trails { roster: Arc::new(roster), ask: Arc::new(ask) }
+    }
+
+    /// Asks `nodes` in turn for the changes after the index `after`, until one has them. All have the same lines, so each
+    /// entry is told once.
+    pub async fn changes(&self, nodes: &[NodeId], cluster: ClusterId, after: u64, filter: &Filter) -> Found {
+        let mut found = Found { page: ChangePage::End, silent: Vec::new(), is_one_behind: false };
+        let mut gaps: Vec<Missing> = Vec::new();
+        for node in nodes {
+            match (self.ask)(*node, Question::Changes { cluster, after, filter: filter.clone() }).await {
+                Ok(Answer::Changes(page @ ChangePage::Lines { through, .. })) if through > after => {
+                    return Found { page, ..found };
+                }
+                Ok(Answer::Changes(ChangePage::Missing(gap))) if gap.through > after => gaps.push(gap),
+                Ok(_) => found.is_one_behind = true,
+                Err(why) => found.silent.push((*node, why)),
+            }
+        }
+        let shortest = gaps.into_iter().min_by_key(|gap| (gap.through, gap.time));
+        Found { page: shortest.map_or(ChangePage::End, ChangePage::Missing), ..found }
+    }
+}
+
+async fn call(peers: &Peers, node: NodeId, question: &Question) -> Option<Result<Answer, NoAnswer>> {
+    let request = Request::post(PATH).header(header::CONTENT_TYPE, "application/json");
+    let request = request.body(Body::from(serde_json::to_vec(question).ok()?)).ok()?;
+    let (head, body) = peers.http(node).call(request).await.ok()?.into_parts();
+    let body = to_bytes(body, ANSWER_MAX).await.ok()?;
+    match head.status {
+        StatusCode::OK => serde_json::from_slice(&body).ok().map(Ok),
+        StatusCode::NOT_FOUND => Some(Err(NoAnswer::TooOld)),
+        StatusCode::INTERNAL_SERVER_ERROR => {
+            Some(Err(NoAnswer::Unreadable(String::from_utf8_lossy(&body).into())))
+        }
+        _ => None,
+    }
+}
+
+impl Audit {
+    /// The route for the peer listener.
+    pub fn peer_router(self: Arc<Self>) -> Router {
+        let answer = async |State(audit): State<Arc<Audit>>, Json(question): Json<Question>| {
+            let answer = blocking(move || audit.read(question)).await;
+            answer.map(Json).map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
+        };
+        Router::new().route(PATH, post(answer)).route_layer(middleware::from_fn(only_peers)).with_state(self)
+    }
+
+    pub(super) async fn answer(self: Arc<Self>, question: Question) -> Result<Answer, NoAnswer> {
+        blocking(move || self.read(question)).await.map_err(|error| NoAnswer::Unreadable(error.to_string()))
+    }
+
+    /// What is queued is written first, so that a query sees all that was answered before it. Blocks.
+    pub(super) fn read(&self, question: Question) -> io::Result<Answer> {
+        let node = self.request_queue.node();
+        Ok(match question {
+            Question::Ends { cluster } => {
+                let changes = self.written_changes().end(cluster);
+                let requests = self.written_requests();
+                let gaps = requests.gaps(cluster, node).map(|gap| gap.to_json()).collect();
+                Answer::Ends { changes, requests: requests.end(), gaps }
+            }
+            Question::Changes { cluster, after, filter } => {
+                let source = self.written_changes().source(cluster, after, filter.since)?;
+                Answer::Changes(source.page(after, &filter)?)
+            }
+            Question::Requests { from, filter } => {
+                let source = self.written_requests().source(from, filter.since)?;
+                Answer::Requests(source.page(&filter, self.cluster(), node)?)
+            }
+        })
+    }
+}

@@ -1,0 +1,190 @@
+//! Merges the trails of all members by time.
+//!
+//! Changes come in the order of the log, each entry from one member that has it; requests come from every member. So no id
+//! is told twice, and nothing has to be remembered but a place and a page for each source.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use futures::future::join_all;
+use trow_raft::{ClusterId, NodeId, StateError};
+
+use super::ChangePage;
+use super::change_page::is_removal;
+use super::filter::Filter;
+use super::line::{self, Line, kind};
+use super::nodes::{Answer, NoAnswer, Question, Roster, Trails};
+use super::request_files::Cursor;
+
+/// One question to the trail. It goes in rounds, each up to where the members were when it began.
+pub struct Query {
+    trails: Trails,
+    filter: Filter,
+    roster: Roster,
+    changes: Changes,
+    requests: BTreeMap<NodeId, Requests>,
+    /// The members that have failed to answer in this round, and those whose gaps were told in the one before.
+    silent: BTreeMap<NodeId, NoAnswer>,
+    told: BTreeSet<NodeId>,
+    /// Gaps that members could not write. They end the round.
+    unwritten: Vec<(NodeId, String)>,
+}
+
+/// Lines that wait for their turn, with their times.
+type Page = VecDeque<(u64, String)>;
+
+#[derive(Default)]
+struct Changes {
+    /// How many of the replaced clusters are done.
+    era: usize,
+    after: u64,
+    end: u64,
+    page: Page,
+}
+
+#[derive(Default)]
+struct Requests {
+    from: Cursor,
+    end: Cursor,
+    page: Page,
+}
+
+impl Query {
+    /// A query before its first round.
+    pub fn new(trails: Trails, filter: Filter) -> Query {
+        let (roster, changes, requests, silent, told, unwritten) = Default::default();
+        Query { trails, filter, roster, changes, requests, silent, told, unwritten }
+    }
+
+    /// Begins a round, which goes on where the last one ended.
+    ///
+    /// # Errors
+    /// The state cannot be read.
+    pub async fn begin(&mut self) -> Result<(), StateError> {
+        self.roster = (self.trails.roster)()?;
+        let Roster { members, cluster, .. } = &self.roster;
+        self.requests.retain(|node, _| members.iter().any(|(member, _)| member == node));
+        let asked =
+            members.iter().map(|(node, _)| (self.trails.ask)(*node, Question::Ends { cluster: *cluster }));
+        for ((node, _), answer) in members.iter().zip(join_all(asked).await) {
+            let Ok(Answer::Ends { changes, requests, gaps }) = answer else {
+                self.silent.insert(*node, answer.err().unwrap_or(NoAnswer::Silent));
+                continue;
+            };
+            self.changes.end = self.changes.end.max(changes);
+            if self.wants_requests() {
+                self.requests.entry(*node).or_default().end = requests;
+                self.unwritten.extend(gaps.into_iter().map(|gap| (*node, gap)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Does a bounded part of the round, and appends the lines that are due. Returns whether there is more to do.
+    pub async fn step(&mut self, out: &mut Vec<u8>) -> bool {
+        if self.lacks_changes() {
+            self.fetch_changes().await;
+        } else if let Some(node) = self.lacking_requests() {
+            self.fetch_requests(node).await;
+        }
+        // The earliest line is known only while every source that has more has a page here.
+        while !self.lacks_changes() && self.lacking_requests().is_none() {
+            let pages = self.requests.values_mut().map(|requests| &mut requests.page);
+            let pages = [&mut self.changes.page].into_iter().chain(pages).filter(|page| !page.is_empty());
+            let Some((_, line)) = pages.min_by_key(|page| page[0].0).and_then(Page::pop_front) else {
+                self.end_round(out);
+                return false;
+            };
+            out.extend([line.as_bytes(), b"\n"].concat());
+        }
+        true
+    }
+
+    fn wants_requests(&self) -> bool {
+        kind::REQUESTS.iter().chain(&[kind::GAP]).any(|kind| self.filter.wants(kind))
+    }
+
+    fn lacks_changes(&self) -> bool {
+        let Changes { era, after, end, page } = &self.changes;
+        page.is_empty() && (*era < self.roster.replaced.len() || after < end)
+    }
+
+    fn lacking_requests(&self) -> Option<NodeId> {
+        let lacks = |(node, requests): &(&NodeId, &Requests)| {
+            requests.page.is_empty() && requests.from < requests.end && !self.silent.contains_key(node)
+        };
+        self.requests.iter().find(lacks).map(|(node, _)| *node)
+    }
+
+    async fn fetch_changes(&mut self) {
+        let Changes { era, after, .. } = self.changes;
+        let replaced = self.roster.replaced.get(era).map(|(cluster, _)| *cluster);
+        let cluster = replaced.unwrap_or(self.roster.cluster);
+        let nodes = self.roster.members.iter().map(|(node, _)| *node);
+        let nodes: Vec<NodeId> = nodes.filter(|node| !self.silent.contains_key(node)).collect();
+        let found = self.trails.changes(&nodes, cluster, after, &self.filter).await;
+        self.silent.extend(found.silent);
+        match found.page {
+            ChangePage::Lines { lines, through } => {
+                lines.into_iter().for_each(|text| self.add_change(cluster, text));
+                self.changes.after = through;
+            }
+            ChangePage::Missing(gap) => {
+                let why = match era > 0 && after == 0 {
+                    true => {
+                        "this cluster began by a recovery or a restore: what it took over may differ from the changes before"
+                    }
+                    false => &gap.why,
+                };
+                self.add_change(
+                    cluster,
+                    Line::gap_in_log(cluster, (after, gap.through), gap.time, why).to_json(),
+                );
+                self.changes.after = gap.through;
+            }
+            ChangePage::End if replaced.is_some() => (self.changes.era, self.changes.after) = (era + 1, 0),
+            // The only member that had more has fallen silent.
+            ChangePage::End => self.changes.end = after,
+        }
+    }
+
+    fn add_change(&mut self, cluster: ClusterId, text: String) {
+        let Some(line) = Line::parse(text.as_bytes()) else { return };
+        let time = line.millis();
+        let gone = (is_removal(&line) && self.wants_requests() && time >= self.filter.since).then(|| {
+            let why = format!("{} was removed, and with it the requests that it had answered", line.subject);
+            Line { id: format!("gap.{}", line.id).into(), ..Line::gap(cluster, &line.subject, time, why) }
+                .to_json()
+        });
+        let wanted = self.filter.matches(&line).then_some(text);
+        self.changes.page.extend(wanted.into_iter().chain(gone).map(|text| (time, text)));
+    }
+
+    async fn fetch_requests(&mut self, node: NodeId) {
+        let requests = self.requests.entry(node).or_default();
+        let question = Question::Requests { from: requests.from, filter: self.filter.clone() };
+        match (self.trails.ask)(node, question).await {
+            Ok(Answer::Requests(page)) if page.next > requests.from => {
+                let timed = |text: String| Some((Line::parse(text.as_bytes())?.millis(), text));
+                (requests.page, requests.from) =
+                    (page.lines.into_iter().filter_map(timed).collect(), page.next);
+            }
+            answer => drop(self.silent.insert(node, answer.err().unwrap_or(NoAnswer::Silent))),
+        }
+    }
+
+    /// Tells what is missing, once for as long as it lasts.
+    fn end_round(&mut self, out: &mut Vec<u8>) {
+        let mut gaps = std::mem::take(&mut self.unwritten);
+        for (node, name) in &self.roster.members {
+            if let Some(why) = self.silent.remove(node) {
+                let why =
+                    format!("{name} {why}: its requests are missing, and changes that no other node has");
+                gaps.push((*node, Line::gap(self.roster.cluster, name, line::now(), why).to_json()));
+            }
+        }
+        for (_, gap) in gaps.iter().filter(|(node, _)| !self.told.contains(node)) {
+            out.extend([gap.as_bytes(), b"\n"].concat());
+        }
+        self.told = gaps.into_iter().map(|(node, _)| node).collect();
+    }
+}

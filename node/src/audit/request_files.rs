@@ -1,0 +1,215 @@
+//! Writes the lines of requests to their files, and reads them a page at a time.
+
+use std::fs::{self, File};
+use std::io::{self, BufRead as _};
+
+use serde::{Deserialize, Serialize};
+use trow_raft::ClusterId;
+use trow_raft::disk::atomic_file;
+
+use super::change_page::PAGE;
+use super::files::{Files, Part, count_lines, read_between};
+use super::filter::Filter;
+use super::line::{self, Line};
+
+/// How often lines are made durable, in milliseconds.
+const SYNC_EVERY: u64 = 1000;
+/// This file is there from the first line of a run until the node stops in order.
+const RUNNING: &str = "running";
+
+/// A place in the requests of one node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Cursor {
+    file: u64,
+    offset: u64,
+}
+
+/// The wanted lines between a place and `next`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct RequestPage {
+    /// In the order in which they were written.
+    pub lines: Vec<String>,
+    /// Where to go on.
+    pub next: Cursor,
+}
+
+pub(super) struct RequestFiles {
+    files: Files,
+    /// What is missing and has no gap in the files yet: why, and how many lines if that is known.
+    losses: Vec<(String, u64)>,
+    synced_at: u64,
+    is_marked: bool,
+}
+
+impl RequestFiles {
+    pub(super) fn open(mut files: Files) -> RequestFiles {
+        let was_killed = files.dir.join(RUNNING).exists();
+        if let Some(Err(error)) = files.parts.last_mut().filter(|_| was_killed).map(cut_torn_line) {
+            files.complain(&error);
+        }
+        let why = "the node did not stop in order: requests of its last seconds may be missing";
+        let losses = Vec::from_iter(was_killed.then(|| (why.to_owned(), 0)));
+        RequestFiles { files, losses, synced_at: 0, is_marked: was_killed }
+    }
+
+    /// Writes `lines`, after which `dropped` ones found no room in the queue.
+    pub(super) fn write(&mut self, lines: &[u8], dropped: u64, cluster: ClusterId, node: &str) {
+        self.files.print(cluster, lines);
+        let mut rest = lines;
+        // In pieces, so that no file grows far beyond its size.
+        while !rest.is_empty() {
+            let newline = rest.iter().skip(16 << 10).position(|byte| *byte == b'\n');
+            let (piece, after) = rest.split_at(newline.map_or(rest.len(), |at| (16 << 10) + at + 1));
+            if let Err(error) = self.append(piece) {
+                self.fail(&error, count_lines(rest));
+                break;
+            }
+            rest = after;
+        }
+        if dropped > 0 {
+            self.lose("requests came faster than the disk took their lines".to_owned(), dropped);
+        }
+        let mut gaps = Vec::new();
+        self.gaps(cluster, node).for_each(|gap| gap.write(&mut gaps));
+        if (!gaps.is_empty() || !self.is_marked) && self.append(&gaps).is_ok() {
+            self.files.print(cluster, &gaps);
+            self.losses.clear();
+        }
+    }
+
+    /// The gaps that could not be written yet.
+    pub(super) fn gaps<'a>(&'a self, cluster: ClusterId, node: &'a str) -> impl Iterator<Item = Line<'a>> {
+        self.losses.iter().map(move |(why, count)| {
+            let mut gap = Line::gap(cluster, node, line::now(), why.clone());
+            gap.data.count = Some(*count).filter(|count| *count > 0);
+            gap
+        })
+    }
+
+    fn append(&mut self, lines: &[u8]) -> io::Result<()> {
+        self.begin_if_due(line::now())?;
+        if !self.is_marked {
+            atomic_file::write(&self.files.dir, RUNNING, &[])?;
+            self.is_marked = true;
+        }
+        self.files.append(lines)
+    }
+
+    fn begin_if_due(&mut self, now: u64) -> io::Result<()> {
+        if self.files.is_due(now) {
+            self.sync();
+            self.files.begin("", now)?;
+        }
+        Ok(())
+    }
+
+    fn sync(&mut self) {
+        if let Err(error) = self.files.sync() {
+            self.fail(&error, 0);
+        }
+    }
+
+    /// Syncs when it is time, and drops old files.
+    pub(super) fn tend(&mut self, now: u64) {
+        if now.abs_diff(self.synced_at) >= SYNC_EVERY {
+            self.sync();
+            self.synced_at = now;
+        }
+        if let Err(error) = self.begin_if_due(now) {
+            self.files.complain(&error);
+        }
+        self.files.drop_old(now);
+    }
+
+    /// Unless all is on the disk, the next start reports a gap.
+    pub(super) fn close(&mut self) {
+        self.sync();
+        if self.losses.is_empty() {
+            let _ = fs::remove_file(self.files.dir.join(RUNNING));
+        }
+        self.files.stdout.iter().for_each(|stdout| stdout.finish());
+    }
+
+    fn fail(&mut self, error: &io::Error, lines: u64) {
+        self.files.complain(error);
+        self.lose(format!("requests could not be written: {error}"), lines);
+    }
+
+    fn lose(&mut self, why: String, lines: u64) {
+        self.files.meter.lost.inc_by(lines);
+        match self.losses.iter_mut().find(|(known, _)| *known == why) {
+            Some((_, count)) => *count += lines,
+            None => self.losses.push((why, lines)),
+        }
+    }
+
+    /// The place after the last line.
+    pub(super) fn end(&self) -> Cursor {
+        self.files.parts.last().map(|part| Cursor { file: part.number, offset: part.len }).unwrap_or_default()
+    }
+
+    /// Where the lines after `from` are. Files with nothing but lines before `since` are passed over.
+    pub(super) fn source(&self, from: Cursor, since: u64) -> io::Result<Source> {
+        let parts = &self.files.parts;
+        let too_old = parts.iter().rfind(|part| part.began_before(since)).map_or(1, |part| part.number);
+        let mut from = from.max(Cursor { file: too_old, offset: 0 });
+        if parts.iter().any(|part| part.number == from.file && part.len <= from.offset) {
+            from = Cursor { file: from.file.saturating_add(1), offset: 0 };
+        }
+        Ok(match parts.iter().find(|part| part.number >= from.file) {
+            None => Source::End(self.end()),
+            Some(part) if part.number > from.file => {
+                Source::Dropped { next: Cursor { file: part.number, offset: 0 }, time: part.began }
+            }
+            Some(part) => Source::File { file: File::open(&part.path)?, from, len: part.len },
+        })
+    }
+}
+
+fn cut_torn_line(part: &mut Part) -> io::Result<()> {
+    let lines = fs::read(&part.path)?;
+    part.truncate(lines.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at as u64 + 1))
+}
+
+/// Where a page comes from. It is read without holding up the writer.
+pub(super) enum Source {
+    File { file: File, from: Cursor, len: u64 },
+    Dropped { next: Cursor, time: u64 },
+    End(Cursor),
+}
+
+impl Source {
+    pub(super) fn page(self, filter: &Filter, cluster: ClusterId, node: &str) -> io::Result<RequestPage> {
+        let gap = |time, why: &str| {
+            let gap = Line::gap(cluster, node, time, why.to_owned());
+            filter.matches(&gap).then(|| gap.to_json())
+        };
+        let (file, from, len) = match self {
+            Source::File { file, from, len } => (file, from, len),
+            Source::End(next) => return Ok(RequestPage { lines: Vec::new(), next }),
+            Source::Dropped { next, time } => {
+                let gap = gap(time, "older requests were dropped, by audit.keep or audit.max_size");
+                return Ok(RequestPage { lines: Vec::from_iter(gap), next });
+            }
+        };
+        let mut reader = read_between(&file, from.offset, len)?;
+        let (mut page, mut text) = (RequestPage { lines: Vec::new(), next: from }, Vec::new());
+        let (mut is_damaged, mut time) = (false, line::now());
+        while page.next.offset < len && page.next.offset - from.offset < PAGE {
+            text.clear();
+            // A file that somebody has cut short ends early.
+            let read = reader.read_until(b'\n', &mut text)? as u64;
+            page.next.offset = if read == 0 { len } else { page.next.offset + read };
+            match Line::parse(&text) {
+                Some(line) if filter.matches(&line) => {
+                    time = line.millis();
+                    page.lines.push(String::from_utf8_lossy(text.trim_ascii_end()).into_owned());
+                }
+                Some(_) => {}
+                None => is_damaged = true,
+            }
+        }
+        page.lines.extend(gap(time, "a file of requests is damaged").filter(|_| is_damaged));
+        Ok(page)
+    }
+}

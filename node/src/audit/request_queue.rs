@@ -1,0 +1,124 @@
+//! Makes the lines of requests, and keeps them until they are written. This is on the path of every pull.
+
+use std::borrow::Cow;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use trow_api::audit::{RequestEvent, RequestKind};
+use trow_api::http::request_id;
+use trow_api::policy::Mode;
+use trow_raft::ClusterId;
+
+use super::line::{self, Data, Line, cut, kind};
+use super::lock;
+use super::repeats::Repeats;
+
+/// The longest texts of clients, in bytes.
+pub(super) const NAME_MAX: usize = 512;
+const HEADER_MAX: usize = 160;
+const REASON_MAX: usize = 512;
+/// The most bytes that wait: some 35,000 pulls.
+pub(super) const QUEUE_MAX: usize = 16 << 20;
+/// With so many the writer is woken.
+const QUEUE_MUCH: usize = 256 << 10;
+
+pub(super) struct RequestQueue {
+    node: String,
+    /// Begins at random, so that ids differ between nodes and between starts.
+    next_id: AtomicU64,
+    /// The lines, and how many found no room.
+    queued: Mutex<(Vec<u8>, u64)>,
+    repeats: Mutex<Repeats>,
+}
+
+impl RequestQueue {
+    pub(super) fn new(node: &str) -> RequestQueue {
+        let (node, next_id) = (node.to_owned(), AtomicU64::new(rand::random()));
+        RequestQueue { node, next_id, queued: Mutex::default(), repeats: Mutex::default() }
+    }
+
+    pub(super) fn node(&self) -> &str {
+        &self.node
+    }
+
+    /// Returns whether the writer should be woken.
+    pub(super) fn record(&self, cluster: ClusterId, event: &RequestEvent<'_>, now: u64) -> bool {
+        let (kind, data) = describe(event, &self.node);
+        let mut line = Line::new(cluster, self.id(), kind, now, data).about_image();
+        if let Some(reviewed) = event.reviewed {
+            line.subject = cut(reviewed.object, NAME_MAX);
+        }
+        if !matches!(event.kind, RequestKind::Pulled | RequestKind::LoggedIn) {
+            let refusal = Line { id: "".into(), time: "".into(), ..line.clone() }.to_json();
+            if lock(&self.repeats).count(refusal, now) {
+                return false;
+            }
+        }
+        let request = request_id::current().map(|id| id.to_header());
+        line.data.request = request.as_ref().and_then(|id| id.to_str().ok()).unwrap_or_default().into();
+        self.push(&line)
+    }
+
+    /// Adds a line with a `count` for each refusal that was repeated, and whose time is over at `now`.
+    pub(super) fn end_repeats(&self, cluster: ClusterId, now: u64) {
+        let ended = lock(&self.repeats).end(now);
+        for (refusal, count) in ended {
+            let Some(Line { kind, subject, data, .. }) = Line::parse(refusal.as_bytes()) else { continue };
+            let data = Data { count: Some(count), ..data };
+            self.push(&Line { kind, subject, ..Line::new(cluster, self.id(), "", line::now(), data) });
+        }
+    }
+
+    /// Returns whether the writer should be woken.
+    pub(super) fn push(&self, line: &Line<'_>) -> bool {
+        // Before the lock, which all requests share.
+        let mut text = Vec::with_capacity(640);
+        line.write(&mut text);
+        let (lines, dropped) = &mut *lock(&self.queued);
+        let before = lines.len();
+        match before + text.len() <= QUEUE_MAX {
+            true => lines.extend_from_slice(&text),
+            false => *dropped += 1,
+        }
+        before < QUEUE_MUCH && lines.len() >= QUEUE_MUCH
+    }
+
+    /// The lines, and how many were dropped after them.
+    pub(super) fn take(&self) -> (Vec<u8>, u64) {
+        std::mem::take(&mut lock(&self.queued))
+    }
+
+    fn id(&self) -> String {
+        format!("{:016x}", self.next_id.fetch_add(1, Ordering::Relaxed))
+    }
+}
+
+fn describe<'a>(event: &RequestEvent<'a>, node: &'a str) -> (&'static str, Data<'a>) {
+    let (kind, outcome) = match (event.kind, event.reviewed.map(|reviewed| reviewed.mode)) {
+        (RequestKind::Pulled, _) => (kind::PULLED, "done"),
+        (RequestKind::LoggedIn, _) => (kind::LOGGED_IN, "done"),
+        (RequestKind::LoginFailed, _) => (kind::LOGIN_FAILED, "denied"),
+        (RequestKind::Denied, _) => (kind::DENIED, "denied"),
+        (RequestKind::AdmissionDenied, None | Some(Mode::Enforce)) => (kind::ADMISSION_DENIED, "denied"),
+        (RequestKind::AdmissionDenied, Some(Mode::Warn)) => (kind::ADMISSION_DENIED, "warned"),
+        (RequestKind::AdmissionDenied, Some(Mode::Audit)) => (kind::ADMISSION_DENIED, "audited"),
+    };
+    let text = |text: Option<&'a str>, max| cut(text.unwrap_or_default(), max);
+    let is_dry_run = event.reviewed.is_some_and(|reviewed| reviewed.is_dry_run);
+    let data = Data {
+        who: text(event.who, NAME_MAX),
+        from: event.from.map_or(Cow::Borrowed(""), |from| from.to_string().into()),
+        agent: text(event.agent, HEADER_MAX),
+        node: node.into(),
+        outcome: outcome.into(),
+        action: if is_dry_run { "dry-run" } else { "" }.into(),
+        registry: text(event.registry, HEADER_MAX),
+        repository: text(event.repository, NAME_MAX),
+        tag: text(event.tag, HEADER_MAX),
+        digest: event.digest.map_or(Cow::Borrowed(""), |digest| digest.to_string().into()),
+        image: text(event.reviewed.and_then(|reviewed| reviewed.image), NAME_MAX),
+        reason: text(event.reason, REASON_MAX),
+        ..Data::default()
+    };
+    (kind, data)
+}

@@ -1,0 +1,83 @@
+//! Copies lines to standard output, on a thread of its own: a reader that stalls must not hold up the files.
+
+use std::io::{self, Write as _};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use trow_raft::ClusterId;
+
+use super::files::count_lines;
+use super::line::{self, Line};
+
+/// The most bytes that wait for the reader.
+const QUEUE_MAX: usize = 16 << 20;
+/// How long a node that stops waits for it.
+const LAST_WAIT: Duration = Duration::from_secs(1);
+
+/// Clones share the thread, which ends with the last of them.
+#[derive(Clone)]
+pub(super) struct Stdout {
+    jobs: mpsc::Sender<Job>,
+    counts: Arc<Counts>,
+}
+
+enum Job {
+    Print(ClusterId, Vec<u8>),
+    Confirm(mpsc::Sender<()>),
+}
+
+#[derive(Default)]
+struct Counts {
+    queued_bytes: AtomicUsize,
+    dropped_lines: AtomicU64,
+}
+
+impl Stdout {
+    pub(super) fn start(node: &str) -> io::Result<Stdout> {
+        let (jobs, queue) = mpsc::channel();
+        let stdout = Stdout { jobs, counts: Arc::default() };
+        let (node, counts) = (node.to_owned(), stdout.counts.clone());
+        std::thread::Builder::new()
+            .name("audit-stdout".to_owned())
+            .spawn(move || run(queue, &counts, &node))?;
+        Ok(stdout)
+    }
+
+    pub(super) fn print(&self, cluster: ClusterId, lines: &[u8]) {
+        if self.counts.queued_bytes.load(Relaxed) > QUEUE_MAX {
+            self.counts.dropped_lines.fetch_add(count_lines(lines), Relaxed);
+        } else {
+            self.counts.queued_bytes.fetch_add(lines.len(), Relaxed);
+            let _ = self.jobs.send(Job::Print(cluster, lines.to_vec()));
+        }
+    }
+
+    /// Waits a moment until all is printed.
+    pub(super) fn finish(&self) {
+        let (confirm, confirmed) = mpsc::channel();
+        let _ = self.jobs.send(Job::Confirm(confirm));
+        let _ = confirmed.recv_timeout(LAST_WAIT);
+    }
+}
+
+fn run(queue: mpsc::Receiver<Job>, counts: &Counts, node: &str) {
+    for job in queue {
+        match job {
+            Job::Confirm(confirm) => drop(confirm),
+            Job::Print(cluster, mut lines) => {
+                counts.queued_bytes.fetch_sub(lines.len(), Relaxed);
+                if let count @ 1.. = counts.dropped_lines.swap(0, Relaxed) {
+                    let why = "lines are missing on standard output, because it was read too slowly";
+                    let mut gap = Line::gap(cluster, node, line::now(), why.to_owned());
+                    gap.data.count = Some(count);
+                    gap.write(&mut lines);
+                }
+                // One write for each line, which a pipe keeps whole if Trow's own log goes there too. If it is closed,
+                // there is nobody to tell.
+                let mut out = io::stdout().lock();
+                let _ = lines.split_inclusive(|byte| *byte == b'\n').try_for_each(|line| out.write_all(line));
+            }
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! `trow audit`: who did what.
+
+use std::borrow::Cow;
+
+use clap::Args;
+
+use super::client::block_on;
+use super::common::Common;
+use super::failure::Failure;
+use super::output::{Output, note, print};
+use crate::audit::filter::RepoPattern;
+use crate::audit::line::{Data, Line, PREFIX};
+use crate::server::admin::audit::{since, types};
+
+/// `trow audit`.
+#[derive(Debug, Args)]
+pub struct Audit {
+    /// How far back: a duration, or a time in UTC such as 2026-12-18 or 2026-12-18T18:00:00Z
+    #[arg(long, value_name = "TIME", default_value = "24h", value_parser = |text: &str| since(text).map(|_| text.to_owned()))]
+    since: String,
+    /// Only what this caller did; * stands for any part of the name
+    #[arg(long, value_name = "NAME")]
+    who: Option<String>,
+    /// Only what is about these repositories, such as team/**
+    #[arg(long, value_name = "PATTERN", value_parser = |text: &str| RepoPattern::try_from(text.to_owned()))]
+    repo: Option<RepoPattern>,
+    /// Only this type, such as image.deleted or login.*; may be repeated
+    #[arg(long = "type", value_name = "TYPE", value_parser = |text: &str| types(text).map(|_| text.to_owned()))]
+    types: Vec<String>,
+    /// Go on, and print what happens until Ctrl-C
+    #[arg(long)]
+    follow: bool,
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Audit {
+    pub(super) fn run(self) -> Result<(), Failure> {
+        let client = self.common.server.client()?;
+        let (mut unread, mut is_first) = (Vec::new(), true);
+        block_on(client.download(&self.path(), |piece| {
+            unread.extend_from_slice(piece);
+            let whole = unread.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+            let mut shown = Vec::new();
+            for line in unread[..whole].split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
+                match (self.common.output, std::mem::take(&mut is_first)) {
+                    (Output::Json, _) => shown.extend([line, b"\n"].concat()),
+                    (Output::Table, true) => shown.extend((row(HEAD) + &describe(line)?).bytes()),
+                    (Output::Table, false) => shown.extend(describe(line)?.bytes()),
+                }
+            }
+            unread.drain(..whole);
+            print(&shown)
+        }))?;
+        if self.follow {
+            let why =
+                "the server has ended the answer: it stops, or the login no longer gives the right to it";
+            return Err(Failure::Unanswered(why.to_owned()));
+        }
+        if is_first && self.common.output == Output::Table {
+            note(&format!("the audit trail has nothing of that kind for --since {}", self.since));
+        }
+        Ok(())
+    }
+
+    fn path(&self) -> String {
+        let mut query = url::form_urlencoded::Serializer::new(String::new());
+        query.append_pair("since", &self.since);
+        query.extend_pairs(self.who.iter().map(|who| ("who", who)));
+        query.extend_pairs(self.repo.iter().map(|repo| ("repo", String::from(repo.clone()))));
+        query.extend_pairs(self.types.iter().map(|kind| ("type", kind)));
+        query.extend_pairs(self.follow.then_some(("follow", "true")));
+        format!("audit?{}", query.finish())
+    }
+}
+
+const HEAD: [&str; 6] = ["TIME", "TYPE", "WHO", "FROM", "NODE", "WHAT"];
+
+/// The widths are fixed, because rows are printed as they come.
+fn row(cells: [&str; 6]) -> String {
+    let [time, kind, who, from, node, what] =
+        cells.map(|cell| if cell.is_empty() { "-".into() } else { harmless(cell) });
+    format!("{time:<24}  {kind:<17}  {who:<16}  {from:<15}  {node:<8}  {what}\n")
+}
+
+fn describe(text: &[u8]) -> Result<String, Failure> {
+    let line = Line::parse(text)
+        .ok_or_else(|| Failure::Failed("the server's answer is not understood".to_owned()))?;
+    let Data { who, from, node, action, reason, outcome, .. } = &line.data;
+    let outcome = if matches!(&**outcome, "done" | "denied") { "" } else { outcome };
+    let entries = line.data.first_log_id.zip(line.data.log_id);
+    let what = [
+        line.subject.to_string(),
+        action.to_string(),
+        outcome.to_owned(),
+        line.data.revision.map(|revision| format!("revision {revision}")).unwrap_or_default(),
+        entries.map(|(first, last)| format!("log entries {first} to {last}")).unwrap_or_default(),
+        reason.to_string(),
+        line.data.count.map(|count| format!("count {count}")).unwrap_or_default(),
+    ];
+    let what = what.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(", ");
+    Ok(row([&line.time, line.kind.strip_prefix(PREFIX).unwrap_or(&line.kind), who, from, node, &what]))
+}
+
+/// Escapes all but printable ASCII. Other characters can steer a terminal, turn text around, or look like another name.
+fn harmless(text: &str) -> Cow<'_, str> {
+    let is_plain = |c: char| (' '..='~').contains(&c) && c != '\\';
+    if text.chars().all(is_plain) {
+        return text.into();
+    }
+    text.chars().map(|c| if is_plain(c) { c.to_string() } else { c.escape_default().to_string() }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use trow_raft::ClusterId;
+
+    use super::*;
+    use crate::audit::line::kind;
+
+    #[test]
+    fn a_clients_text_cannot_steer_the_terminal_or_forge_a_row() {
+        let data =
+            Data { who: "\u{1b}[2J\u{9b}a\u{202e}".into(), reason: "no\r\nrow".into(), ..Data::default() };
+        let line = Line::new(ClusterId(1), "1".to_owned(), kind::DENIED, 0, data).to_json();
+        let row = describe(line.as_bytes()).unwrap();
+        assert!(row.trim_end().bytes().all(|byte| (b' '..=b'~').contains(&byte)), "{row:?}");
+        assert!(row.contains(r"\u{1b}[2J\u{9b}a\u{202e}") && row.ends_with("no\\r\\nrow\n"), "{row}");
+    }
+}

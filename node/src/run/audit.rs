@@ -1,0 +1,48 @@
+//! The audit trail, and the events that are sent from it.
+
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use super::cluster::Cluster;
+use super::disk::OnDisk;
+use super::health::Health;
+use crate::audit::Audit;
+use crate::audit::nodes::Trails;
+use crate::blobs::store::blocking;
+use crate::config::Config;
+use crate::events::Events;
+use crate::server::admin::audit::AuditQueries;
+
+/// Opens the trail and starts to write it. That comes before the log is applied.
+pub(super) async fn open(
+    config: &Config,
+    disk: &OnDisk,
+    tasks: &mut JoinSet<()>,
+) -> anyhow::Result<Arc<Audit>> {
+    let (dir, name, settings) = (disk.data.path().join("audit"), config.cluster.name.clone(), config.audit);
+    let failed = format!("read the audit trail in {} (move it away to begin a new one)", dir.display());
+    let audit = blocking(move || Audit::open(&dir, &name, settings)).await.context(failed)?;
+    tasks.spawn(audit.clone().write());
+    Ok(audit)
+}
+
+/// Starts to send events, and returns what answers queries.
+pub(super) fn start(
+    config: &Config,
+    cluster: &Cluster,
+    health: &Health,
+    closing: &CancellationToken,
+    tasks: &mut JoinSet<()>,
+) -> anyhow::Result<AuditQueries> {
+    let Cluster { peers, metadata, audit } = cluster;
+    let trails = Trails::new(audit.clone(), peers.clone(), metadata.clone());
+    let events = Events::new(&config.events, metadata.clone(), audit.clone(), trails.clone());
+    let mut registry = health.registry()?;
+    audit.register(&mut registry);
+    events.register(&mut registry);
+    tasks.spawn(events.run());
+    Ok(AuditQueries { trails, closing: closing.clone() })
+}

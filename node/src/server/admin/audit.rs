@@ -1,0 +1,143 @@
+//! `GET audit`: the trails of all members, one JSON object a line.
+
+use std::io;
+use std::time::{Duration, SystemTime};
+
+use axum::body::Body;
+use axum::response::{IntoResponse as _, Response};
+use http::header::CONTENT_TYPE;
+use http::request::Parts;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
+use trow_api::Auth;
+use trow_api::access::ClusterRight;
+
+use super::error::AdminError;
+use crate::audit::filter::{self, Filter};
+use crate::audit::line::{self, kind};
+use crate::audit::nodes::Trails;
+use crate::audit::query::Query;
+
+/// How far back a query goes that does not say.
+const SINCE: &str = "24h";
+/// How often the members are asked for whoever follows.
+const FOLLOW_EVERY: Duration = Duration::from_millis(500);
+/// After so long without a line an empty one is sent, so that clients and proxies go on waiting.
+const QUIET: Duration = Duration::from_secs(15);
+
+/// Answers queries.
+#[derive(Clone)]
+pub struct AuditQueries {
+    /// Whom it asks.
+    pub trails: Trails,
+    /// Ends the answers that follow the trail, which would keep the node from stopping.
+    pub closing: CancellationToken,
+}
+
+impl AuditQueries {
+    pub(super) fn get(&self, auth: &Auth, head: &Parts) -> Result<Response, AdminError> {
+        let (filter, follow) = parse(head.uri.query().unwrap_or_default()).map_err(AdminError::BadRequest)?;
+        let (pieces, body) = mpsc::channel(1);
+        let query = Query::new(self.trails.clone(), filter);
+        let follower = follow.then(|| (auth.clone(), head.clone(), self.closing.clone()));
+        tokio::spawn(async move {
+            tokio::select! {
+                () = pieces.closed() => {}
+                sent = send(query, follower, &pieces) => if let Err(error) = sent {
+                    // It breaks the connection, so that nobody takes the part for the whole.
+                    let _ = pieces.send(Err(error)).await;
+                },
+            }
+        });
+        Ok(([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(ReceiverStream::new(body)))
+            .into_response())
+    }
+}
+
+async fn send(
+    mut query: Query,
+    follower: Option<(Auth, Parts, CancellationToken)>,
+    pieces: &mpsc::Sender<io::Result<Vec<u8>>>,
+) -> io::Result<()> {
+    let mut sent_at = Instant::now();
+    loop {
+        query.begin().await.map_err(io::Error::other)?;
+        let mut has_more = true;
+        while has_more {
+            let mut piece = Vec::new();
+            has_more = query.step(&mut piece).await;
+            if piece.is_empty() && sent_at.elapsed() >= QUIET {
+                piece.push(b'\n');
+            }
+            if !piece.is_empty() {
+                pieces.send(Ok(piece)).await.map_err(|_| io::ErrorKind::BrokenPipe)?;
+                sent_at = Instant::now();
+            }
+        }
+        let Some((auth, head, closing)) = &follower else { return Ok(()) };
+        let is_closing = tokio::time::timeout(FOLLOW_EVERY, closing.cancelled()).await.is_ok();
+        // A right that is taken away must not last as long as a connection does.
+        if is_closing || auth.require(ClusterRight::Audit, head, &auth.client(head)).await.is_err() {
+            return Ok(());
+        }
+    }
+}
+
+/// The filter, and whether to follow.
+fn parse(query: &str) -> Result<(Filter, bool), String> {
+    let (mut filter, mut follow) = (Filter { since: since(SINCE)?, ..Filter::default() }, false);
+    for (key, value) in url::form_urlencoded::parse(query.as_bytes()) {
+        let wrong = |why: &dyn std::fmt::Display| format!("{key}: {why}");
+        match &*key {
+            "since" => filter.since = since(&value).map_err(|why| wrong(&why))?,
+            "who" => filter.who = Some(value.into_owned()),
+            "repo" => filter.repo = Some(value.into_owned().try_into().map_err(|why| wrong(&why))?),
+            "type" => filter.types.extend(types(&value).map_err(|why| wrong(&why))?),
+            "follow" => follow = value.parse().map_err(|_| wrong(&"expected true or false"))?,
+            _ => return Err(format!("{key:?} is none of since, who, repo, type and follow")),
+        }
+    }
+    filter.types.sort();
+    filter.types.dedup();
+    Ok((filter, follow))
+}
+
+/// The types that `written` names.
+pub fn types(written: &str) -> Result<Vec<String>, String> {
+    filter::types(written, &[kind::CHANGES, kind::REQUESTS, &[kind::GAP]])
+}
+
+/// Reads how long ago or when, as milliseconds since 1970.
+pub fn since(text: &str) -> Result<u64, String> {
+    let ago =
+        humantime::parse_duration(text).map(|ago| SystemTime::now().checked_sub(ago).map_or(0, line::millis));
+    let at = || [text, &format!("{text}T00:00:00Z")].iter().find_map(|at| humantime::parse_rfc3339(at).ok());
+    ago.ok().or_else(|| at().map(line::millis)).ok_or_else(|| {
+        format!("expected a duration such as 24h, or a time in UTC such as 2026-12-18 or 2026-12-18T18:00:00Z, not {text:?}")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_query_is_read_or_refused_with_what_is_wrong() {
+        let (filter, follow) =
+            parse("since=1970-01-02&type=login.*&type=io.trow.login.done&follow=true").unwrap();
+        assert_eq!((filter.since, follow), (86_400_000, true));
+        assert_eq!(filter.types, [kind::LOGGED_IN, kind::LOGIN_FAILED]);
+        assert_eq!(parse("since=99999999999y").unwrap().0.since, 0);
+        for (query, why) in [
+            ("since=yesterday", "since: expected a duration"),
+            ("type=push", "is none of image.pushed"),
+            ("repo=A", "repo: a pattern is"),
+            ("follow=1", "true or false"),
+            ("user=a", "is none of since"),
+        ] {
+            assert!(parse(query).unwrap_err().contains(why), "{query}");
+        }
+    }
+}
