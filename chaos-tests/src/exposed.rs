@@ -17,6 +17,8 @@ pub enum Values {
     Build,
     /// A registry: those that are configured, and a bounded number of others.
     Host,
+    /// A receiver of events that the settings name.
+    Receiver,
     /// A rule of a policy: one of few kinds, or a place in one of its two lists up to a bound.
     Rule,
 }
@@ -47,7 +49,7 @@ pub struct Metric {
 }
 
 use Changes::{Elsewhere, Here, Never};
-use Values::{Build, Host, Number, OneOf, Rule};
+use Values::{Build, Host, Number, OneOf, Receiver, Rule};
 
 const fn metric(
     kind: &'static str,
@@ -76,6 +78,7 @@ const ROUTES: Values = OneOf(&[
 const VERDICTS: Values = OneOf(&["allow", "deny", "warn", "audit"]);
 const METHODS: Values = OneOf(&["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "other"]);
 const WAYS: Values = OneOf(&["in", "out"]);
+const TRAILS: Values = OneOf(&["changes", "requests"]);
 const FATES: Values = OneOf(&["due", "undo", "waiting", "shared"]);
 const OUTCOMES: Values = OneOf(&["done", "refused", "too_large", "busy", "no_leader", "unknown"]);
 
@@ -186,6 +189,13 @@ pub const METRICS: &[Metric] = &[
         &[("kind", OneOf(&["raft", "control", "blob"])), ("direction", WAYS)],
         Here,
     ),
+    metric("counter", "trow_audit_lines", &[("kind", TRAILS)], Here),
+    metric("counter", "trow_audit_lost_lines", &[("kind", TRAILS)], Elsewhere),
+    metric("gauge", "trow_audit_bytes", &[("kind", TRAILS)], Here),
+    metric("counter", "trow_events_sent", &[("receiver", Receiver)], Elsewhere),
+    metric("counter", "trow_events_failures", &[("receiver", Receiver)], Elsewhere),
+    metric("counter", "trow_events_gaps", &[("receiver", Receiver)], Elsewhere),
+    metric("gauge", "trow_events_waiting_since_timestamp_seconds", &[("receiver", Receiver)], Elsewhere),
     metric("gauge", "trow_kubernetes_silent_since_timestamp_seconds", &[], Elsewhere),
     metric("gauge", "trow_tls_certificate_expiry_timestamp_seconds", &[], Here),
     metric("counter", "trow_admission_decisions", &[("verdict", VERDICTS), ("rule", Rule)], Here),
@@ -228,7 +238,7 @@ impl Metric {
         let strange = labels.iter().find(|(key, value)| match allowed.get(key.as_str()) {
             Some(OneOf(values)) => !values.contains(&value.as_str()),
             Some(Number) => value.parse::<f64>().is_err(),
-            Some(Build | Host) => value.is_empty(),
+            Some(Build | Host | Receiver) => value.is_empty(),
             Some(Rule) => !is_rule(value),
             None => true,
         });

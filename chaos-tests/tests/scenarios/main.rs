@@ -6,6 +6,7 @@
 mod admission;
 mod air_gap;
 mod at_once;
+mod audit;
 mod backup;
 mod bench;
 mod client;
@@ -15,6 +16,7 @@ mod conformance;
 mod corruption;
 mod disk_faults;
 mod disk_full;
+mod events;
 mod fault_tools;
 mod front;
 mod fsync;

@@ -61,7 +61,10 @@ fn metrics_are_named_as_prometheus_asks() {
 async fn run() -> Result<()> {
     let mut watch = Watch::default();
     let upstream = Upstream::start().await?;
-    let config = format!("{CONFIG}{}", upstream.settings("docker.io"));
+    // A receiver has its metrics even if it is sent nothing.
+    let receiver = std::net::TcpListener::bind("127.0.0.1:0")?;
+    let events = format!("[events.idle]\nurl = \"http://{}\"\nrepos = [\"none\"]", receiver.local_addr()?);
+    let config = format!("{CONFIG}{}\n{events}", upstream.settings("docker.io"));
     let mut cluster = Cluster::prepare(Plan::of(3).config(&config)).await?;
     watch.nodes_of(&cluster);
     for node in &mut cluster.nodes {
