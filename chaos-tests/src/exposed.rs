@@ -17,6 +17,8 @@ pub enum Values {
     Build,
     /// A registry: those that are configured, and a bounded number of others.
     Host,
+    /// A receiver of events that the settings name.
+    Receiver,
     /// A rule of a policy: one of few kinds, or a place in one of its two lists up to a bound.
     Rule,
     /// The name of a robot, which only administrators choose.
@@ -51,7 +53,7 @@ pub struct Metric {
 }
 
 use Changes::{Elsewhere, Here, Never};
-use Values::{Build, Host, Issuer, Number, OneOf, Robot, Rule};
+use Values::{Build, Host, Issuer, Number, OneOf, Receiver, Robot, Rule};
 
 const fn metric(
     kind: &'static str,
@@ -80,6 +82,7 @@ const ROUTES: Values = OneOf(&[
 const VERDICTS: Values = OneOf(&["allow", "deny", "warn", "audit"]);
 const METHODS: Values = OneOf(&["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "other"]);
 const WAYS: Values = OneOf(&["in", "out"]);
+const TRAILS: Values = OneOf(&["changes", "requests"]);
 const FATES: Values = OneOf(&["due", "undo", "waiting", "shared"]);
 const OUTCOMES: Values = OneOf(&["done", "refused", "too_large", "busy", "no_leader", "unknown"]);
 
@@ -193,6 +196,13 @@ pub const METRICS: &[Metric] = &[
     metric("gauge", "trow_issuer_keys", &[("issuer", Issuer)], Here),
     metric("gauge", "trow_issuer_keys_age_seconds", &[("issuer", Issuer)], Here),
     metric("counter", "trow_issuer_fetch_failures", &[("issuer", Issuer)], Here),
+    metric("counter", "trow_audit_lines", &[("kind", TRAILS)], Here),
+    metric("counter", "trow_audit_lost_lines", &[("kind", TRAILS)], Elsewhere),
+    metric("gauge", "trow_audit_bytes", &[("kind", TRAILS)], Here),
+    metric("counter", "trow_events_sent", &[("receiver", Receiver)], Elsewhere),
+    metric("counter", "trow_events_failures", &[("receiver", Receiver)], Elsewhere),
+    metric("counter", "trow_events_gaps", &[("receiver", Receiver)], Elsewhere),
+    metric("gauge", "trow_events_waiting_since_timestamp_seconds", &[("receiver", Receiver)], Elsewhere),
     metric("gauge", "trow_kubernetes_silent_since_timestamp_seconds", &[], Elsewhere),
     metric("gauge", "trow_robot_expiry_timestamp_seconds", &[("robot", Robot)], Here),
     metric("gauge", "trow_tls_certificate_expiry_timestamp_seconds", &[], Here),
@@ -236,7 +246,7 @@ impl Metric {
         let strange = labels.iter().find(|(key, value)| match allowed.get(key.as_str()) {
             Some(OneOf(values)) => !values.contains(&value.as_str()),
             Some(Number) => value.parse::<f64>().is_err(),
-            Some(Build | Host | Issuer) => value.is_empty(),
+            Some(Build | Host | Issuer | Receiver) => value.is_empty(),
             Some(Rule) => !is_rule(value),
             Some(Robot) => !value.starts_with("robot+"),
             None => true,
