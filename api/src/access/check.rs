@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use super::pattern::RepoPattern;
 use super::who::Who;
 use super::{AccessDocument, AnonymousLimits, ClusterRight, Rule, Verb};
+use crate::proxy::Prefixes;
 use crate::upstream_name::ROOT;
 use crate::yaml::reader::Invalid;
 
@@ -74,13 +75,17 @@ impl<'a> Check<'a> {
     }
 
     /// What is odd in it.
-    pub fn warnings(&self, limits: AnonymousLimits) -> Vec<String> {
+    pub fn warnings(&self, limits: AnonymousLimits, prefixes: &Prefixes) -> Vec<String> {
         let of_groups = self.document.groups.iter().flat_map(|group| {
             let odd = group.members.iter().filter_map(|who| self.odd_name(who));
             odd.map(|why| format!("line {}: groups.{}: {why}", group.at.line, group.name))
         });
         let of_rules = self.document.rules.iter().flat_map(|rule| {
-            let odd = rule.who.iter().filter_map(|who| self.odd_name(who)).chain(self.odd_rule(rule, limits));
+            let odd = rule
+                .who
+                .iter()
+                .filter_map(|who| self.odd_name(who))
+                .chain(self.odd_rule(rule, limits, prefixes));
             odd.map(|why| format!("line {}: {}: {why}", rule.line.unwrap_or_default(), rule.name))
         });
         of_groups.chain(of_rules).take(WARNINGS_MAX).collect()
@@ -137,7 +142,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    fn odd_rule(&self, rule: &Rule, limits: AnonymousLimits) -> Vec<String> {
+    fn odd_rule(&self, rule: &Rule, limits: AnonymousLimits, prefixes: &Prefixes) -> Vec<String> {
         let (for_anyone, writes) =
             (rule.who.contains(&Who::Anyone), rule.can.iter().any(|verb| *verb != Verb::Pull));
         let any = |test: fn(&RepoPattern) -> bool| rule.repos.iter().any(test);
@@ -155,7 +160,13 @@ impl<'a> Check<'a> {
                     .next()
                     .is_some_and(|end| ["io", "com", "org", "dev", "aws"].contains(&end))
         };
+        let is_prefix = |first: &str| first.parse().is_ok_and(|name| prefixes.get(&name).is_some());
+        let firsts = || rule.repos.iter().chain(&rule.except).filter_map(RepoPattern::first_text);
         let odd = [
+            (
+                firsts().any(is_prefix),
+                "what lies below a prefix never matches: name it as f/<host>/<repository>",
+            ),
             (for_anyone && writes && limits.push, "anyone may change these repositories, without logging in"),
             (
                 for_anyone && writes && !limits.push,
@@ -186,7 +197,7 @@ impl<'a> Check<'a> {
                 "repositories of other registries are read only",
             ),
             (
-                rule.repos.iter().any(|pattern| pattern.first_text().is_some_and(is_host)),
+                firsts().any(is_host),
                 "repositories are named without this registry's host, and those of another registry as f/<host>/<repository>",
             ),
         ];

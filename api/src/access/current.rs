@@ -16,7 +16,6 @@ struct Inner {
     metadata: Metadata,
     applied: watch::Receiver<u64>,
     limits: AnonymousLimits,
-    has_users: bool,
     known: RwLock<Known>,
     /// Held while the state is read, so that a document is parsed once.
     reading: Mutex<()>,
@@ -31,19 +30,12 @@ struct Known {
 }
 
 impl CurrentRules {
-    /// `has_users` is whether `auth.htpasswd` is set.
-    pub fn new(metadata: Metadata, limits: AnonymousLimits, has_users: bool) -> CurrentRules {
-        let rules = Arc::new(AccessRules::of_settings(limits, has_users));
+    /// By this node's metadata and settings.
+    pub fn new(metadata: Metadata, limits: AnonymousLimits) -> CurrentRules {
+        let rules = Arc::new(AccessRules::of_settings(limits));
         let known = RwLock::new(Known { applied: None, versions: AccessVersions::default(), rules });
         let applied = metadata.applied();
-        CurrentRules(Arc::new(Inner {
-            metadata,
-            applied,
-            limits,
-            has_users,
-            known,
-            reading: Mutex::default(),
-        }))
+        CurrentRules(Arc::new(Inner { metadata, applied, limits, known, reading: Mutex::default() }))
     }
 
     /// The rules now.
@@ -78,7 +70,7 @@ impl CurrentRules {
 
     /// The text of the document that holds until one is set.
     pub fn default_text(&self) -> String {
-        AccessRules::default_text(self.0.limits, self.0.has_users)
+        AccessRules::default_text(self.0.limits)
     }
 
     pub(crate) fn with_versions(&self) -> Result<(Arc<AccessRules>, AccessVersions), StateError> {

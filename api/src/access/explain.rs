@@ -10,7 +10,9 @@ use super::check::{Accounts, Check};
 use super::pattern::Placeholders;
 use super::who::Who;
 use super::{AccessRules, Caller, ClusterRight, Grant, IssuedCaller, Rights, RobotCaller, Rule, Verb};
-use crate::upstream_name::{UpstreamName, normalized};
+use crate::proxy::Prefixes;
+use crate::proxy::repository_resolver::{Namespace, RepositoryResolver};
+use crate::upstream_name::{Repository, normalized};
 
 /// Most entries in the answer to `who`.
 const HOLDERS_MAX: usize = 10_000;
@@ -62,11 +64,15 @@ pub struct RightHolder {
 ///
 /// # Errors
 /// It is not the name of a repository.
-pub fn repository(text: &str) -> Result<RepoName, String> {
+pub fn repository(text: &str, prefixes: &Prefixes) -> Result<RepoName, String> {
     let name: RepoName = normalized(text).parse().map_err(|why| {
         format!("expected a repository without this registry's host and without a tag, such as team/app or f/docker.io/nginx: {why}")
     })?;
-    Ok(UpstreamName::of_stored(&name).map_or(name, |upstream| upstream.as_stored().clone()))
+    match RepositoryResolver::new(&[], prefixes).resolve(&name, &Namespace::Own) {
+        Ok(Repository::Own(name)) => Ok(name),
+        Ok(Repository::Upstream(name)) => Ok(name.as_stored().clone()),
+        Err(error) => Err(error.message().to_owned()),
+    }
 }
 
 /// Explains for somebody who is named as in the document. `claims` are those of its token, and `accounts` who there is, if
@@ -161,7 +167,11 @@ pub fn for_rights(rights: &Rights, repo: &RepoName) -> Explanation {
 /// Everybody who may do something to a repository, in the order of the rules.
 pub fn holders(rules: &AccessRules, accounts: &Accounts, repo: &RepoName) -> Vec<RightHolder> {
     let check = Check::new(&rules.document, accounts);
-    let of_rules = rules.document.rules.iter().flat_map(|rule| {
+    let can_match = |rule: &&Rule| {
+        rule.cluster.contains(&ClusterRight::Admin)
+            || Placeholders::all_in(repo.as_str()).any(|values| rule.gives(Verb::Pull, repo, values))
+    };
+    let of_rules = rules.document.rules.iter().filter(can_match).flat_map(|rule| {
         let named = rule.who.iter().flat_map(|who| match who {
             Who::Group(group) => check.members(group).iter().map(|member| (member, Some(group))).collect(),
             other => vec![(other, None)],

@@ -27,13 +27,22 @@ pub(super) struct Placeholders<'a> {
     pub(super) namespace: Option<&'a str>,
 }
 
+impl<'a> Placeholders<'a> {
+    /// All values that can make a difference for this name: any segment could be somebody's name or namespace.
+    pub(super) fn all_in(name: &'a str) -> impl Iterator<Item = Placeholders<'a>> {
+        let both =
+            |it| [Placeholders { user: it, namespace: None }, Placeholders { user: None, namespace: it }];
+        name.split('/').map(Some).flat_map(both).chain([Placeholders::default()])
+    }
+}
+
 impl FromStr for RepoPattern {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<RepoPattern, &'static str> {
         let expected = "expected repositories in lower case and without a tag, such as team/app, team/*, team/**, \
                         home/<user>/** or f/docker.io/**";
-        let text = normalized(text);
+        let text = with_library(&normalized(text));
         // The port of a host with `*` in it is not normalized yet.
         let has_port = |at: usize| at == 1 && text.split('/').next() == Some(ROOT);
         let segment = |(at, segment): (usize, &str)| match segment {
@@ -43,7 +52,9 @@ impl FromStr for RepoPattern {
             _ if segment.parse::<Pattern>().is_err() || segment.contains(':') && !has_port(at) => {
                 Err(expected)
             }
-            _ => Ok(Segment::Text(segment.replace(':', "__"))),
+            _ => {
+                Ok(Segment::Text(without_default_port(&segment.replace(':', "__"), has_port(at)).to_owned()))
+            }
         };
         if text.len() > 512 {
             return Err("a pattern has at most 512 characters");
@@ -52,10 +63,31 @@ impl FromStr for RepoPattern {
     }
 }
 
+/// People write `f/docker.io/nginx` for what is `f/docker.io/library/nginx`, and nothing at Docker Hub has a shorter name.
+fn with_library(pattern: &str) -> String {
+    match pattern.strip_prefix("f/docker.io/").filter(|name| !name.contains('/') && *name != "**") {
+        Some(name) => format!("f/docker.io/library/{name}"),
+        None => pattern.to_owned(),
+    }
+}
+
+/// `example.com:443` is `example.com`, or it would be a way around `except`.
+fn without_default_port(segment: &str, is_host: bool) -> &str {
+    segment.strip_suffix("__443").filter(|_| is_host).unwrap_or(segment)
+}
+
+/// The segments of a name as patterns see them.
+fn segments(name: &str) -> impl Iterator<Item = &str> + Clone {
+    let is_upstream = name.split('/').next() == Some(ROOT);
+    name.split_terminator('/')
+        .enumerate()
+        .map(move |(at, segment)| without_default_port(segment, is_upstream && at == 1))
+}
+
 impl RepoPattern {
     pub(super) fn matches(&self, name: &str, values: Placeholders<'_>) -> bool {
         // The name's segments that are left, and where to go on if they do not fit: after the last `**`.
-        let (mut at, mut rest) = (0, name.split('/'));
+        let (mut at, mut rest) = (0, segments(name));
         let mut retry = None;
         loop {
             let fits = match self.0.get(at) {
@@ -82,7 +114,7 @@ impl RepoPattern {
 
     /// Whether it can match a name that begins with `prefix`, which ends with a slash.
     pub(super) fn reaches_below(&self, prefix: &str, values: Placeholders<'_>) -> bool {
-        for (at, text) in prefix.split_terminator('/').enumerate() {
+        for (at, text) in segments(prefix).enumerate() {
             match self.0.get(at) {
                 Some(Segment::Any) => return true,
                 Some(segment) if segment.matches(text, at == 0, values) && at + 1 < self.0.len() => {}
@@ -189,6 +221,11 @@ mod tests {
         assert!(!matches("<user>/**", Some("f"), "f/docker.io/library/nginx"));
         assert!(matches("f/localhost:5000/**", None, "f/localhost__5000/a"));
         assert!(matches("f/*.corp:5000/**", None, "f/a.corp__5000/a"));
+        assert!(matches("f/docker.io/nginx", None, "f/docker.io/library/nginx"));
+        assert!(
+            matches("f/a.example/x", None, "f/a.example__443/x")
+                && matches("f/a.example:443/x", None, "f/a.example/x")
+        );
         for bad in ["", "a//b", "a/<user>x", "a/<group>", "A", "a:v1", "a/b:v1"] {
             assert!(bad.parse::<RepoPattern>().is_err(), "{bad}");
         }

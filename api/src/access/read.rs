@@ -19,7 +19,7 @@ pub(super) fn document(root: &Node) -> Result<AccessDocument, Vec<Invalid>> {
     };
     match top.get("version") {
         Some(Place { node: Node { value: Value::Number(1.0), .. }, .. }) => {}
-        other => r.mistake("version", other.map_or(top.at, |place| place.node.at), "must be 1"),
+        other => r.mistake("version", other.map_or(top.at, |place| place.node.at), "must be the number 1"),
     }
     // By name, so that a mistake in an issuer is not reported again wherever it is named.
     let mut known = Vec::new();
@@ -177,6 +177,13 @@ fn rule(r: &mut Reader, place: &Place<'_>, issuers: &[String]) -> Option<Rule> {
     };
     if rule.who.contains(&Who::Anyone) && rule.cluster.contains(&ClusterRight::Admin) {
         r.mistake(&place.field, fields.at, "would let anyone administer the cluster: name who may");
+    }
+    if rule.cluster.contains(&ClusterRight::Admin) && fields.has("repos") {
+        r.mistake(
+            &place.field,
+            fields.at,
+            "admin is for all repositories, whatever repos says: give it a rule of its own, or use can",
+        );
     }
     Some(rule)
 }

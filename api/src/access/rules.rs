@@ -22,7 +22,7 @@ const CLAIMS_MAX: usize = 1024;
 pub struct AnonymousLimits {
     /// `auth.anonymous_pull`.
     pub pull: bool,
-    /// `auth.anonymous_push`.
+    /// `auth.anonymous_push`, which counts only if there are users.
     pub push: bool,
 }
 
@@ -67,10 +67,9 @@ impl AccessRules {
         AccessRules { document, limits, revision: Some(revision), by_name: all, by_token }
     }
 
-    /// The text of the document that holds until one is set. Without users everybody may push; the configuration lets
-    /// such a node listen beyond loopback only if that is set explicitly.
-    pub fn default_text(limits: AnonymousLimits, has_users: bool) -> String {
-        let pushers = if limits.push || !has_users { "anyone" } else { "users" };
+    /// The text of the document that holds until one is set.
+    pub fn default_text(limits: AnonymousLimits) -> String {
+        let pushers = if limits.push { "anyone" } else { "users" };
         format!(
             "version: 1\nrules:\n  - {{ who: [anyone], can: [pull], repos: [\"**\"] }}\n  \
              - {{ who: [{pushers}], can: [push], repos: [\"**\"] }}\n"
@@ -78,10 +77,8 @@ impl AccessRules {
     }
 
     /// The rules that hold until a document is set.
-    pub fn of_settings(limits: AnonymousLimits, has_users: bool) -> AccessRules {
-        let document =
-            AccessDocument::parse(&AccessRules::default_text(limits, has_users)).unwrap_or_default();
-        let limits = AnonymousLimits { push: limits.push || !has_users, ..limits };
+    pub fn of_settings(limits: AnonymousLimits) -> AccessRules {
+        let document = AccessDocument::parse(&AccessRules::default_text(limits)).unwrap_or_default();
         AccessRules { revision: None, ..AccessRules::new(document, 0, Vec::new(), limits) }
     }
 
@@ -137,11 +134,16 @@ impl AccessRules {
         TagPatterns(here.flat_map(|it| it.tags.iter().cloned()).collect())
     }
 
+    /// Whether a rule lets anyone pull from the repository.
+    pub fn lets_anyone_pull(&self, repo: &RepoName) -> bool {
+        let for_anyone = self.by_name.get(&Who::Anyone).into_iter().flat_map(|mentions| &mentions.rules);
+        for_anyone
+            .map(|at| &self.document.rules[*at])
+            .any(|rule| rule.gives(Verb::Pull, repo, Placeholders::default()))
+    }
+
     /// Whether everybody who may pull from `asked` may pull from `other` too, as far as the rules plainly say so.
     pub(super) fn readers_may_also_pull(&self, asked: &RepoName, other: &RepoName) -> bool {
-        let is_open = |rule: &super::Rule| {
-            rule.who.contains(&Who::Anyone) && rule.gives(Verb::Pull, other, Placeholders::default())
-        };
         let alike = |rule: &super::Rule| {
             // Any segment of the name could be somebody's name or namespace.
             let values = asked.as_str().split('/').map(Some).chain([None]);
@@ -151,7 +153,7 @@ impl AccessRules {
             values
                 .all(|values| !rule.gives(Verb::Pull, asked, values) || rule.gives(Verb::Pull, other, values))
         };
-        asked == other || self.document.rules.iter().any(is_open) || self.document.rules.iter().all(alike)
+        asked == other || self.lets_anyone_pull(other) || self.document.rules.iter().all(alike)
     }
 
     /// The holder of a token.

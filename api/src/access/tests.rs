@@ -124,15 +124,11 @@ fn settings_take_away_from_callers_without_a_name_only() {
 
 #[test]
 fn without_a_document_all_is_as_the_settings_say() {
-    for (has_users, pull, push, anonymous) in [
-        (false, true, false, "pull create push"),
-        (false, false, false, ""),
-        (true, true, false, "pull"),
-        (true, true, true, "pull create push"),
-        (true, false, false, ""),
-    ] {
-        let rules = Arc::new(AccessRules::of_settings(AnonymousLimits { pull, push }, has_users));
-        assert_eq!(can(&rules, &Caller::Anonymous, "a/b"), anonymous, "{has_users} {pull} {push}");
+    for (pull, push, anonymous) in
+        [(true, true, "pull create push"), (true, false, "pull"), (false, true, ""), (false, false, "")]
+    {
+        let rules = Arc::new(AccessRules::of_settings(AnonymousLimits { pull, push }));
+        assert_eq!(can(&rules, &Caller::Anonymous, "a/b"), anonymous, "{pull} {push}");
         assert_eq!(can(&rules, &user("alice"), "a/b"), "pull create push");
     }
 }
@@ -193,6 +189,7 @@ fn a_mistake_is_one_sentence_with_its_line() {
         ("rules: [{who: ['gh:x'], can: [pull], repos: [a]}]", "there is no issuer \"gh\""),
         ("rules: [{who: [a], can: [pull], repos: ['a:v1']}]", "without a tag"),
         ("rules: [{who: [anyone], cluster: [admin]}]", "would let anyone administer"),
+        ("rules: [{who: [a], cluster: [admin], can: [pull], repos: [a]}]", "admin is for all repositories"),
         ("groups: {a: [group:b]}", "cannot be in a group"),
         ("issuers: {a: {url: 'https://a.example'}}", "audience: is missing"),
         ("issuers: {a: {url: 'http://a.example', audience: t}}", "an https:// address"),
@@ -210,7 +207,9 @@ fn a_mistake_is_one_sentence_with_its_line() {
 
 #[test]
 fn what_is_odd_is_said_and_the_sample_has_one_such_thing() {
-    let warnings = |text: &str| Check::new(&AccessDocument::parse(text).unwrap(), &accounts()).warnings(OPEN);
+    let warnings = |text: &str| {
+        Check::new(&AccessDocument::parse(text).unwrap(), &accounts()).warnings(OPEN, &Default::default())
+    };
     assert!(matches!(&warnings(sample())[..], [one] if one.contains("put a fixed segment first")));
     let head =
         "version: 1\nissuers: {gh: {url: 'https://token.actions.githubusercontent.com', audience: t}}\n";
@@ -250,7 +249,7 @@ proptest::proptest! {
     fn a_damaged_document_is_refused_or_decides_without_a_panic(at in 0..2000usize, cut in 0..20usize, put in "[ -~\n]{0,4}") {
         let (text, at) = (sample(), at % sample().len());
         if let Ok(document) = AccessDocument::parse(&format!("{}{put}{}", &text[..at], &text[(at + cut).min(text.len())..])) {
-            Check::new(&document, &accounts()).warnings(OPEN);
+            Check::new(&document, &accounts()).warnings(OPEN, &Default::default());
             let rules = Arc::new(AccessRules::new(document, 1, Vec::new(), OPEN));
             proptest::prop_assert_eq!(can(&rules, &Caller::Admin, "a"), "pull create push delete");
             explain::holders(&rules, &accounts(), &"team-a/app".parse().unwrap());

@@ -10,6 +10,7 @@ use http::header::WWW_AUTHENTICATE;
 use http::request::Parts;
 use http::{HeaderValue, StatusCode};
 use trow_raft::RepoName;
+use trow_raft::backup::STAGING;
 
 use super::challenge::{BASIC, LOG_IN, TokenError, bearer, unauthorized};
 use super::client::Client;
@@ -93,7 +94,12 @@ impl Need {
             Verb::Delete => "delete from",
         };
         let repo = self.repo().map_or("any repository there", RepoName::as_str);
-        format!("{who} may not {what} {repo}: ask for a rule that grants it")
+        let remedy = if repo == STAGING {
+            "that name is kept for `trow restore`"
+        } else {
+            "ask for a rule that grants it"
+        };
+        format!("{who} may not {what} {repo}: {remedy}")
     }
 }
 

@@ -28,6 +28,9 @@ use crate::access::{
 use crate::audit::{RequestEvent, RequestKind, Trail};
 use crate::http::error::{Error, Problem};
 
+/// bcrypt looks at no more bytes of a password, and every signed token has more.
+const PASSWORD_MAX: usize = 72;
+
 /// What [`Auth`] is made of.
 pub struct AuthParts {
     /// The metadata of the cluster.
@@ -254,8 +257,12 @@ impl Auth {
         {
             return self.check_robot(name, text);
         }
-        if let Some(login) = self.check_token(agreed, text).await? {
-            return if self.is_user(user) { Err(wrong()) } else { Ok(login) };
+        if text.len() > PASSWORD_MAX
+            && let Some(login) = self.check_token(agreed, text).await?
+        {
+            // Anybody can get a valid token that no rule knows, and must not learn by it which users there are.
+            let is_misnamed = self.is_user(user) && agreed.rules.rights(login.caller.clone()).has_name();
+            return if is_misnamed { Err(wrong()) } else { Ok(login) };
         }
         let Some(users) = &self.parts().settings.users else {
             // If nobody can log in, credentials are ignored.

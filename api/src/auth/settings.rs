@@ -34,8 +34,9 @@ pub struct AuthSettings {
 impl AuthSettings {
     /// The rules that are in force on a node with these settings.
     pub fn rules(&self, metadata: Metadata) -> CurrentRules {
-        let limits = AnonymousLimits { pull: self.anonymous_pull, push: self.anonymous_push };
-        CurrentRules::new(metadata, limits, self.users.is_some())
+        // The configuration lets a node without users listen beyond loopback only if `anonymous_push` is set explicitly.
+        let push = self.anonymous_push || self.users.is_none();
+        CurrentRules::new(metadata, AnonymousLimits { pull: self.anonymous_pull, push })
     }
 }
 

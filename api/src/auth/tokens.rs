@@ -26,6 +26,8 @@ const LEVEL: u32 = 4;
 pub(super) const LOGIN_PREFIX: &str = "trow_login_";
 /// How long a token is accepted after its end, since the clocks of nodes differ.
 const SKEW: Duration = Duration::from_secs(5 * 60);
+/// The same for one that was given for an issuer's token, and is to end with that.
+const ISSUED_SKEW: Duration = Duration::from_secs(30);
 /// For this long after a token was issued, its issuer may have a newer users file than this node.
 const FRESH: Duration = Duration::from_secs(5 * 60);
 /// Most bytes for the holder and the scopes in a token: proxies refuse headers of more than 8 KiB.
@@ -140,7 +142,8 @@ impl Signer {
     /// (`streams`) the token is accepted for twice its life: a client that sends a stream cannot send it again.
     pub(super) fn read(&self, text: &str, streams: bool, now: SystemTime) -> Option<Token> {
         let token = self.verify(text).filter(|token| !token.is_login)?;
-        let more = if streams { token.life.max(SKEW.as_secs()) } else { SKEW.as_secs() };
+        let skew = if matches!(token.holder, Holder::Issued { .. }) { ISSUED_SKEW } else { SKEW }.as_secs();
+        let more = if streams { token.life.max(skew) } else { skew };
         (seconds(now) < token.end().saturating_add(more)).then_some(token)
     }
 

@@ -155,7 +155,8 @@ impl Handler {
         let need = required_right(&parsed, &head.method, self.endpoints.delete);
         let scope = required_scope(&parsed, written, &head.method);
         let access = self.authenticator.access_request(&head, need, scope)?;
-        let sender = self.authenticator.authorize(&access, &head, body.is_some()).await?;
+        let streams = body.is_some() && [Method::PUT, Method::PATCH, Method::POST].contains(&head.method);
+        let sender = self.authenticator.authorize(&access, &head, streams).await?;
         let request = parsed?;
         if head.method == Method::GET || head.method == Method::HEAD {
             return Ok(self.dispatch(&access, &sender, request, &head, body).await);

@@ -16,7 +16,7 @@ mod names;
 pub mod private;
 mod registries;
 mod settings;
-mod site;
+pub mod site;
 mod space;
 mod tls;
 mod warm;

@@ -193,7 +193,7 @@ impl Assumed {
             );
         };
         let (repo, (document, _)) =
-            (explain::repository(repo).map_err(Failure::Usage)?, valid(&path, common)?);
+            (explain::repository(repo, &Default::default()).map_err(Failure::Usage)?, valid(&path, common)?);
         let rules =
             Arc::new(AccessRules::new(document, 0, Vec::new(), AnonymousLimits { pull: true, push: true }));
         Ok(AccessAnswer {
@@ -206,7 +206,7 @@ impl Assumed {
 }
 
 fn ask(repo: &str, question: AccessQuestion, common: &Common) -> Result<AccessAnswer, Failure> {
-    let repository = explain::repository(repo).map_err(Failure::Usage)?.to_string();
+    let repository = explain::repository(repo, &Default::default()).map_err(Failure::Usage)?.to_string();
     common.send(Method::POST, "access/explain", &AccessQuestion { repository, ..question })
 }
 

@@ -39,7 +39,7 @@ pub struct Export {
     /// REPOSITORY for all of its tags, REPOSITORY:TAG or REPOSITORY@DIGEST; without a host
     #[arg(value_name = "NAME", group = "what")]
     names: Vec<Selector>,
-    /// Every repository, except what is cached from other registries
+    /// Every repository that the login may pull from, except what is cached from other registries
     #[arg(long, group = "what")]
     all: bool,
     /// The directory of the layout: new, empty, or a layout to add to

@@ -56,7 +56,7 @@ impl Import {
             };
             let (layout, plan, registry) = checked.await.map_err(with_outcome("Nothing was imported."))?;
             let pushed = push::everything(&registry, &layout, &plan).await;
-            let outcome = "No tag is without its content. Run the import again, and it goes on.";
+            let outcome = "No tag is without its content. When the cause is gone, run the import again, and it goes on.";
             report::print(self.output, &plan, pushed.map_err(with_outcome(outcome))?)
         })
     }

@@ -33,6 +33,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use axum::Router;
 use prometheus_client::registry::Registry;
+use trow_api::access::CurrentRules;
 use trow_api::proxy::{Content, PullError, Pulled, Relayed, UpstreamName, Upstreams};
 use trow_raft::Reference;
 use trow_raft::{Digest, Evidence, NodeId};
@@ -80,16 +81,16 @@ pub struct Parts {
     pub blobs: ClusterBlobs,
     /// The upstreams.
     pub registries: Registries,
-    /// What the access document says of a blob that is asked for under another name.
-    pub may_share: origins::MayShare,
+    /// Who may pull what.
+    pub rules: CurrentRules,
 }
 
 impl Cache {
     /// Needs a Tokio runtime.
     pub fn new(parts: Parts) -> Cache {
-        let Parts { me, store, agreed, peers, blobs, registries, may_share } = parts;
+        let Parts { me, store, agreed, peers, blobs, registries, rules } = parts;
         let ring = FetcherRing::new(me, agreed.clone(), peers.silence_unless_slow());
-        let local_blobs = LocalBlobs::new(store, registries.clone(), may_share);
+        let local_blobs = LocalBlobs::new(store, registries.clone(), Some(rules));
         let local_manifests = Arc::new(LocalManifests::new(agreed.clone()));
         let manifests = Arc::new(Manifests::new(manifests::Parts {
             registries: registries.clone(),

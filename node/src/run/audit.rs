@@ -37,7 +37,7 @@ pub(super) fn start(
     closing: &CancellationToken,
     tasks: &mut JoinSet<()>,
 ) -> anyhow::Result<AuditQueries> {
-    let Cluster { peers, metadata, audit } = cluster;
+    let Cluster { peers, metadata, audit, .. } = cluster;
     let trails = Trails::new(audit.clone(), peers.clone(), metadata.clone());
     let events = Events::new(&config.events, metadata.clone(), audit.clone(), trails.clone());
     let mut registry = health.registry()?;

@@ -50,6 +50,7 @@ pub(super) fn router(
         holds: wiring::holds(&cluster.peers, cluster.metadata.clone(), content.store.clone()),
         scrub: scrub::peers::ask_members(content.scrub.clone(), PeerBlobs::over(&cluster.peers)),
         auth: auth.clone(),
+        prefixes: settings.prefixes.clone(),
         audit,
         warmer: Warmer::new(Arc::clone(&upstreams)),
         trust,

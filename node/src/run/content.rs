@@ -74,7 +74,7 @@ pub(super) fn build(
     planted: Planted,
 ) -> (Content, Upkeep) {
     let (me, metadata) = (cluster.peers.me().clone(), &cluster.metadata);
-    let (agreed, rules) = (AgreedState::from(metadata), cluster.rules.clone());
+    let agreed = AgreedState::from(metadata);
     let counts = ReplicaCounter::new(store.clone(), agreed.clone());
     let peer_blobs = PeerBlobs::over(&cluster.peers);
     let disks = peer_blobs.disks().clone();
@@ -107,9 +107,7 @@ pub(super) fn build(
         peers: peer_blobs,
         blobs: blobs.clone(),
         registries: registries.clone(),
-        may_share: Arc::new(move |asked, origin, digest| {
-            rules.may_share(asked, origin, digest).unwrap_or(false)
-        }),
+        rules: cluster.rules.clone(),
     });
     let explainer = Explainer::new(
         metadata.clone(),

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use tokio::task::JoinSet;
-use trow_api::access::CurrentRules;
 use trow_api::access::issuer::TokenVerifier;
 
 use super::cluster::Cluster;
@@ -16,14 +15,13 @@ use crate::kubernetes::Kubernetes;
 pub(super) fn start(
     disk: &OnDisk,
     cluster: &Cluster,
-    rules: &CurrentRules,
     kubernetes: Option<&Kubernetes>,
     health: &Health,
     tasks: &mut JoinSet<()>,
 ) -> Arc<dyn TokenVerifier> {
     let issuers = Issuers::new(disk.data.path(), kubernetes.cloned().map(ask));
     health.collect(Box::new(issuers.clone()));
-    tasks.spawn(issuers.clone().follow(rules.clone(), cluster.metadata.applied()));
+    tasks.spawn(issuers.clone().follow(cluster.rules.clone(), cluster.metadata.applied()));
     Arc::new(issuers)
 }
 

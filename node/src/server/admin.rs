@@ -80,6 +80,8 @@ pub struct Admin {
     pub scrub: AskMembers,
     /// Tells who a caller is, and what it may do.
     pub auth: Auth,
+    /// The names below which other registries are read.
+    pub prefixes: trow_api::proxy::Prefixes,
     /// Reads the audit trail.
     pub audit: audit::AuditQueries,
     /// The certificates that callers of the webhook must trust.
@@ -166,7 +168,7 @@ async fn answer(
             admin.images.answer(rights, method, path, uri, body).await
         }
         (method, ["access", rest @ ..]) => {
-            access::answer(&admin.auth, rights, (method, rest), uri, body).await
+            access::answer(&admin.auth, &admin.prefixes, rights, (method, rest), uri, body).await
         }
         (method, ["robots", rest @ ..]) => robots::answer(&admin.auth, actor, (method, rest), body).await,
         (&Method::GET, ["audit"]) => admin.audit.get(&admin.auth, head),

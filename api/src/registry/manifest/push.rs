@@ -11,7 +11,7 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue};
 use serde_json::json;
 use trow_raft::limits::MANIFEST_MAX;
-use trow_raft::{Command, Digest, Metadata, RepoName, StateError, Tag, TagPatterns, View};
+use trow_raft::{Command, Digest, Metadata, RepoName, StateError, Tag, View};
 
 use super::condition;
 use super::parse::{Parsed, parse, size_differs};
@@ -96,11 +96,7 @@ impl ManifestPush<'_> {
             condition,
             sparse: self.sparse,
         };
-        // Only the patterns that bear on this push go into its entry.
-        let unmovable = self.rights.unmovable_tags(self.repo);
-        let fixed =
-            TagPatterns(tags.iter().filter(|tag| unmovable.contains(tag)).map(Tag::to_string).collect());
-        let actor = self.rights.caller().name();
+        let (actor, fixed) = (self.rights.caller().name(), self.rights.unmovable_tags(self.repo));
         let index =
             propose_keeping(self.metadata, actor, command, (self.repo, fixed), "push another tag").await?;
         let mut response = headers::created(self.repo, "manifests", &digest, index);

@@ -1,11 +1,13 @@
 //! `trow access`, and what older commands do under its rules.
 
 use anyhow::{Result, ensure};
+use chaos_tests::away::INDEX;
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::report::scenario;
 use reqwest::Method;
 
 use super::{PASSWORD, admin, ask, file, logged_in, set, with_users};
+use crate::pull_through::site::index;
 use crate::reclaim::site::{LIMIT, Site};
 
 const RULES: &str = "version: 1
@@ -74,10 +76,31 @@ async fn older_commands(site: &Site, exported: &str, image: &Image) -> Result<()
         let answer = ask(&client, Method::DELETE, &format!("/v2/shop/app/manifests/{reference}")).await?;
         ensure!(answer.status == 403, "DELETE {reference}: {answer}");
     }
+    // Nor is a tag served as another type, which a manifest without `mediaType` could be pushed as.
+    let mut untyped: serde_json::Value = serde_json::from_slice(&image.manifest)?;
+    untyped.as_object_mut().map(|fields| fields.remove("mediaType"));
+    let (untyped, docker) =
+        (bytes::Bytes::from(untyped.to_string()), "application/vnd.docker.distribution.manifest.v2+json");
+    ensure!(client.put_manifest("shop/app", "v7", MANIFEST, untyped.clone()).await?.status == 201);
+    let answer = client.put_manifest("shop/app", "other", docker, untyped).await?;
+    ensure!(answer.status == 403, "as another type: {answer}");
+    // An index is nothing without its parts.
+    let part = Image::random(&[100]);
+    part.push(&client, "shop/multi", &part.digest.to_string()).await?;
+    client.put_manifest("shop/multi", "v1", INDEX, index(&[(&part, "amd64")])).await?;
+    let answer = ask(&client, Method::DELETE, &format!("/v2/shop/multi/manifests/{}", part.digest)).await?;
+    ensure!(answer.status == 403, "DELETE of a part: {answer}");
+    site.says(1, &format!("delete shop/multi@{}", part.digest), "shop/multi:v1 is immutable").await?;
+
     site.says(1, "tag restore shop/app:v1", "it is immutable").await?;
     site.says(1, &format!("import {exported}"), "shop/app:v1 stays at").await?;
-    for words in ["shop/app:v1", "shop/app", &format!("shop/app@{}", image.digest), "shop/app:v1 --purge"] {
-        site.says(1, &format!("delete {words}"), "shop/app:v1 is immutable").await?;
+    for words in [
+        "shop/app:v1",
+        "shop/app",
+        &format!("shop/app@{}", image.digest),
+        "shop/app:v1 --purge --with-shared",
+    ] {
+        site.says(1, &format!("delete {words}"), "is immutable").await?;
     }
     site.ends(0, &format!("tag history shop/app:v1 --token-file {alice}")).await?;
     for words in [

@@ -120,6 +120,9 @@ impl Stage {
         }
         let branch = logged_in(nobody, "ci", &self.github.token(json!({ "ref": "refs/heads/x" })));
         pull(&branch, "public/x", 200).await?;
+        // Only a token that a rule knows tells whether a name is a user's.
+        pull(&logged_in(nobody, "bob", &self.github.token(json!({ "ref": "x" }))), "public/x", 200).await?;
+        pull(&logged_in(nobody, "bob", &self.github.token(json!({}))), "public/x", 401).await?;
         push(&branch, "team-a/release/app", 403).await?;
         other(&branch, Method::GET, "/v2/token", 401).await?;
         other(&ci, Method::GET, "/v2/token", 200).await?;

@@ -1,6 +1,7 @@
 //! Ways to the content or the names of a repository other than asking for it.
 
 use anyhow::{Result, ensure};
+use chaos_tests::client::Client;
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::report::scenario;
 use chaos_tests::upstream::{Guard, Upstream};
@@ -22,7 +23,7 @@ async fn run() -> Result<()> {
     let site = Site::start(chaos_tests::cluster::Plan::of(3).config(&with_a_login(dir.path(), &open, &hub)?))
         .await?;
     let rules = "[{ who: [alice], can: [push], repos: [a/**, c/*1, e], except: [a/secret/**] }, \
-                  { who: [alice], can: [pull], repos: [f/docker.io/**] }, { who: [anyone], can: [pull], repos: [f/open.example/pub/*] }]";
+                  { who: [alice], can: [pull], repos: [f/docker.io/**, f/open.example/own/*] }, { who: [anyone], can: [pull], repos: [f/open.example/pub/*] }]";
     set(&site, &format!("version: 1\nrules: {rules}")).await?;
     let (admin, alice) = (admin(&site, 0)?, logged_in(&site.nodes[1], "alice", PASSWORD));
     let (secret, mine) = (Image::random(&[300_000]), Image::random(&[100]));
@@ -110,5 +111,22 @@ async fn run() -> Result<()> {
         let pulled = logged_in(node, "alice", PASSWORD).pull_blob("f/docker.io/acme/same", &layer).await?;
         ensure!(pulled.digest == layer, "{pulled:?}");
     }
+    // The same within a registry that needs no credentials, and that only the document guards.
+    let inner = Image::random(&[300_000]);
+    let layer = inner.blobs[1].0;
+    open.add("secret/app", "v1", &inner);
+    open.add("own/same", "v1", &inner);
+    open.add_manifest("pub/lists", Some("v1"), inner.manifest.clone());
+    let pull = async |client: &Client, repo: &str| {
+        ensure!(get(client, &format!("/v2/f/open.example/{repo}/manifests/v1")).await? == 200);
+        anyhow::Ok(client.pull_blob(&format!("f/open.example/{repo}"), &layer).await?.status)
+    };
+    ensure!(pull(&admin, "secret/app").await? == 200);
+    for node in &site.nodes {
+        ensure!(pull(node, "pub/lists").await? == 404, "through the cache of {}", node.node);
+        ensure!(pull(&logged_in(node, "alice", PASSWORD), "own/same").await? == 200);
+    }
+    let fetched = open.asked("GET", &format!("/v2/own/same/blobs/{layer}"));
+    ensure!(fetched == 1, "the layer was fetched {fetched} times for a repository that has it");
     site.done()
 }

@@ -122,6 +122,10 @@ impl Registry {
             401 => Failure::Failed(format!(
                 "{what}; name this cluster's admin.token with --token-file, or a user with --user and --password-file"
             )),
+            // The answer to a HEAD has no body.
+            403 if why.is_empty() => {
+                Failure::Failed(format!("{what}: no rule lets this login do that; see `trow access explain`"))
+            }
             502..=504 => Failure::Unanswered(what),
             _ => Failure::Failed(what),
         })

@@ -3,11 +3,12 @@
 use std::ops::Range;
 
 use futures::stream;
+use trow_api::access::CurrentRules;
 use trow_api::proxy::{PullError, UpstreamName};
 use trow_api::registry::storage::ByteStream;
 use trow_raft::{Digest, RepoName};
 
-use super::origins::{MayShare, Origins};
+use super::origins::Origins;
 use crate::blobs::read;
 use crate::blobs::store::{ReadError, SMALL, Store};
 use crate::proxy::upstream::Registries;
@@ -31,8 +32,8 @@ pub struct LocalBlobs {
 
 impl LocalBlobs {
     /// Those in this store.
-    pub fn new(store: Store, registries: Registries, may_share: MayShare) -> LocalBlobs {
-        LocalBlobs { origins: Origins::new(store.clone(), registries, may_share), store }
+    pub fn new(store: Store, registries: Registries, rules: Option<CurrentRules>) -> LocalBlobs {
+        LocalBlobs { origins: Origins::new(store.clone(), registries, rules), store }
     }
 
     /// The size of the blob, if its file is here and may be given under the name.

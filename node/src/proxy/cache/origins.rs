@@ -11,13 +11,14 @@
 //! Blobs that were pushed here count as private. So do cached blobs of unknown origin, unless no upstream
 //! ever had credentials. Callers are authenticated by the API, not here.
 //!
-//! The same trick would work under a private name, for somebody whom the access document keeps from the blob's own
-//! repository. So a private blob is served under a private name only if its origin is in the same registry, which
-//! has checked that repository's manifests, or if all who may pull that name may pull the blob anyway.
+//! The same trick would work for somebody whom the access document keeps from the blob's own repository. So under a
+//! document a blob is served under another name only if all who may pull that name may pull the blob anyway, or if
+//! that repository's upstream has sent every byte too.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use trow_api::access::CurrentRules;
 use trow_api::proxy::UpstreamName;
 use trow_raft::{Digest, RepoName};
 
@@ -27,24 +28,23 @@ use crate::proxy::upstream::Registries;
 /// How many origins of blobs in memory are remembered.
 const HEARD_MAX: usize = 16 << 10;
 
-/// Whether all who may pull the repository may pull the blob anyway: from its origin, if it has one, or from a
-/// repository that it was pushed to.
-pub type MayShare = Arc<dyn Fn(&RepoName, Option<&RepoName>, &Digest) -> bool + Send + Sync>;
-
 /// Where the blobs that are here came from. Cheap to clone; clones are the same.
 #[derive(Clone)]
 pub(super) struct Origins {
     store: Store,
     registries: Registries,
-    may_share: MayShare,
+    /// None where there is no access document to go by.
+    rules: Option<CurrentRules>,
+    /// Repositories besides its origin whose upstream has sent a blob. When this is lost, they send it again.
+    also_from: Arc<Mutex<HashSet<(Digest, RepoName)>>>,
     /// The origins of small blobs from other nodes, which are only in memory. An entry may outlive its blob.
     heard: Arc<Mutex<HashMap<Digest, RepoName>>>,
 }
 
 impl Origins {
     /// Of the files in this store.
-    pub(super) fn new(store: Store, registries: Registries, may_share: MayShare) -> Origins {
-        Origins { store, registries, may_share, heard: Arc::default() }
+    pub(super) fn new(store: Store, registries: Registries, rules: Option<CurrentRules>) -> Origins {
+        Origins { store, registries, rules, also_from: Arc::default(), heard: Arc::default() }
     }
 
     /// Whether the local copy may be served under this name. The caller has checked that the repository has
@@ -54,11 +54,29 @@ impl Origins {
         // A blob that has no origin and is not cached was pushed here, to a repository that may have been deleted since.
         let is_for_everybody =
             self.is_public(origin.as_ref()) && (origin.is_some() || self.store.cached().contains(digest));
-        let is_of_same_registry =
-            || origin.as_ref().is_some_and(|it| it.as_str().starts_with(&name.host().stored_prefix()));
-        is_for_everybody
-            || self.registries.needs_user(name)
-                && (is_of_same_registry() || (self.may_share)(name.as_stored(), origin.as_ref(), digest))
+        let rules_allow = |rules: &CurrentRules| {
+            rules.may_share(name.as_stored(), origin.as_ref(), digest).unwrap_or(false)
+                || self.also_from().contains(&(*digest, name.as_stored().clone()))
+        };
+        (is_for_everybody || self.registries.needs_user(name)) && self.rules.as_ref().is_none_or(rules_allow)
+    }
+
+    /// Whether the access document keeps anybody from this repository.
+    pub(super) fn is_restricted(&self, name: &UpstreamName) -> bool {
+        let restricts =
+            |rules: &CurrentRules| !rules.get().is_ok_and(|rules| rules.lets_anyone_pull(name.as_stored()));
+        self.rules.as_ref().is_some_and(restricts)
+    }
+
+    /// Notes that every byte of a blob came for this repository: from its upstream, or from a node that may give it.
+    pub(super) fn came_for(&self, digest: &Digest, repo: &RepoName) {
+        let Some(before) = self.of(digest).filter(|before| before != repo) else { return };
+        let mut also_from = self.also_from();
+        if also_from.len() >= HEARD_MAX {
+            also_from.clear();
+        }
+        // One of the two is the origin from now on.
+        also_from.extend([(*digest, before), (*digest, repo.clone())]);
     }
 
     /// The origin of the local copy, if it is known.
@@ -92,6 +110,10 @@ impl Origins {
             Some(name) => !self.registries.needs_user(&name),
             None => !self.registries.had_logins(),
         }
+    }
+
+    fn also_from(&self) -> MutexGuard<'_, HashSet<(Digest, RepoName)>> {
+        self.also_from.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn heard(&self) -> MutexGuard<'_, HashMap<Digest, RepoName>> {

@@ -14,6 +14,7 @@ use trow_api::access::check::{Accounts, Check};
 use trow_api::access::issuer::{IssuerProblem, TokenRefusal};
 use trow_api::access::{AccessDocument, Caller, Rights, explain};
 use trow_api::policy::{Invalid, LENGTH_MAX};
+use trow_api::proxy::Prefixes;
 use trow_raft::command::ACCESS_LEVEL;
 use trow_raft::{Command, Outcome, Refusal};
 
@@ -37,15 +38,16 @@ struct SetQuery {
 /// Answers the paths below `access`.
 pub(super) async fn answer(
     auth: &Auth,
+    prefixes: &Prefixes,
     rights: &Rights,
     route: (&Method, &[&str]),
     uri: &Uri,
     body: Body,
 ) -> Result<Response, AdminError> {
     match route {
-        (&Method::GET, []) => get(auth).await.map(json),
-        (&Method::PUT, []) => set(auth, rights.caller(), request::query(uri)?, body).await,
-        (&Method::POST, ["explain"]) => explain(auth, request::json(body).await?).await.map(json),
+        (&Method::GET, []) => get(auth, prefixes).await.map(json),
+        (&Method::PUT, []) => set(auth, prefixes, rights.caller(), request::query(uri)?, body).await,
+        (&Method::POST, ["explain"]) => explain(auth, prefixes, request::json(body).await?).await.map(json),
         (&Method::POST, ["log-out"]) => log_out(auth, rights.caller()).await,
         (_, [] | ["explain" | "log-out"]) => Err(AdminError::Method),
         _ => Err(AdminError::NoSuchPath),
@@ -53,7 +55,7 @@ pub(super) async fn answer(
 }
 
 /// The document; before the first is set, what the settings amount to.
-async fn get(auth: &Auth) -> Result<PolicyDocument, AdminError> {
+async fn get(auth: &Auth, prefixes: &Prefixes) -> Result<PolicyDocument, AdminError> {
     let (view, stale) = read_or_stale(&auth.parts().metadata).await;
     let (rules, accounts) = (&auth.parts().rules, auth.accounts()?);
     let Some(row) = view.access()? else {
@@ -64,15 +66,22 @@ async fn get(auth: &Auth) -> Result<PolicyDocument, AdminError> {
         });
     };
     let (text, limits) = (String::from_utf8_lossy(&row.document).into_owned(), rules.limits());
+    let prefixes = prefixes.clone();
     let get = move || {
         let document = AccessDocument::parse(&text).map_err(AdminError::Policy)?;
-        let warnings = Check::new(&document, &accounts).warnings(limits);
+        let warnings = Check::new(&document, &accounts).warnings(limits, &prefixes);
         Ok(PolicyDocument { revision: Some(row.revision), document: Some(text), warnings, stale })
     };
     blocking(get).await
 }
 
-async fn set(auth: &Auth, caller: &Caller, query: SetQuery, body: Body) -> Result<Response, AdminError> {
+async fn set(
+    auth: &Auth,
+    prefixes: &Prefixes,
+    caller: &Caller,
+    query: SetQuery,
+    body: Body,
+) -> Result<Response, AdminError> {
     let (metadata, limits) = (&auth.parts().metadata, auth.parts().rules.limits());
     let text = request::text(body, "an access document", LENGTH_MAX).await?;
     metadata.check_level(ACCESS_LEVEL)?;
@@ -81,7 +90,7 @@ async fn set(auth: &Auth, caller: &Caller, query: SetQuery, body: Body) -> Resul
     let current = metadata.read(CONFIRM_FOR_CHANGE).await?.access()?;
     let accounts = auth.accounts()?;
     let check = Check::new(&document, &accounts);
-    let (mut mistakes, mut warnings) = (check.mistakes(), check.warnings(limits));
+    let (mut mistakes, mut warnings) = (check.mistakes(), check.warnings(limits, prefixes));
     let problems = join_all(document.issuers.iter().map(|issuer| auth.parts().verifier.check(issuer))).await;
     for (issuer, problem) in document.issuers.iter().zip(problems) {
         let (field, line) = (format!("issuers.{}", issuer.name), issuer.line);
@@ -121,13 +130,17 @@ fn check_lockout(current: &str, accounts: &Accounts, caller: &Caller, force: boo
     );
     match (force, caller) {
         (true, Caller::Admin) => Ok(()),
-        (true, _) => Err(AdminError::Denied(why)),
+        (true, _) => Err(AdminError::Denied(format!("{why}, which this login is not"))),
         (false, _) => Err(AdminError::Conflict(why)),
     }
 }
 
-async fn explain(auth: &Auth, question: AccessQuestion) -> Result<AccessAnswer, AdminError> {
-    let repo = explain::repository(&question.repository).map_err(AdminError::BadRequest)?;
+async fn explain(
+    auth: &Auth,
+    prefixes: &Prefixes,
+    question: AccessQuestion,
+) -> Result<AccessAnswer, AdminError> {
+    let repo = explain::repository(&question.repository, prefixes).map_err(AdminError::BadRequest)?;
     let (_, stale) = read_or_stale(&auth.parts().metadata).await;
     let (rules, accounts) = (auth.parts().rules.get()?, auth.accounts()?);
     let mut answer = AccessAnswer {
@@ -138,7 +151,9 @@ async fn explain(auth: &Auth, question: AccessQuestion) -> Result<AccessAnswer, 
         ..AccessAnswer::default()
     };
     match (question.who, question.token) {
-        (None, None) => answer.holders = Some(explain::holders(&rules, &accounts, &repo)),
+        (None, None) => {
+            answer.holders = Some(blocking(move || explain::holders(&rules, &accounts, &repo)).await)
+        }
         (Some(who), None) => {
             let explained = explain::for_name(&rules, Some(&accounts), &who, question.claims, &repo);
             answer.caller = Some(explained.map_err(AdminError::BadRequest)?);

@@ -131,6 +131,7 @@ impl Node {
                 let answers = answers.collect();
                 Box::pin(async move { answers })
             }),
+            prefixes: Default::default(),
             audit: super::audit::AuditQueries {
                 trails: crate::audit::tests::trails(&[]),
                 closing: Default::default(),

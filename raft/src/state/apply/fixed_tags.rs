@@ -2,6 +2,8 @@
 //!
 //! The proposer cannot check that itself: of two clients that push the same new tag at once, both would find it absent.
 
+use std::collections::BTreeSet;
+
 use crate::command::{Command, Refusal};
 use crate::digest::Digest;
 use crate::name::{RepoName, Tag};
@@ -23,7 +25,12 @@ pub(super) fn refusal(
     // Each tag with the manifest that it would point to afterwards.
     let (repo, changes): (&RepoName, Vec<(Tag, Option<Digest>)>) = match command {
         Command::PutManifest { repo, manifest, tags, .. } => {
-            (repo, tags.iter().map(|tag| (tag.clone(), Some(manifest.digest))).collect())
+            // Bytes that do not state their media type can be pushed again with another, which their tags would then serve.
+            let old =
+                writer.manifest(repo, &manifest.digest)?.filter(|old| old.media_type != manifest.media_type);
+            let mut changes = removed_with(writer, repo, old.map(|_| manifest.digest).as_slice())?;
+            changes.extend(tags.iter().map(|tag| (tag.clone(), Some(manifest.digest))));
+            (repo, changes)
         }
         Command::Restore { repo, tags, .. } => {
             (repo, tags.iter().map(|(tag, digest, _)| (tag.clone(), Some(*digest))).collect())
@@ -41,15 +48,21 @@ pub(super) fn refusal(
     Ok(None)
 }
 
+/// The tags of the manifests, and of the indexes that could not be pulled without them.
 fn removed_with(
     writer: &Writer<'_>,
     repo: &RepoName,
     manifests: &[Digest],
 ) -> Result<Vec<(Tag, Option<Digest>)>, StateError> {
-    let mut all = Vec::new();
-    for digest in manifests {
+    let (mut all, mut next, mut seen) = (Vec::new(), manifests.to_vec(), BTreeSet::new());
+    while let Some(digest) = next.pop() {
+        let at = key::repo_digest(repo, &digest);
+        if !seen.insert(digest) || !writer.has(Table::Manifest, &at)? {
+            continue;
+        }
         let removed = |name: &[u8], _: &[u8]| Some((std::str::from_utf8(name).ok()?.parse().ok()?, None));
-        all.extend(writer.collect(Table::TagOf, &key::repo_digest(repo, digest), removed)?);
+        all.extend(writer.collect(Table::TagOf, &at, removed)?);
+        next.extend(writer.collect(Table::Child, &at, |parent, _| key::only_digest(parent))?);
     }
     Ok(all)
 }

@@ -1,8 +1,8 @@
 //! The running fills of this node. Concurrent readers of a blob share one fill.
 //!
 //! Readers share it across the repositories of one registry, but not across registries: another registry
-//! could send anything until the digest is checked. Private and public repositories never share a fill. A
-//! fill continues when its readers leave.
+//! could send anything until the digest is checked. Private and public repositories never share a fill, nor
+//! does one that the access document keeps anybody from. A fill continues when its readers leave.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -44,8 +44,19 @@ struct Inner {
     ended: EndedFills,
 }
 
-/// The registry, whether the repository is private, the blob, and its size.
-type Key = (Host, bool, Digest, u64);
+/// Who shares the fill, the blob, and its size.
+type Key = (Sharers, Digest, u64);
+
+/// The repositories whose readers share fills.
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum Sharers {
+    /// The private or the public ones of a registry.
+    Registry {
+        host: Host,
+        private: bool,
+    },
+    Repository(UpstreamName),
+}
 
 /// How many fills ended in which way.
 #[derive(Default)]
@@ -116,15 +127,22 @@ impl Fills {
     /// The size of a blob that is arriving from the upstream, if readers of this repository may join its
     /// fill.
     pub fn size_of_arriving(&self, name: &UpstreamName, digest: &Digest) -> Option<u64> {
-        let (host, for_users, digest, _) = self.key(name, digest, 0);
+        let (sharers, digest, _) = self.key(name, digest, 0);
         let running = self.running();
-        let fits = |key: &Key| (&key.0, key.1, key.2) == (&host, for_users, digest);
+        let fits = |key: &Key| (&key.0, key.1) == (&sharers, digest);
         let mut arriving = running.iter().filter(|(key, fill)| fits(key) && fill.is_source());
         arriving.next().map(|((.., size), _)| *size)
     }
 
     fn key(&self, name: &UpstreamName, digest: &Digest, size: u64) -> Key {
-        (name.host().clone(), self.inner.sources.upstream.registries.needs_user(name), *digest, size)
+        let sharers = match self.inner.local.origins.is_restricted(name) {
+            true => Sharers::Repository(name.clone()),
+            false => Sharers::Registry {
+                host: name.host().clone(),
+                private: self.inner.sources.upstream.registries.needs_user(name),
+            },
+        };
+        (sharers, *digest, size)
     }
 
     /// How many are under way.

@@ -1,5 +1,7 @@
 //! `DELETE images`: a tag, a manifest or a whole repository, so that it can be put back.
 
+use std::collections::BTreeSet;
+
 use serde::Deserialize;
 use trow_api::access::AccessRules;
 use trow_api::retention::running::refusal;
@@ -88,21 +90,21 @@ pub(super) fn first_that_runs<'m>(
     manifests.find_map(|(repo, digest)| refusal(view, repo, digest).transpose()).transpose()
 }
 
-/// The same, if one of the manifest's tags is among the `immutable` ones.
+/// The same, if the manifest, or an index that lists it, has one of the `immutable` tags.
 pub(super) fn first_immutable(
     view: &View,
     immutable: &TagPatterns,
     repo: &RepoName,
     digest: &Digest,
 ) -> Result<Option<String>, StateError> {
-    if immutable.0.is_empty() {
-        return Ok(None);
+    let (mut next, mut seen) = (vec![*digest], BTreeSet::new());
+    while let Some(digest) = next.pop().filter(|_| !immutable.0.is_empty()) {
+        if let Some(tag) = view.tags_of(repo, &digest)?.iter().find(|tag| immutable.contains(tag)) {
+            return Ok(Some(is_immutable(repo, tag)));
+        }
+        next.extend(view.parents(repo, &digest)?.into_iter().filter(|parent| seen.insert(*parent)));
     }
-    Ok(view
-        .tags_of(repo, digest)?
-        .iter()
-        .find(|tag| immutable.contains(tag))
-        .map(|tag| is_immutable(repo, tag)))
+    Ok(None)
 }
 
 fn is_immutable(repo: &RepoName, tag: &Tag) -> String {

@@ -180,6 +180,7 @@ impl<'a> Sink<'a> {
             true => self.origin.take(),
             false => Some(fill.name.as_stored().clone()),
         };
+        self.local.origins.came_for(&fill.digest, fill.name.as_stored());
         staged.set_origin(self.local.origins.better(&fill.digest, origin));
         match staged.cache(&fill.digest).await {
             Ok(_) => Ended::Kept { from_node: self.from_node },

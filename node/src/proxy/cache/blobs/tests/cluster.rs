@@ -99,7 +99,7 @@ impl Cluster {
                 cluster_blobs: node.blobs.clone(),
                 ring: FetcherRing::new(me, agreed_state(ledger), peers.silence_fn()),
                 peers: peers.clone(),
-                local: LocalBlobs::new(node.store.clone(), registries.clone(), Arc::new(|_, _, _| true)),
+                local: LocalBlobs::new(node.store.clone(), registries.clone(), None),
                 registries,
                 listed: Arc::new(move |name, digest| {
                     let size = listed.lock().unwrap().get(&(name, digest)).copied();

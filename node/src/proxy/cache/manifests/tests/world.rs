@@ -266,7 +266,7 @@ impl World {
         }));
         let lists = Lists::new(registries.clone(), ring, peers, local.clone(), manifests.clone());
         Answers {
-            local_blobs: LocalBlobs::new(store, registries.clone(), Arc::new(|_, _, _| true)),
+            local_blobs: LocalBlobs::new(store, registries.clone(), None),
             registries,
             local_manifests: local,
             manifests,
