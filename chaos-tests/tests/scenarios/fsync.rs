@@ -82,7 +82,8 @@ async fn watch(cluster: &Cluster) -> Result<()> {
             relative(path).with_context(|| format!("{} is outside the data directory", path.display()))?;
         let known = ["staging", "checksums", "blobs"].iter().any(|dir| path.starts_with(dir))
             || path.ends_with("log.redb")
-            // The checkpoint comes when it comes; a push does not wait for it.
+            // These come when they come; a push does not wait for them.
+            || path.starts_with("audit")
             || path.starts_with("raft/state");
         ensure!(known, "a push syncs {}, which no case below covers", path.display());
     }
