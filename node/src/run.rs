@@ -93,7 +93,7 @@ async fn run_once(
     let store = disk.open_store(planted).await?;
     let me = settings::member(config, disk.identity.id(), &addresses, &store);
     tracing::info!(node = %me.id, name = me.name, client = me.client, peer = me.peer, ops = %addresses.ops, webhook = addresses.webhook.map(tracing::field::display), data = %disk.data.path().display(), "starting");
-    let trail = audit::open(config, &disk, &mut tasks).await?;
+    let trail = audit::open(config, &disk).await?;
     let cluster = cluster::open(config, &disk, me, trail.clone(), planted).await?;
     let rules = api.auth.rules(cluster.metadata.clone());
     let registries = upstreams::open(config, sources, &closing, &mut tasks);

@@ -16,20 +16,14 @@ use crate::config::Config;
 use crate::events::Events;
 use crate::server::admin::audit::AuditQueries;
 
-/// Opens the trail and starts to write it. That comes before the log is applied.
-pub(super) async fn open(
-    config: &Config,
-    disk: &OnDisk,
-    tasks: &mut JoinSet<()>,
-) -> anyhow::Result<Arc<Audit>> {
+/// Opens the trail, before the log is applied. Nothing is written yet: this version may still refuse the state.
+pub(super) async fn open(config: &Config, disk: &OnDisk) -> anyhow::Result<Arc<Audit>> {
     let (dir, name, settings) = (disk.data.path().join("audit"), config.cluster.name.clone(), config.audit);
     let failed = format!("read the audit trail in {} (move it away to begin a new one)", dir.display());
-    let audit = blocking(move || Audit::open(&dir, &name, settings)).await.context(failed)?;
-    tasks.spawn(audit.clone().write());
-    Ok(audit)
+    blocking(move || Audit::open(&dir, &name, settings)).await.context(failed)
 }
 
-/// Starts to send events, and returns what answers queries.
+/// Starts to write the trail and to send events, and returns what answers queries.
 pub(super) fn start(
     config: &Config,
     cluster: &Cluster,
@@ -43,6 +37,7 @@ pub(super) fn start(
     let mut registry = health.registry()?;
     audit.register(&mut registry);
     events.register(&mut registry);
+    tasks.spawn(audit.clone().write());
     tasks.spawn(events.run());
     Ok(AuditQueries { trails, closing: closing.clone() })
 }

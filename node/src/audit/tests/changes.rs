@@ -5,6 +5,13 @@ use std::fs;
 use super::*;
 use crate::audit::change_queue::CHANGES_MAX;
 
+/// Without the gap that a crash leaves in the requests.
+async fn lines(nodes: &[&Node]) -> Vec<Value> {
+    let nodes: Vec<_> = nodes.iter().copied().map(Some).collect();
+    let changes = Filter { types: vec![line::kind::PUSHED.to_owned()], ..Filter::default() };
+    round(&mut Query::new(trails(&nodes), changes)).await
+}
+
 #[tokio::test]
 async fn entries_that_are_applied_again_after_a_crash_are_not_written_again() {
     let mut node = Node::new();

@@ -33,6 +33,7 @@ async fn settings_turn_pulls_and_addresses_off() {
     node.audit.record(&RequestEvent { kind: RequestKind::LoggedIn, ..pull() });
     let lines = lines(&[&node]).await;
     assert!(lines.len() == 1 && lines[0]["type"] == kind::LOGGED_IN && lines[0]["data"]["from"].is_null());
+    assert_eq!(lines[0]["data"]["digest"], Digest::sha256(b"").to_string());
 }
 
 #[tokio::test]
@@ -112,6 +113,7 @@ async fn a_query_merges_by_time_goes_on_where_it_was_and_tells_of_a_silent_node_
 async fn a_filter_leaves_out_other_lines_but_no_gap() {
     let node = Node::new();
     node.push(1, 2);
+    node.write();
     node.audit.record(&pull());
     node.audit.record(&denial("bob"));
     let repo = |text: &str| Some(text.to_owned().try_into().unwrap());
