@@ -19,12 +19,14 @@ mod leave;
 mod left_behind;
 mod names;
 mod namespaces;
+mod roles;
 mod scale;
 mod secret;
 mod spread;
 #[cfg(test)]
 pub(crate) mod tests;
 mod trouble;
+mod watch_all;
 mod webhooks;
 mod workloads;
 
@@ -53,6 +55,7 @@ pub use left_behind::finish_leaving;
 use names::Names;
 pub use namespaces::NamespaceLabels;
 use namespaces::Watched;
+pub use roles::RoleWatch;
 use scale::Scale;
 pub use secret::ClusterSecret;
 pub use spread::watch_spread;

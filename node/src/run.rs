@@ -94,6 +94,7 @@ async fn run_once(
     tracing::info!(node = %me.id, name = me.name, client = me.client, peer = me.peer, ops = %addresses.ops, webhook = addresses.webhook.map(tracing::field::display), data = %disk.data.path().display(), "starting");
     let cluster = cluster::open(config, &disk, me, planted).await?;
     let rules = api.auth.rules(cluster.metadata.clone());
+    kubernetes::roles(kubernetes, &cluster.metadata, &rules, &mut tasks);
     let registries = upstreams::open(config, sources, &closing, &mut tasks);
     api.prefixes = registries.prefixes();
     let namespaces = kubernetes::namespaces(kubernetes);

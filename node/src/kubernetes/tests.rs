@@ -4,6 +4,7 @@ mod answers;
 pub(crate) mod fake;
 mod namespaces;
 mod objects;
+mod roles;
 
 use super::*;
 use fake::FakeApi;

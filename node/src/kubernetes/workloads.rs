@@ -5,18 +5,17 @@
 mod images;
 
 use std::collections::HashMap;
-use std::pin::pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures::StreamExt as _;
 use futures::future::join_all;
-use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams, WatchEvent, WatchParams};
-use tokio::time::{Instant, sleep, timeout_at};
+use kube::api::DynamicObject;
+use tokio::time::{Instant, sleep};
 use trow_raft::Metadata;
 
 use super::trouble::Trouble;
-use super::{ApiError, Kubernetes, leads};
+use super::watch_all::Seen;
+use super::{Kubernetes, leads};
 use crate::reclaim::running::{ImageUse, USERS_MAX, Workloads};
 
 /// Group and kind. Deployments keep their templates in ReplicaSets, StatefulSets and DaemonSets in ControllerRevisions.
@@ -27,14 +26,8 @@ const KINDS: [(&str, &str); 5] = [
     ("batch", "Job"),
     ("batch", "CronJob"),
 ];
-/// After so many seconds the API ends a watch. That shows that it is still there.
-const WATCH: u32 = 30;
-/// How long a kind counts as known after the API last answered.
-const FRESH: Duration = Duration::from_secs(WATCH as u64 + 10);
 /// The pause before the next attempt.
 const RETRY: Duration = Duration::from_secs(5);
-/// How many objects are listed at a time.
-const PAGE: u32 = 200;
 
 /// The objects of one kind.
 #[derive(Default)]
@@ -81,7 +74,8 @@ impl WorkloadWatch {
             let mut trouble = Trouble::default();
             loop {
                 if leads(metadata) {
-                    let ended = self.follow(kind, metadata).await;
+                    let note = |seen: Seen<'_>| self.note(kind, seen);
+                    let ended = self.kubernetes.watch_all(KINDS[kind], metadata, &note).await;
                     *self.objects(kind) = Objects::default();
                     trouble.note("see which images run, for retention.running", &ended);
                 }
@@ -95,50 +89,15 @@ impl WorkloadWatch {
         self.kinds[kind].lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lists the objects of a kind, and follows them until this node leads no more or they must be listed again.
-    async fn follow(&self, kind: usize, metadata: &Metadata) -> Result<(), ApiError> {
-        let (api, (group, name)) = (&self.kubernetes.api, KINDS[kind]);
-        let all = api.of_kind(&ApiResource::from_gvk(&GroupVersionKind::gvk(group, "v1", name)));
-        let mut params = ListParams::default().limit(PAGE);
-        let mut version = loop {
-            let page = api.ask(all.list(&params)).await?;
-            page.items.iter().for_each(|object| self.note(kind, object));
-            params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
-            if params.continue_token.is_none() {
-                break page.metadata.resource_version.unwrap_or_default();
+    fn note(&self, kind: usize, seen: Seen<'_>) {
+        let mut objects = self.objects(kind);
+        match seen {
+            Seen::Object(object) => {
+                drop(objects.images.insert(shown(kind, object), images::of(&object.data)))
             }
-        };
-        while leads(metadata) {
-            let (params, from) = (WatchParams::default().timeout(WATCH), version.clone());
-            let mut events = pin!(api.ask(all.watch(&params, &from)).await?);
-            let end = Instant::now() + FRESH;
-            self.objects(kind).known_until = Some(end);
-            let silent = |_| ApiError::Silent("a watch did not end in time".to_owned());
-            while let Some(event) = timeout_at(end, events.next()).await.map_err(silent)? {
-                let seen = match event.map_err(ApiError::of)? {
-                    WatchEvent::Added(object) | WatchEvent::Modified(object) => {
-                        self.note(kind, &object);
-                        object.metadata.resource_version
-                    }
-                    WatchEvent::Deleted(object) => {
-                        self.objects(kind).images.remove(&shown(kind, &object));
-                        object.metadata.resource_version
-                    }
-                    WatchEvent::Bookmark(mark) => Some(mark.metadata.resource_version),
-                    // The version is too old to go on from.
-                    WatchEvent::Error(status) if status.code == 410 => return Ok(()),
-                    WatchEvent::Error(status) => return Err(ApiError::of(kube::Error::Api(status))),
-                };
-                version = seen.unwrap_or(version);
-            }
-            // An API that ends each watch at once is not asked without a pause.
-            tokio::time::sleep_until(end - FRESH + RETRY).await;
+            Seen::Deleted(object) => drop(objects.images.remove(&shown(kind, object))),
+            Seen::AllUntil(end) => objects.known_until = Some(end),
         }
-        Ok(())
-    }
-
-    fn note(&self, kind: usize, object: &DynamicObject) {
-        self.objects(kind).images.insert(shown(kind, object), images::of(&object.data));
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicBool;
 
 use futures::future::BoxFuture;
 use tokio::task::JoinSet;
+use trow_api::access::CurrentRules;
 use trow_api::admission::{Namespaces, NoNamespaces};
 use trow_raft::Metadata;
 
@@ -14,8 +15,8 @@ use super::ready::NO_MEMBER;
 use crate::cluster::directory::ClusterFiles;
 use crate::config::Config;
 use crate::kubernetes::{
-    Budget, ClusterSecret, Founding, Kubernetes, NamespaceLabels, PolicyObject, WebhookConfigurations,
-    WebhookSources, WorkloadWatch, finish_leaving, watch_spread,
+    Budget, ClusterSecret, Founding, Kubernetes, NamespaceLabels, PolicyObject, RoleWatch,
+    WebhookConfigurations, WebhookSources, WorkloadWatch, finish_leaving, watch_spread,
 };
 use crate::reclaim::running::ListWorkloads;
 use crate::recovery::restore::AllowFounding;
@@ -89,6 +90,18 @@ pub(super) fn workloads(
     let (running, metadata) = (watch.clone(), metadata.clone());
     tasks.spawn(async move { running.run(&metadata).await });
     Some(Arc::new(move || watch.list()))
+}
+
+/// Starts to translate the Roles of Kubernetes, which goes on while the access document believes its tokens.
+pub(super) fn roles(
+    kubernetes: Option<&Kubernetes>,
+    metadata: &Metadata,
+    rules: &CurrentRules,
+    tasks: &mut JoinSet<()>,
+) {
+    if let Some(kubernetes) = kubernetes {
+        tasks.spawn(RoleWatch::new(kubernetes.clone(), metadata.clone(), rules.clone()).run());
+    }
 }
 
 /// Asks whether the policy comes from an object.

@@ -16,7 +16,8 @@ use tokio::net::TcpListener;
 use crate::kubernetes::OwnDaemonSet;
 
 /// What is listed and watched.
-const KINDS: [&str; 2] = ["/imagepolicies", "/namespaces"];
+const KINDS: [&str; 6] =
+    ["/imagepolicies", "/namespaces", "/roles", "/clusterroles", "/rolebindings", "/clusterrolebindings"];
 const SET: &str = "/apis/apps/v1/namespaces/apps/statefulsets/trow";
 
 /// A client for nodes on loopback, whatever proxies this machine has.

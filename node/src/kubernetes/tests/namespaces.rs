@@ -22,7 +22,7 @@ async fn environment(node: &NamespaceLabels, namespace: &str) -> Result<String, 
 }
 
 /// The metadata of a cluster of one.
-async fn metadata(dir: &std::path::Path) -> Metadata {
+pub(super) async fn metadata(dir: &std::path::Path) -> Metadata {
     let me = NodeId(1);
     let metadata = Metadata::open(trow_raft::Settings::alone(me, dir)).await.unwrap();
     metadata.initialize(BTreeSet::from([me])).await.unwrap();
@@ -46,7 +46,7 @@ async fn set(metadata: &Metadata, policy: &'static str) {
     assert_eq!(metadata.propose("test", command).await.unwrap().outcome, Outcome::Done);
 }
 
-async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+pub(super) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let end = tokio::time::Instant::now() + LIMIT;
     while !holds().await {
         assert!(tokio::time::Instant::now() < end, "{what}: not within {LIMIT:?}");

@@ -1,0 +1,207 @@
+//! Rights from the Roles of Kubernetes: the leader watches them and their bindings, and proposes the rules that they amount to.
+//!
+//! Always holds: rules are proposed only from complete lists of all four kinds, so while the API is away or refuses the last
+//! translation stays in force. No request of a client waits for the API.
+
+mod fit;
+mod objects;
+#[cfg(test)]
+mod tests;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::future::select_all;
+use tokio::time::sleep;
+use trow_api::access::{CurrentRules, Issuer};
+use trow_raft::limits::POLICY_MAX;
+use trow_raft::{Command, Metadata, Outcome};
+
+use super::trouble::Trouble;
+use super::watch_all::Seen;
+use super::{ApiError, Kubernetes, leads};
+use objects::{Kind, Objects};
+
+const GROUP: &str = "rbac.authorization.k8s.io";
+/// Who the log shows as the author.
+const ACTOR: &str = "kubernetes";
+/// How often changes are looked for. Those that come in between are proposed together.
+const LOOK: Duration = Duration::from_millis(500);
+/// The pause before all is listed again.
+const RETRY: Duration = Duration::from_secs(3);
+
+/// What the watches have told since they began.
+#[derive(Default)]
+struct Known {
+    /// Shared with a translation that is under way.
+    objects: Arc<Objects>,
+    is_listed: [bool; Kind::ALL.len()],
+    /// How often `objects` changed.
+    changes: u64,
+}
+
+/// Keeps the agreed rules of the Roles as Kubernetes has them.
+pub struct RoleWatch {
+    kubernetes: Kubernetes,
+    metadata: Metadata,
+    rules: CurrentRules,
+    known: Mutex<Known>,
+}
+
+/// What the log has said and is not to say again.
+#[derive(Default)]
+struct Told {
+    /// That the Roles cannot be read, with the remedy.
+    unread: Option<&'static str>,
+    /// How many bindings are left out.
+    left_out: usize,
+    trouble: Trouble,
+}
+
+impl RoleWatch {
+    /// Nothing is watched before [`RoleWatch::run`].
+    pub fn new(kubernetes: Kubernetes, metadata: Metadata, rules: CurrentRules) -> RoleWatch {
+        RoleWatch { kubernetes, metadata, rules, known: Mutex::default() }
+    }
+
+    /// Translates while this node leads and the access document believes the tokens of Kubernetes. Never returns.
+    pub async fn run(self) {
+        let mut told = Told::default();
+        loop {
+            match self.is_wanted() {
+                Some(true) => {
+                    let ended = tokio::select! {
+                        ended = self.watch() => ended,
+                        () = self.keep(&mut told) => Ok(()),
+                    };
+                    *self.known() = Known::default();
+                    if let Err(error) = ended {
+                        told.cannot_read(&error);
+                    }
+                    sleep(RETRY).await;
+                }
+                // Or a binding that is deleted meanwhile would count again when the issuer comes back.
+                Some(false) => told.trouble.note("forget the Roles of Kubernetes", &self.forget().await),
+                None => told = Told::default(),
+            }
+            sleep(LOOK).await;
+        }
+    }
+
+    /// None unless this node leads.
+    fn is_wanted(&self) -> Option<bool> {
+        // A state that cannot be read ends the process elsewhere.
+        let rules = leads(&self.metadata).then(|| self.rules.get().ok())??;
+        Some(rules.issuers().iter().any(Issuer::is_kubernetes))
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Ends when the watch of any kind does.
+    async fn watch(&self) -> Result<(), ApiError> {
+        let watches = Kind::ALL.map(|kind| {
+            Box::pin(async move {
+                let note = |seen: Seen<'_>| self.known().note(kind, seen);
+                self.kubernetes.watch_all((GROUP, kind.name()), &self.metadata, &note).await
+            })
+        });
+        select_all(watches).await.0
+    }
+
+    /// Proposes what is known whenever it changes, for as long as that is wanted.
+    async fn keep(&self, told: &mut Told) {
+        let mut agreed = None;
+        while self.is_wanted() == Some(true) {
+            let complete = self.known().complete();
+            if let Some((changes, objects)) = complete {
+                if told.unread.take().is_some() {
+                    tracing::info!("the Roles of Kubernetes can be read again");
+                }
+                // The revision too: a former leader that was suspended may have proposed an older translation.
+                let revision = self.metadata.local().access_versions().map(|versions| versions.roles);
+                let inputs = Some((changes, revision.ok()));
+                if inputs != agreed {
+                    let done = self.translate(objects, told).await;
+                    told.trouble.note("agree on the Roles of Kubernetes", &done);
+                    agreed = inputs.filter(|_| done.is_ok());
+                }
+            }
+            sleep(LOOK).await;
+        }
+    }
+
+    async fn translate(&self, objects: Arc<Objects>, told: &mut Told) -> anyhow::Result<()> {
+        let in_force = self.in_force()?;
+        // Thousands of bindings take long.
+        let (fitted, in_force) =
+            tokio::task::spawn_blocking(move || (fit::document(&objects, &in_force, POLICY_MAX), in_force))
+                .await?;
+        let fitted = fitted?;
+        if let Some(first) = fitted.left_out.first().filter(|_| fitted.left_out.len() != told.left_out) {
+            tracing::error!(
+                bindings = fitted.left_out.len(),
+                first,
+                "the Roles of Kubernetes amount to more than 1 MiB of rules, so some bindings do not count; bind groups in \
+                 place of single service accounts, or write one rule with <namespace> in the access document"
+            );
+        }
+        told.left_out = fitted.left_out.len();
+        if fitted.document == in_force { Ok(()) } else { self.propose(fitted.document).await }
+    }
+
+    async fn forget(&self) -> anyhow::Result<()> {
+        if self.in_force()? == fit::EMPTY { Ok(()) } else { self.propose(fit::EMPTY.to_vec()).await }
+    }
+
+    fn in_force(&self) -> anyhow::Result<Vec<u8>> {
+        Ok(self.metadata.local().roles()?.map_or_else(|| fit::EMPTY.to_vec(), |row| row.document.to_vec()))
+    }
+
+    async fn propose(&self, document: Vec<u8>) -> anyhow::Result<()> {
+        let applied = self.metadata.propose(ACTOR, Command::SetRoles { document: document.into() }).await?;
+        if let Outcome::Refused(refusal) = applied.outcome {
+            anyhow::bail!("the cluster refuses them: {refusal:?}");
+        }
+        tracing::info!(revision = applied.index, "the rights from the Roles of Kubernetes have changed");
+        Ok(())
+    }
+}
+
+impl Known {
+    fn note(&mut self, kind: Kind, seen: Seen<'_>) {
+        let changed = match seen {
+            Seen::Object(object) => Arc::make_mut(&mut self.objects).put(kind, object),
+            Seen::Deleted(object) => Arc::make_mut(&mut self.objects).remove(kind, object),
+            Seen::AllUntil(_) => {
+                self.is_listed[kind as usize] = true;
+                false
+            }
+        };
+        self.changes += u64::from(changed);
+    }
+
+    fn complete(&self) -> Option<(u64, Arc<Objects>)> {
+        self.is_listed.iter().all(|is_listed| *is_listed).then(|| (self.changes, self.objects.clone()))
+    }
+}
+
+impl Told {
+    /// By the remedy and not by the cause, which differs with the kind whose watch happened to end first.
+    fn cannot_read(&mut self, error: &ApiError) {
+        let remedy = match error.may_pass() {
+            true => "see whether the API server runs, and whether a NetworkPolicy keeps Trow's Pods from it",
+            false => {
+                "let Trow list and watch Roles, ClusterRoles and their bindings, as the chart does with access.roles"
+            }
+        };
+        if self.unread.replace(remedy) != Some(remedy) {
+            tracing::warn!(
+                cause = %error,
+                remedy,
+                "the Roles of Kubernetes cannot be read, so the rights that they last gave stay as they are"
+            );
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! Roles and bindings, reduced to what they say about repositories and service accounts, and the rules that they amount to.
+//!
+//! Always holds: a name that somebody wrote into an object is never taken for a pattern, and a RoleBinding gives nothing outside
+//! the repositories of its namespace.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kube::api::DynamicObject;
+use serde_json::Value;
+use trow_api::access::Verb;
+use trow_api::access::roles::RoleRule;
+use trow_api::upstream_name::ROOT;
+use trow_raft::RepoName;
+
+/// The kinds that are watched.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Role,
+    ClusterRole,
+    RoleBinding,
+    ClusterRoleBinding,
+}
+
+/// Namespace and name. What belongs to the whole cluster has no namespace.
+type Key = (Option<String>, String);
+
+/// One rule of a role.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Grant {
+    can: Vec<Verb>,
+    /// None for all repositories.
+    names: Option<Vec<RepoName>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Binding {
+    role: Key,
+    /// As [`RoleRule::accounts`].
+    accounts: Vec<String>,
+}
+
+/// The roles that name repositories, and the bindings that name service accounts: the role of any of those may change.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Objects {
+    roles: BTreeMap<Key, Vec<Grant>>,
+    bindings: BTreeMap<Key, Binding>,
+}
+
+impl Kind {
+    pub(super) const ALL: [Kind; 4] =
+        [Kind::Role, Kind::ClusterRole, Kind::RoleBinding, Kind::ClusterRoleBinding];
+
+    pub(super) fn name(self) -> &'static str {
+        ["Role", "ClusterRole", "RoleBinding", "ClusterRoleBinding"][self as usize]
+    }
+
+    fn is_role(self) -> bool {
+        matches!(self, Kind::Role | Kind::ClusterRole)
+    }
+
+    fn key(self, object: &DynamicObject) -> Key {
+        let has_namespace = matches!(self, Kind::Role | Kind::RoleBinding);
+        let namespace = has_namespace.then(|| object.metadata.namespace.clone().unwrap_or_default());
+        (namespace, object.metadata.name.clone().unwrap_or_default())
+    }
+}
+
+impl Objects {
+    /// Notes an object as it is now; whether the rules may have changed.
+    pub(super) fn put(&mut self, kind: Kind, object: &DynamicObject) -> bool {
+        let key = kind.key(object);
+        if kind.is_role() {
+            let grants: Vec<Grant> = list(&object.data["rules"]).iter().filter_map(grant).collect();
+            if !grants.is_empty() {
+                return self.roles.insert(key, grants.clone()) != Some(grants);
+            }
+        } else if let Some(binding) = binding(&object.data, key.0.as_deref()) {
+            return self.bindings.insert(key, binding.clone()) != Some(binding);
+        }
+        self.remove(kind, object)
+    }
+
+    /// Forgets an object; whether the rules may have changed.
+    pub(super) fn remove(&mut self, kind: Kind, object: &DynamicObject) -> bool {
+        let key = kind.key(object);
+        if kind.is_role() { self.roles.remove(&key).is_some() } else { self.bindings.remove(&key).is_some() }
+    }
+
+    /// The rules, made one at a time: a large role with many bindings amounts to far more than it takes itself.
+    pub(super) fn rules(&self) -> impl Iterator<Item = RoleRule> {
+        self.bindings.iter().flat_map(|((namespace, name), binding)| {
+            self.roles.get(&binding.role).into_iter().flatten().filter_map(move |grant| {
+                let repos = grant.repos(namespace.as_deref())?;
+                let shown = match namespace {
+                    Some(namespace) => format!("RoleBinding {namespace}/{name}"),
+                    None => format!("ClusterRoleBinding {name}"),
+                };
+                Some(RoleRule {
+                    binding: shown,
+                    accounts: binding.accounts.clone(),
+                    can: grant.can.clone(),
+                    repos,
+                })
+            })
+        })
+    }
+}
+
+impl Grant {
+    /// The patterns that it is about when it is bound in a namespace, or in the whole cluster.
+    fn repos(&self, namespace: Option<&str>) -> Option<Vec<String>> {
+        let below = match namespace {
+            // `f/**` are the images of all other registries.
+            Some(namespace) if namespace == ROOT || !is_name(namespace) => return None,
+            Some(namespace) => format!("{namespace}/"),
+            None => String::new(),
+        };
+        Some(match &self.names {
+            Some(names) => names.iter().map(|name| format!("{below}{name}")).collect(),
+            None => vec![format!("{below}**")],
+        })
+    }
+}
+
+fn grant(rule: &Value) -> Option<Grant> {
+    let has = |field: &str, word: &str| list(&rule[field]).iter().any(|it| it.as_str() == Some(word));
+    // Many controllers have `*` for groups or resources, and nobody meant to give them images by that.
+    if !has("apiGroups", "trow.io") || !has("resources", "repositories") {
+        return None;
+    }
+    let verbs = Verb::ALL.into_iter().filter(|(word, _)| has("verbs", word) || has("verbs", "*"));
+    let can: Vec<Verb> = verbs.map(|(_, verb)| verb).collect();
+    let written = list(&rule["resourceNames"]);
+    let names: Vec<RepoName> = written.iter().filter_map(|name| name.as_str()?.parse().ok()).collect();
+    // A rule whose names are all wrong is about nothing, not about everything.
+    let names = (!written.is_empty()).then_some(names);
+    (!can.is_empty() && !names.as_ref().is_some_and(Vec::is_empty)).then_some(Grant { can, names })
+}
+
+fn binding(object: &Value, namespace: Option<&str>) -> Option<Binding> {
+    let name = object["roleRef"]["name"].as_str()?.to_owned();
+    let role = match object["roleRef"]["kind"].as_str()? {
+        "Role" => (Some(namespace?.to_owned()), name),
+        "ClusterRole" => (None, name),
+        _ => return None,
+    };
+    let subjects = list(&object["subjects"]).iter();
+    let accounts: BTreeSet<String> = subjects.filter_map(|subject| accounts(subject, namespace)).collect();
+    (!accounts.is_empty()).then(|| Binding { role, accounts: accounts.into_iter().collect() })
+}
+
+/// The service accounts that a subject of a binding stands for.
+fn accounts(subject: &Value, of_binding: Option<&str>) -> Option<String> {
+    let one = |namespace: &str, name: &str| {
+        (is_name(namespace) && is_name(name)).then(|| format!("{namespace}/{name}"))
+    };
+    let name = subject["name"].as_str()?;
+    match subject["kind"].as_str()? {
+        "ServiceAccount" => {
+            one(subject["namespace"].as_str().filter(|it| !it.is_empty()).or(of_binding)?, name)
+        }
+        "User" => {
+            let (namespace, name) = name.strip_prefix("system:serviceaccount:")?.split_once(':')?;
+            one(namespace, name)
+        }
+        "Group" if name == "system:serviceaccounts" => Some("*/*".to_owned()),
+        "Group" => {
+            let namespace = name.strip_prefix("system:serviceaccounts:").filter(|it| is_name(it))?;
+            Some(format!("{namespace}/*"))
+        }
+        _ => None,
+    }
+}
+
+/// Whether a namespace or service account can be called so. Kubernetes does not check the names of users and groups.
+fn is_name(text: &str) -> bool {
+    (1..=253).contains(&text.len())
+        && text.bytes().all(|it| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.'))
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
