@@ -14,8 +14,22 @@ hostnames: [trow.internal]   # images pushed here are `trow.internal/app:1`; wit
 config: ""                   # further lines of `trow.toml`: upstreams, prefixes, limits; they override the chart's own
 
 auth:
-  existingSecret: ""         # Secret with the users, key `htpasswd`; without it only the administrator pushes
+  existingSecret: ""         # Secret with the users, key `htpasswd`; without it nobody has a password but the administrator
   anonymousPull: true        # `false`: whoever pulls must log in, machines too
+  loginLife: ""              # how long a login with another issuer's token lasts; `12h` if empty
+
+access:
+  audience: trow             # for which kubelets may get the tokens of Pods, as in the access document; empty: they get no such right
+  roles: true                # Roles of Kubernetes can give rights to repositories; `false`: nodes get no right to read them
+
+audit:
+  pulls: true                # `false`: pulls are not recorded
+  addresses: true            # `false`: no client's address is recorded
+  keep: ""                   # how long lines stay; `90d` if empty
+  maxSize: ""                # on each node's volume; `1GiB` if empty
+  stdout: false              # every line in the Pod's log too, for collectors
+
+events: {}                   # receivers of events by their names, see below
 
 tls:
   existingSecret: ""         # Secret of type `kubernetes.io/tls`: HTTPS for clients

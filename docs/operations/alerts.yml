@@ -156,6 +156,16 @@ groups:
             An authority has at most 45 days: put the output of `trow webhook ca` into caBundle, unless that was done; its successor signs from 30 days before the end.
             A certificate has at most 14 days: put new files in the place of webhook.tls.cert and webhook.tls.key; one of the cluster's own is renewed a month before, so its node's log says what is wrong.
 
+      - alert: TrowRobotExpires
+        expr: max by (namespace, robot) (trow_robot_expiry_timestamp_seconds) - time() < 14 * 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: "the secret of the robot {{ $labels.robot }} expires within 14 days, or has expired"
+          description: >-
+            Make a new one with `trow robot rotate NAME` and give it to those who use it; the old one counts for another day.
+            If nobody needs it any more, `trow robot delete NAME`.
+
       - alert: TrowKubernetesSilent
         # 0 while the API answers.
         expr: trow_kubernetes_silent_since_timestamp_seconds > 0 and time() - trow_kubernetes_silent_since_timestamp_seconds > 600

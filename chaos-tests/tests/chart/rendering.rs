@@ -57,6 +57,15 @@ pub fn lay_out(rendering: &str, machine: &Path) {
             fs::copy(keys.join(from), machine.join(folder).join(to)).unwrap();
         }
     }
+    for folder in rendering.lines().filter_map(|line| line.trim().strip_prefix("mountPath: /")) {
+        let (file, from) = match folder {
+            _ if folder.starts_with("event-secret-") => ("token", "admin.token"),
+            _ if folder.starts_with("event-ca-") => ("ca.crt", "ca.crt"),
+            _ => continue,
+        };
+        fs::create_dir(machine.join(folder)).unwrap();
+        fs::copy(keys.join(from), machine.join(folder).join(file)).unwrap();
+    }
     for folder in ["config", "users", "upstreams"] {
         fs::create_dir(machine.join(folder)).unwrap();
     }

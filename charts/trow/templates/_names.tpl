@@ -49,6 +49,16 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{ default (printf "%s-cluster" (include "trow.name" .)) .Values.cluster.existingSecret }}
 {{- end }}
 
+{{/* All names by which clients come, as JSON. */}}
+{{- define "trow.hostnames" -}}
+{{ concat .Values.hostnames (compact (list .Values.ingress.host)) .Values.httpRoute.hostnames | uniq | toJson }}
+{{- end }}
+
+{{/* The audience of the tokens that kubelets may get for Pods, if they may. */}}
+{{- define "trow.audience" -}}
+{{- if .Values.kubernetes.enabled }}{{ (.Values.access).audience | default "" }}{{ end -}}
+{{- end }}
+
 {{- define "trow.scheme" -}}
 {{ ternary "https" "http" (not (empty .Values.tls.existingSecret)) }}
 {{- end }}

@@ -8,7 +8,7 @@ node, and not all of them at their next start.
 {{- $name := include "trow.name" .root -}}
 {{- $namespace := .root.Release.Namespace -}}
 {{- with .root.Values -}}
-{{- $server := dict "listen" "0.0.0.0:5000" "stop_within" "10m" "hostnames" (concat .hostnames (compact (list .ingress.host)) .httpRoute.hostnames | uniq) -}}
+{{- $server := dict "listen" "0.0.0.0:5000" "stop_within" "10m" "hostnames" (include "trow.hostnames" $.root | fromJsonArray) -}}
 {{- $cluster := dict "peer_listen" "0.0.0.0:5001" "join" (list (printf "%s-peers:5001" $name)) "level_delay" "24h" -}}
 {{- $auth := dict "htpasswd" "/config/htpasswd" "anonymous_pull" .auth.anonymousPull -}}
 {{- /* A volume may be a directory of the machine's disk, and at 85 % the machine removes images and Pods. */ -}}
@@ -16,6 +16,7 @@ node, and not all of them at their next start.
 {{- $settings := dict "server" $server "ops" (dict "listen" "0.0.0.0:5002") "cluster" $cluster "auth" $auth "cache" $cache -}}
 {{- if .tls.existingSecret }}{{ $_ := set $server "tls" (dict "cert" "/tls/tls.crt" "key" "/tls/tls.key") }}{{ end -}}
 {{- if .auth.existingSecret }}{{ $_ := set $auth "htpasswd" "/users/htpasswd" }}{{ end -}}
+{{- with .auth.loginLife }}{{ $_ := set $auth "login_life" . }}{{ end -}}
 {{- if .cluster.existingSecret }}{{ $_ := set $cluster "dir" "/cluster" }}{{ end -}}
 {{- if .upstreams.existingSecret }}{{ $_ := set $settings "upstream" (dict "auth_file" "/upstreams/config.json") }}{{ end -}}
 {{- if .webhook.enabled -}}
@@ -37,6 +38,24 @@ node, and not all of them at their next start.
     {{- if $value }}{{ $_ := merge $settings (dict $section (dict $key $value)) }}{{ end -}}
   {{- end -}}
 {{- end -}}
+{{- /* Only what differs from the nodes' defaults, so that a version which knows no [audit] can come back. */ -}}
+{{- $audit := dict -}}
+{{- range $key, $value := .audit -}}
+  {{- if ne $value (get (dict "pulls" true "addresses" true "stdout" false) $key) }}{{ $_ := set $audit (snakecase $key) $value }}{{ end -}}
+{{- end -}}
+{{- with $audit }}{{ $_ := set $settings "audit" . }}{{ end -}}
+{{- $events := dict -}}
+{{- range $name, $values := .events -}}
+  {{- $receiver := pick $values "url" "types" "repos" -}}
+  {{- if $values.existingSecret }}{{ $_ := set $receiver "secret_file" (printf "/event-secret-%s/token" $name) }}{{ end -}}
+  {{- if $values.caSecret }}{{ $_ := set $receiver "ca_file" (printf "/event-ca-%s/ca.crt" $name) }}{{ end -}}
+  {{- if $values.sendSecret -}}
+    {{- if not $values.existingSecret }}{{ fail (printf "events.%s.existingSecret: needed with sendSecret, since that is what is sent" $name) }}{{ end -}}
+    {{- $_ := set $receiver "send_secret" true -}}
+  {{- end -}}
+  {{- $_ := set $events $name $receiver -}}
+{{- end -}}
+{{- with $events }}{{ $_ := set $settings "events" . }}{{ end -}}
 {{- $own := fromToml .config -}}
 {{- if kindIs "string" $own.Error }}{{ fail (printf "config: this is not TOML: %s" $own.Error) }}{{ end -}}
 {{- range $section, $lines := $own -}}

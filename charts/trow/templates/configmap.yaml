@@ -8,8 +8,24 @@ metadata:
 data:
   trow.toml: |
     {{- regexReplaceAll "(?m) +$" (include "trow.settings" (dict "root" .) | trim | nindent 4) "" }}
-  # No users: whoever has the administrator's token pushes.
+  # No users: the administrator's token pushes, and whomever the access document names.
   htpasswd: ""
+  {{- if and (include "trow.audience" .) (include "trow.hostnames" . | fromJsonArray) }}
+  # For kubelets. Only Trow's own names: another registry must not be sent the tokens of Pods.
+  credential-provider.yaml: |
+    apiVersion: kubelet.config.k8s.io/v1
+    kind: CredentialProviderConfig
+    providers:
+      - name: trow
+        apiVersion: credentialprovider.kubelet.k8s.io/v1
+        args: [credential-provider]
+        matchImages: {{ include "trow.hostnames" . }}
+        defaultCacheDuration: 0s
+        tokenAttributes:
+          serviceAccountTokenAudience: {{ include "trow.audience" . | quote }}
+          cacheType: Token
+          requireServiceAccount: true
+  {{- end }}
   {{- if .Values.webhook.enabled }}
   webhooks.yaml: |
     {{- include "trow.webhooks" . | nindent 4 }}

@@ -79,8 +79,22 @@ data:
     [webhook]
       listen = "0.0.0.0:10250"
       service = "trow-webhook.trow"
-  # No users: whoever has the administrator's token pushes.
+  # No users: the administrator's token pushes, and whomever the access document names.
   htpasswd: ""
+  # For kubelets. Only Trow's own names: another registry must not be sent the tokens of Pods.
+  credential-provider.yaml: |
+    apiVersion: kubelet.config.k8s.io/v1
+    kind: CredentialProviderConfig
+    providers:
+      - name: trow
+        apiVersion: credentialprovider.kubelet.k8s.io/v1
+        args: [credential-provider]
+        matchImages: ["trow.internal","registry.example.com"]
+        defaultCacheDuration: 0s
+        tokenAttributes:
+          serviceAccountTokenAudience: "trow"
+          cacheType: Token
+          requireServiceAccount: true
   webhooks.yaml: |
     validating:
       - name: pods.trow.io
@@ -1759,6 +1773,74 @@ data:
       ]
     }
 ---
+# Source: trow/templates/access.yaml
+# Roles that name `repositories` of `trow.io` become rules. Nodes read them only while the access document believes Kubernetes.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: trow.trow.roles
+  labels:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/version: "1.0.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: trow-1.0.0
+rules:
+  - apiGroups: [rbac.authorization.k8s.io]
+    resources: [roles, clusterroles, rolebindings, clusterrolebindings]
+    verbs: [list, watch]
+---
+# Source: trow/templates/access.yaml
+# Bound to nobody, and no part of `edit` or `admin`: many service accounts have those.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: trow.trow.pull
+  labels:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/version: "1.0.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: trow-1.0.0
+rules:
+  - apiGroups: [trow.io]
+    resources: [repositories]
+    verbs: [pull]
+---
+# Source: trow/templates/access.yaml
+# Bound to nobody, and no part of `edit` or `admin`: many service accounts have those.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: trow.trow.push
+  labels:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/version: "1.0.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: trow-1.0.0
+rules:
+  - apiGroups: [trow.io]
+    resources: [repositories]
+    verbs: [push]
+---
+# Source: trow/templates/access.yaml
+# A kubelet may get a token of this audience for the Pods on its machine.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: trow.trow.audience
+  labels:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/version: "1.0.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: trow-1.0.0
+rules:
+  - apiGroups: [""]
+    resources: ["trow"]
+    verbs: [request-serviceaccounts-token-audience]
+---
 # Source: trow/templates/rights.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -1802,6 +1884,46 @@ rules:
   - apiGroups: [batch]
     resources: [jobs, cronjobs]
     verbs: [list, watch]
+---
+# Source: trow/templates/access.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: trow.trow.roles
+  labels:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/version: "1.0.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: trow-1.0.0
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: trow.trow.roles
+subjects:
+  - kind: ServiceAccount
+    name: trow
+    namespace: trow
+---
+# Source: trow/templates/access.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: trow.trow.audience
+  labels:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/version: "1.0.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: trow-1.0.0
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: trow.trow.audience
+subjects:
+  - apiGroup: rbac.authorization.k8s.io
+    kind: Group
+    name: system:nodes
 ---
 # Source: trow/templates/rights.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -2347,6 +2469,16 @@ spec:
             description: >-
               An authority has at most 45 days: put the output of `trow webhook ca` into caBundle, unless that was done; its successor signs from 30 days before the end.
               A certificate has at most 14 days: put new files in the place of webhook.tls.cert and webhook.tls.key; one of the cluster's own is renewed a month before, so its node's log says what is wrong.
+
+        - alert: TrowRobotExpires
+          expr: max by (namespace, robot) (trow_robot_expiry_timestamp_seconds) - time() < 14 * 86400
+          labels:
+            severity: warning
+          annotations:
+            summary: "the secret of the robot {{ $labels.robot }} expires within 14 days, or has expired"
+            description: >-
+              Make a new one with `trow robot rotate NAME` and give it to those who use it; the old one counts for another day.
+              If nobody needs it any more, `trow robot delete NAME`.
 
         - alert: TrowKubernetesSilent
           # 0 while the API answers.

@@ -66,8 +66,22 @@ data:
     [webhook]
       listen = "0.0.0.0:10250"
       service = "images-webhook.trow"
-  # No users: whoever has the administrator's token pushes.
+  # No users: the administrator's token pushes, and whomever the access document names.
   htpasswd: ""
+  # For kubelets. Only Trow's own names: another registry must not be sent the tokens of Pods.
+  credential-provider.yaml: |
+    apiVersion: kubelet.config.k8s.io/v1
+    kind: CredentialProviderConfig
+    providers:
+      - name: trow
+        apiVersion: credentialprovider.kubelet.k8s.io/v1
+        args: [credential-provider]
+        matchImages: ["trow.internal"]
+        defaultCacheDuration: 0s
+        tokenAttributes:
+          serviceAccountTokenAudience: "trow"
+          cacheType: Token
+          requireServiceAccount: true
   webhooks.yaml: |
     validating:
       - name: pods.trow.io
@@ -150,6 +164,74 @@ data:
             scope: Namespaced
     mutating: []
 ---
+# Source: trow/templates/access.yaml
+# Roles that name `repositories` of `trow.io` become rules. Nodes read them only while the access document believes Kubernetes.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: images.trow.roles
+  labels:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/version: "1.0.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: trow-1.0.0
+rules:
+  - apiGroups: [rbac.authorization.k8s.io]
+    resources: [roles, clusterroles, rolebindings, clusterrolebindings]
+    verbs: [list, watch]
+---
+# Source: trow/templates/access.yaml
+# Bound to nobody, and no part of `edit` or `admin`: many service accounts have those.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: images.trow.pull
+  labels:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/version: "1.0.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: trow-1.0.0
+rules:
+  - apiGroups: [trow.io]
+    resources: [repositories]
+    verbs: [pull]
+---
+# Source: trow/templates/access.yaml
+# Bound to nobody, and no part of `edit` or `admin`: many service accounts have those.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: images.trow.push
+  labels:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/version: "1.0.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: trow-1.0.0
+rules:
+  - apiGroups: [trow.io]
+    resources: [repositories]
+    verbs: [push]
+---
+# Source: trow/templates/access.yaml
+# A kubelet may get a token of this audience for the Pods on its machine.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: images.trow.audience
+  labels:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/version: "1.0.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: trow-1.0.0
+rules:
+  - apiGroups: [""]
+    resources: ["trow"]
+    verbs: [request-serviceaccounts-token-audience]
+---
 # Source: trow/templates/rights.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -193,6 +275,46 @@ rules:
   - apiGroups: [batch]
     resources: [jobs, cronjobs]
     verbs: [list, watch]
+---
+# Source: trow/templates/access.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: images.trow.roles
+  labels:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/version: "1.0.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: trow-1.0.0
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: images.trow.roles
+subjects:
+  - kind: ServiceAccount
+    name: images
+    namespace: trow
+---
+# Source: trow/templates/access.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: images.trow.audience
+  labels:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/version: "1.0.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: trow-1.0.0
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: images.trow.audience
+subjects:
+  - apiGroup: rbac.authorization.k8s.io
+    kind: Group
+    name: system:nodes
 ---
 # Source: trow/templates/rights.yaml
 apiVersion: rbac.authorization.k8s.io/v1

@@ -74,7 +74,7 @@ data:
     [webhook]
       listen = "0.0.0.0:10250"
       service = "trow-webhook.trow"
-  # No users: whoever has the administrator's token pushes.
+  # No users: the administrator's token pushes, and whomever the access document names.
   htpasswd: ""
   webhooks.yaml: |
     validating:

@@ -1,0 +1,72 @@
+{{- $name := include "trow.wideName" . }}
+{{- if and .Values.kubernetes.enabled (.Values.access).roles }}
+# Roles that name `repositories` of `trow.io` become rules. Nodes read them only while the access document believes Kubernetes.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ $name }}.roles
+  labels:
+    {{- include "trow.labels" . | nindent 4 }}
+rules:
+  - apiGroups: [rbac.authorization.k8s.io]
+    resources: [roles, clusterroles, rolebindings, clusterrolebindings]
+    verbs: [list, watch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ $name }}.roles
+  labels:
+    {{- include "trow.labels" . | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: {{ $name }}.roles
+subjects:
+  - kind: ServiceAccount
+    name: {{ include "trow.serviceAccount" . }}
+    namespace: {{ .Release.Namespace }}
+{{- range $verb := list "pull" "push" }}
+---
+# Bound to nobody, and no part of `edit` or `admin`: many service accounts have those.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ $name }}.{{ $verb }}
+  labels:
+    {{- include "trow.labels" $ | nindent 4 }}
+rules:
+  - apiGroups: [trow.io]
+    resources: [repositories]
+    verbs: [{{ $verb }}]
+{{- end }}
+{{- end }}
+{{- with include "trow.audience" . }}
+---
+# A kubelet may get a token of this audience for the Pods on its machine.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ $name }}.audience
+  labels:
+    {{- include "trow.labels" $ | nindent 4 }}
+rules:
+  - apiGroups: [""]
+    resources: [{{ quote . }}]
+    verbs: [request-serviceaccounts-token-audience]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ $name }}.audience
+  labels:
+    {{- include "trow.labels" $ | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: {{ $name }}.audience
+subjects:
+  - apiGroup: rbac.authorization.k8s.io
+    kind: Group
+    name: system:nodes
+{{- end }}
