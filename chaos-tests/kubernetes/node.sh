@@ -77,7 +77,8 @@ await api
 # After a cut, connections that lead nowhere are given up soon.
 export HTTP2_READ_IDLE_TIMEOUT_SECONDS=5 HTTP2_PING_TIMEOUT_SECONDS=5
 start kube-proxy --config=proxy.yaml --hostname-override="$name"
-start kubelet --kubeconfig="$KUBECONFIG" --config=kubelet.yaml --node-ip="$ip" --hostname-override="$name"
+touch kubelet.flags; mapfile -t flags < kubelet.flags
+start kubelet --kubeconfig="$KUBECONFIG" --config=kubelet.yaml --node-ip="$ip" --hostname-override="$name" "${flags[@]}"
 mkdir -p "$place/pv"/{1..32}
 kubectl get pv "$name-32" > /dev/null 2>&1 || volumes "$name" local kubernetes.io/hostname "$name" | kubectl create -f - > /dev/null
 

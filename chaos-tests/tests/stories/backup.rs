@@ -38,7 +38,7 @@ async fn ended(trow: &Release, job: &str) -> Result<(bool, String)> {
 }
 
 /// Makes a Job from a CronJob, which must succeed at its first attempt.
-async fn run_job(trow: &Release, job: &str, from: &str) -> Result<()> {
+pub async fn run_job(trow: &Release, job: &str, from: &str) -> Result<()> {
     trow.kubectl(&format!("create job {job} --from=cronjob/{from}")).await?;
     ensure!(ended(trow, job).await?.0, "the Job {job} failed");
     Ok(())

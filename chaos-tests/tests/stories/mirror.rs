@@ -20,7 +20,7 @@ async fn a_pull_while_no_node_runs_takes_at_most_a_second_longer() {
 }
 
 /// Values with which machines pull the images of a registry through Trow.
-fn mirrored(registry: &Upstream) -> String {
+pub fn mirrored(registry: &Upstream) -> String {
     let settings = registry.settings(&registry.address).replace('\n', "\n  ");
     format!(
         "mirror: {{ enabled: true, upstreams: ['http://{}'] }}\nconfig: |\n  {settings}\n",
@@ -29,7 +29,7 @@ fn mirrored(registry: &Upstream) -> String {
 }
 
 /// The mirror is set up on every machine.
-async fn is_set_up(kubernetes: &Kubernetes, registry: &Upstream) -> Result<()> {
+pub async fn is_set_up(kubernetes: &Kubernetes, registry: &Upstream) -> Result<()> {
     for machine in kubernetes.machines()? {
         let there = async || {
             let files =

@@ -1,0 +1,113 @@
+//! Two machines, of which one has the credential plugin, and Pods and tokens of the service account `web`.
+
+use std::fs;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use chaos_tests::binary;
+use chaos_tests::client::Client;
+use chaos_tests::kubernetes::{Kubernetes, Release, until};
+
+use super::PRIVATE;
+
+pub const SOON: Duration = Duration::from_secs(90);
+/// The machine with Trow's nodes and a kubelet as it comes.
+pub const PLAIN: &str = "node-1";
+pub const WITH_PLUGIN: &str = "node-2";
+
+pub struct Site {
+    pub kubernetes: Kubernetes,
+    pub trow: Release,
+}
+
+impl Site {
+    /// As the manual says. That kubelet also stops being the administrator, who may ask for any token.
+    pub async fn install_plugin(&self) -> Result<()> {
+        let (control, machine) =
+            (self.kubernetes.dir.join("etc/kubernetes"), self.kubernetes.dir.join(WITH_PLUGIN));
+        let (etc, login) = (machine.join("etc/kubernetes"), control.join("kubelet.conf"));
+        let admin = fs::read_to_string(control.join("admin.conf"))?;
+        fs::write(&login, admin.replace("token: admin", &format!("token: {WITH_PLUGIN}")))?;
+        let config =
+            self.trow.kubectl(r"get configmap trow -o jsonpath={.data.credential-provider\.yaml}").await?;
+        fs::write(etc.join("credential-provider.yaml"), config)?;
+        fs::create_dir(etc.join("plugins"))?;
+        std::os::unix::fs::symlink(binary::trow(), etc.join("plugins/trow"))?;
+        let flags = format!(
+            "--kubeconfig={}\n--image-credential-provider-config=/etc/kubernetes/credential-provider.yaml\n\
+             --image-credential-provider-bin-dir=/etc/kubernetes/plugins\n",
+            login.display()
+        );
+        fs::write(etc.join("kubelet.flags"), flags)?;
+        self.kubernetes.machine(WITH_PLUGIN, "stop start").await
+    }
+
+    /// A token that the API server signs, as the value of `Authorization`.
+    pub async fn token(&self, namespace: &str, audience: &str) -> Result<String> {
+        let token = self
+            .kubernetes
+            .kubectl(&format!("-n {namespace} create token web --audience={audience}"))
+            .await?;
+        Ok(format!("Bearer {}", token.trim()))
+    }
+
+    /// Waits until all three nodes answer a pull of the private image with this status.
+    pub async fn all_answer(&self, what: &str, token: &str, status: u16) -> Result<()> {
+        self.trow.has(3, SOON).await?;
+        self.answer(&self.trow.nodes().await?, what, token, status).await
+    }
+
+    /// The same for these nodes, without asking the API server.
+    pub async fn answer(&self, nodes: &[Client], what: &str, token: &str, status: u16) -> Result<()> {
+        let all = async || {
+            for node in nodes {
+                let answer = node.clone().authorized(token).manifest("team-a/app", "1").await?;
+                ensure!(answer.status == status, "{} answers {answer}", node.node);
+            }
+            Ok(true)
+        };
+        let took = until(&format!("{what}: {status}"), SOON, all).await?;
+        self.kubernetes.saw(format_args!("{what}: {status} from {} nodes after {took:.1?}", nodes.len()));
+        Ok(())
+    }
+
+    /// The Pod `namespace/name` runs this image. `more` is a further line of its `spec`.
+    pub async fn runs(&self, pod: &str, machine: &str, image: &str, more: &str) -> Result<()> {
+        let (namespace, name) = self.make(pod, machine, image, more).await?;
+        let took = self.kubernetes.pod_is_ready(namespace, name, SOON).await?;
+        self.kubernetes.saw(format_args!("{pod} runs {image} on {machine} after {took:.1?}"));
+        Ok(())
+    }
+
+    /// The Pod does not get the private image, and the kubelet gives this reason.
+    pub async fn is_refused(&self, pod: &str, machine: &str, reason: &str) -> Result<()> {
+        let (namespace, name) = self.make(pod, machine, PRIVATE, "").await?;
+        let events = format!("-n {namespace} events --for pod/{name}");
+        let told = async || {
+            let events = self.kubernetes.kubectl(&events).await?;
+            let line = events.lines().find(|line| line.contains("Failed to pull") && line.contains(reason));
+            self.kubernetes.saw(line.with_context(|| events.clone())?);
+            Ok(true)
+        };
+        until(&format!("{pod} is refused: {reason}"), SOON, told).await?;
+        self.kubernetes.kubectl(&format!("-n {namespace} delete pod {name} --wait=false")).await.map(drop)
+    }
+
+    async fn make<'p>(
+        &self,
+        pod: &'p str,
+        machine: &str,
+        image: &str,
+        more: &str,
+    ) -> Result<(&'p str, &'p str)> {
+        let (namespace, name) = pod.split_once('/').context("a Pod is namespace/name")?;
+        // With `Always`, an image that another Pod brought to the machine is asked for again.
+        let pod = format!(
+            "apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}, namespace: {namespace}}}\nspec:\n  nodeName: {machine}\n  \
+             serviceAccountName: web\n  terminationGracePeriodSeconds: 0\n  {more}\n  containers:\n    \
+             - {{name: app, image: '{image}', imagePullPolicy: Always, command: [/bin/busybox, sleep, '36000']}}\n"
+        );
+        self.kubernetes.apply(&pod).await?;
+        Ok((namespace, name))
+    }
+}
