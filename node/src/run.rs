@@ -14,6 +14,7 @@ mod disk;
 mod end;
 mod health;
 mod initial_sync;
+mod issuers;
 mod kubernetes;
 mod leave;
 mod peer_server;
@@ -92,9 +93,8 @@ async fn run_once(
     let store = disk.open_store(planted).await?;
     let me = settings::member(config, disk.identity.id(), &addresses, &store);
     tracing::info!(node = %me.id, name = me.name, client = me.client, peer = me.peer, ops = %addresses.ops, webhook = addresses.webhook.map(tracing::field::display), data = %disk.data.path().display(), "starting");
-    let cluster = cluster::open(config, &disk, me, planted).await?;
-    let rules = api.auth.rules(cluster.metadata.clone());
-    kubernetes::roles(kubernetes, &cluster.metadata, &rules, &mut tasks);
+    let cluster = cluster::open(config, &disk, me, &api.auth, planted).await?;
+    let rules = cluster.rules.clone();
     let registries = upstreams::open(config, sources, &closing, &mut tasks);
     api.prefixes = registries.prefixes();
     let namespaces = kubernetes::namespaces(kubernetes);
@@ -103,7 +103,7 @@ async fn run_once(
     let peer_server = peer_server::start(ports.peers, &cluster, &content);
 
     // Clients and the admission webhook. Both listeners open once this node has caught up.
-    let verifier = std::sync::Arc::new(trow_api::access::issuer::NoVerifier);
+    let verifier = issuers::start(&disk, &cluster, &rules, kubernetes, &health, &mut tasks);
 
     let trail = std::sync::Arc::new(trow_api::audit::NoTrail);
 

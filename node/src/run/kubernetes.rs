@@ -5,7 +5,6 @@ use std::sync::atomic::AtomicBool;
 
 use futures::future::BoxFuture;
 use tokio::task::JoinSet;
-use trow_api::access::CurrentRules;
 use trow_api::admission::{Namespaces, NoNamespaces};
 use trow_raft::Metadata;
 
@@ -50,6 +49,7 @@ pub(super) fn start(
         content.counts.clone(),
     ));
     tasks.spawn(PolicyObject(kubernetes.clone()).keep(metadata.clone(), content.explainer.clone()));
+    tasks.spawn(RoleWatch::new(kubernetes.clone(), metadata.clone(), cluster.rules.clone()).run());
     if let Some(file) = config.kubernetes.webhooks.clone() {
         let (trust, is_open) = webhook;
         let certificate = config.webhook.tls.as_ref().map(|tls| tls.cert.clone());
@@ -90,18 +90,6 @@ pub(super) fn workloads(
     let (running, metadata) = (watch.clone(), metadata.clone());
     tasks.spawn(async move { running.run(&metadata).await });
     Some(Arc::new(move || watch.list()))
-}
-
-/// Starts to translate the Roles of Kubernetes, which goes on while the access document believes its tokens.
-pub(super) fn roles(
-    kubernetes: Option<&Kubernetes>,
-    metadata: &Metadata,
-    rules: &CurrentRules,
-    tasks: &mut JoinSet<()>,
-) {
-    if let Some(kubernetes) = kubernetes {
-        tasks.spawn(RoleWatch::new(kubernetes.clone(), metadata.clone(), rules.clone()).run());
-    }
 }
 
 /// Asks whether the policy comes from an object.
