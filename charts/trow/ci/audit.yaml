@@ -1,0 +1,8 @@
+# The audit trail and receivers of events, and none of the rights that service accounts need.
+auth: { loginLife: 1h }
+access: { audience: "", roles: false }
+audit: { pulls: false, addresses: false, keep: 30d, maxSize: 200MiB, stdout: true }
+events:
+  flux: { url: "http://webhook-receiver.flux-system/hook/0123", existingSecret: flux-token, types: [image.pushed], repos: ["team-a/**"] }
+  argo: { url: "https://updater.example.com/webhook?type=cloudevents", existingSecret: argo-token, sendSecret: true, caSecret: argo-ca }
+crds: { install: false }

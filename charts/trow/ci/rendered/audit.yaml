@@ -1,0 +1,664 @@
+---
+# Source: trow/templates/disruption-budget.yaml
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: trow
+  namespace: trow
+  labels:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/version: "1.0.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: trow-1.0.0
+spec:
+  # The leader writes `maxUnavailable`: 0 while blobs lack copies, else 1. Until then no node that is ready can be evicted.
+  # One that does not get ready must not keep a machine from being drained.
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: trow
+      app.kubernetes.io/instance: trow
+      app.kubernetes.io/component: node
+---
+# Source: trow/templates/rights.yaml
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: trow
+  namespace: trow
+  labels:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/version: "1.0.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: trow-1.0.0
+---
+# Source: trow/templates/configmap.yaml
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: trow
+  namespace: trow
+  labels:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/version: "1.0.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: trow-1.0.0
+data:
+  trow.toml: |
+    [audit]
+      addresses = false
+      keep = "30d"
+      max_size = "200MiB"
+      pulls = false
+      stdout = true
+
+    [auth]
+      anonymous_pull = true
+      htpasswd = "/config/htpasswd"
+      login_life = "1h"
+
+    [cache]
+      high = "75%"
+      low = "65%"
+
+    [cluster]
+      join = ["trow-peers:5001"]
+      level_delay = "24h"
+      peer_listen = "0.0.0.0:5001"
+
+    [events]
+      [events.argo]
+        ca_file = "/event-ca-argo/ca.crt"
+        secret_file = "/event-secret-argo/token"
+        send_secret = true
+        url = "https://updater.example.com/webhook?type=cloudevents"
+      [events.flux]
+        repos = ["team-a/**"]
+        secret_file = "/event-secret-flux/token"
+        types = ["image.pushed"]
+        url = "http://webhook-receiver.flux-system/hook/0123"
+
+    [kubernetes]
+      set = "trow"
+      webhooks = "/config/webhooks.yaml"
+
+    [ops]
+      listen = "0.0.0.0:5002"
+
+    [retention]
+      running = true
+
+    [server]
+      hostnames = ["trow.internal"]
+      listen = "0.0.0.0:5000"
+      stop_within = "10m"
+
+    [webhook]
+      listen = "0.0.0.0:10250"
+      service = "trow-webhook.trow"
+  # No users: the administrator's token pushes, and whomever the access document names.
+  htpasswd: ""
+  webhooks.yaml: |
+    validating:
+      - name: pods.trow.io
+        admissionReviewVersions: [v1]
+        matchPolicy: Equivalent
+        timeoutSeconds: 10
+        clientConfig:
+          service:
+            name: trow-webhook
+            namespace: trow
+            path: /validate-image
+            port: 443
+        namespaceSelector:
+          matchExpressions:
+            # Trow cannot answer before it runs.
+            - key: kubernetes.io/metadata.name
+              operator: NotIn
+              values: ["trow","kube-system"]
+        # A real review may record that an image is signed.
+        sideEffects: NoneOnDryRun
+        failurePolicy: Fail
+        matchConditions:
+          - name: images-may-have-changed
+            expression: >-
+              request.operation == 'CREATE'
+              || (has(request.subResource) && request.subResource != '')
+              || object.spec.containers.map(c, c.image) != oldObject.spec.containers.map(c, c.image)
+              || (has(object.spec.initContainers) && object.spec.initContainers.map(c, c.image) != oldObject.spec.initContainers.map(c, c.image))
+        rules:
+          - apiGroups: [""]
+            apiVersions: ["*"]
+            operations: [CREATE, UPDATE]
+            resources: [pods]
+            scope: Namespaced
+          - apiGroups: [""]
+            apiVersions: ["*"]
+            operations: [UPDATE]
+            resources: [pods/ephemeralcontainers]
+            scope: Namespaced
+      # These only tell early: the Pods are judged anyway.
+      - name: templates.trow.io
+        admissionReviewVersions: [v1]
+        matchPolicy: Equivalent
+        timeoutSeconds: 10
+        clientConfig:
+          service:
+            name: trow-webhook
+            namespace: trow
+            path: /validate-image
+            port: 443
+        namespaceSelector:
+          matchExpressions:
+            # Trow cannot answer before it runs.
+            - key: kubernetes.io/metadata.name
+              operator: NotIn
+              values: ["trow","kube-system"]
+        sideEffects: NoneOnDryRun
+        failurePolicy: Ignore
+        matchConditions:
+          - name: images-may-have-changed
+            expression: >-
+              request.operation == 'CREATE'
+              || (has(object.spec.template) && object.spec.template != oldObject.spec.template)
+              || (has(object.spec.jobTemplate) && object.spec.jobTemplate != oldObject.spec.jobTemplate)
+        rules:
+          - apiGroups: [""]
+            apiVersions: ["*"]
+            operations: [CREATE, UPDATE]
+            resources: [replicationcontrollers]
+            scope: Namespaced
+          - apiGroups: [apps]
+            apiVersions: ["*"]
+            operations: [CREATE, UPDATE]
+            resources: [deployments, statefulsets, daemonsets, replicasets]
+            scope: Namespaced
+          - apiGroups: [batch]
+            apiVersions: ["*"]
+            operations: [CREATE, UPDATE]
+            resources: [jobs, cronjobs]
+            scope: Namespaced
+    mutating: []
+---
+# Source: trow/templates/rights.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: trow.trow
+  labels:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/version: "1.0.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: trow-1.0.0
+rules:
+  - apiGroups: [admissionregistration.k8s.io]
+    resources: [validatingwebhookconfigurations, mutatingwebhookconfigurations]
+    resourceNames: [trow.trow]
+    verbs: [get, patch]
+  # For the labels that a policy may ask for, and to see that Trow's own is being deleted.
+  - apiGroups: [""]
+    resources: [namespaces]
+    verbs: [get, list, watch]
+---
+# Source: trow/templates/rights.yaml
+# Which images run, or would, so that they are not deleted.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: trow.trow.running
+  labels:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/version: "1.0.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: trow-1.0.0
+rules:
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list, watch]
+  - apiGroups: [apps]
+    resources: [replicasets, controllerrevisions]
+    verbs: [list, watch]
+  - apiGroups: [batch]
+    resources: [jobs, cronjobs]
+    verbs: [list, watch]
+---
+# Source: trow/templates/rights.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: trow.trow
+  labels:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/version: "1.0.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: trow-1.0.0
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: trow.trow
+subjects:
+  - kind: ServiceAccount
+    name: trow
+    namespace: trow
+---
+# Source: trow/templates/rights.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: trow.trow.running
+  labels:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/version: "1.0.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: trow-1.0.0
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: trow.trow.running
+subjects:
+  - kind: ServiceAccount
+    name: trow
+    namespace: trow
+---
+# Source: trow/templates/rights.yaml
+# With a name, `list` and `watch` work for requests that ask for this name alone.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: trow
+  namespace: trow
+  labels:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/version: "1.0.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: trow-1.0.0
+rules:
+  # Whether a node that stops is to come back.
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    resourceNames: [trow]
+    verbs: [get]
+  # The cluster's keys. The right to create cannot be tied to a name.
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [trow-cluster]
+    verbs: [get, update]
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [create]
+  # Closed while blobs lack copies.
+  - apiGroups: [policy]
+    resources: [poddisruptionbudgets]
+    resourceNames: [trow]
+    verbs: [get, patch]
+  # The policy as an object, and what came of it.
+  - apiGroups: [trow.io]
+    resources: [imagepolicies]
+    resourceNames: [trow]
+    verbs: [get, list, watch]
+  - apiGroups: [trow.io]
+    resources: [imagepolicies/status]
+    resourceNames: [trow]
+    verbs: [patch]
+  - apiGroups: [events.k8s.io]
+    resources: [events]
+    verbs: [create]
+---
+# Source: trow/templates/rights.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: trow
+  namespace: trow
+  labels:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/version: "1.0.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: trow-1.0.0
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: trow
+subjects:
+  - kind: ServiceAccount
+    name: trow
+    namespace: trow
+---
+# Source: trow/templates/services.yaml
+# For clients.
+apiVersion: v1
+kind: Service
+metadata:
+  name: trow
+  namespace: trow
+  labels:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/version: "1.0.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: trow-1.0.0
+spec:
+  type: ClusterIP
+  trafficDistribution: PreferSameZone
+  selector:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/component: node
+  ports:
+    - name: http
+      port: 5000
+      targetPort: clients
+---
+# Source: trow/templates/services.yaml
+# For nodes. Those that join or stop keep their names.
+apiVersion: v1
+kind: Service
+metadata:
+  name: trow-peers
+  namespace: trow
+  labels:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/version: "1.0.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: trow-1.0.0
+    app.kubernetes.io/component: node
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/component: node
+  ports:
+    - name: peers
+      port: 5001
+      targetPort: peers
+    - name: metrics
+      port: 5002
+      targetPort: metrics
+---
+# Source: trow/templates/services.yaml
+# For the API server. Its own, so that a way in for clients does not open it.
+apiVersion: v1
+kind: Service
+metadata:
+  name: trow-webhook
+  namespace: trow
+  labels:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/version: "1.0.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: trow-1.0.0
+spec:
+  selector:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/component: node
+  ports:
+    - name: https
+      port: 443
+      targetPort: webhook
+---
+# Source: trow/templates/statefulset.yaml
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: trow
+  namespace: trow
+  labels:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/version: "1.0.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: trow-1.0.0
+spec:
+  replicas: 3
+  serviceName: trow-peers
+  # One after the other none would start: a node alone is no quorum.
+  podManagementPolicy: Parallel
+  updateStrategy:
+    type: RollingUpdate
+  minReadySeconds: 10
+  persistentVolumeClaimRetentionPolicy:
+    whenDeleted: Retain
+    whenScaled: Retain
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: trow
+      app.kubernetes.io/instance: trow
+      app.kubernetes.io/component: node
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: trow
+        app.kubernetes.io/instance: trow
+        app.kubernetes.io/component: node
+      annotations:
+        checksum/settings: 83cd216b79d559bbea82bafc210ffddc1c12eada55833a7b7497d372de9edbaf
+    spec:
+      serviceAccountName: trow
+      automountServiceAccountToken: true
+      # A Service named trow would give Pods TROW_PORT and others, which look like settings.
+      enableServiceLinks: false
+      # For a node that leaves the cluster: it goes when others have its blobs. One that restarts takes `server.stop_within` at most.
+      terminationGracePeriodSeconds: 21600
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        # Otherwise each start changes the owner of every blob.
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile:
+          type: RuntimeDefault
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          # A hard rule would keep Pods with local volumes from the machine that has their volume.
+          whenUnsatisfiable: ScheduleAnyway
+          nodeTaintsPolicy: Honor
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: trow
+              app.kubernetes.io/instance: trow
+              app.kubernetes.io/component: node
+      containers:
+        - name: trow
+          image: ghcr.io/trow-registry/trow:1.0.0
+          imagePullPolicy: IfNotPresent
+          args: [serve]
+          env:
+            - name: TROW_CONFIG
+              value: /config/trow.toml
+            - name: TROW_DATA_DIR
+              value: /data
+            - name: POD_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+            - name: TROW_CLUSTER_NAME
+              value: $(POD_NAME)
+            # Short, so that nobody has to know the cluster's domain.
+            - name: TROW_CLUSTER_PEER_ADVERTISE
+              value: $(POD_NAME).trow-peers:5001
+            - name: TROW_CLUSTER_ZONE
+              valueFrom:
+                fieldRef:
+                  fieldPath: spec.nodeName
+          ports:
+            - name: clients
+              containerPort: 5000
+            - name: peers
+              containerPort: 5001
+            - name: metrics
+              containerPort: 5002
+            - name: webhook
+              containerPort: 10250
+          # That the process lives, and nothing else: a cluster without a quorum does not get well by restarts.
+          livenessProbe:
+            httpGet:
+              path: /healthz
+              port: metrics
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet:
+              path: /readyz
+              port: metrics
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 2
+          lifecycle:
+            preStop:
+              # Until all machines know that this Pod goes, clients still come.
+              sleep:
+                seconds: 10
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          resources:
+            limits:
+              memory: 1Gi
+            requests:
+              cpu: 100m
+              memory: 256Mi
+          volumeMounts:
+            - name: data
+              mountPath: /data
+            # As a whole: files that are mounted one by one never change.
+            - name: config
+              mountPath: /config
+              readOnly: true
+            - name: event-ca-argo
+              mountPath: /event-ca-argo
+              readOnly: true
+            - name: event-secret-argo
+              mountPath: /event-secret-argo
+              readOnly: true
+            - name: event-secret-flux
+              mountPath: /event-secret-flux
+              readOnly: true
+      volumes:
+        - name: config
+          configMap:
+            name: trow
+        - name: event-ca-argo
+          secret:
+            secretName: argo-ca
+            # A key that is missing is then an event that names it, and the Pod starts when it is there.
+            items:
+              - key: ca.crt
+                path: ca.crt
+        - name: event-secret-argo
+          secret:
+            secretName: argo-token
+            # A key that is missing is then an event that names it, and the Pod starts when it is there.
+            items:
+              - key: token
+                path: token
+        - name: event-secret-flux
+          secret:
+            secretName: flux-token
+            # A key that is missing is then an event that names it, and the Pod starts when it is there.
+            items:
+              - key: token
+                path: token
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+        labels:
+          app.kubernetes.io/name: trow
+          app.kubernetes.io/instance: trow
+          app.kubernetes.io/component: node
+      spec:
+        accessModes: ["ReadWriteOnce"]
+        resources:
+          requests:
+            storage: 20Gi
+---
+# Source: trow/templates/webhook.yaml
+# Empty: the leader fills in `webhooks` while a policy is in force, so an installation that hangs stops nobody.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingWebhookConfiguration
+metadata:
+  name: trow.trow
+  labels:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/version: "1.0.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: trow-1.0.0
+---
+# Source: trow/templates/tests/healthy.yaml
+# `helm test`: every node is up and has caught up.
+apiVersion: v1
+kind: Pod
+metadata:
+  name: trow-test
+  namespace: trow
+  labels:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/version: "1.0.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: trow-1.0.0
+    app.kubernetes.io/component: test
+  annotations:
+    helm.sh/hook: test
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  restartPolicy: Never
+  automountServiceAccountToken: false
+  enableServiceLinks: false
+  securityContext:
+    runAsNonRoot: true
+    runAsUser: 65532
+    runAsGroup: 65532
+    fsGroup: 65532
+    seccompProfile:
+      type: RuntimeDefault
+  containers:
+    - name: wait
+      image: ghcr.io/trow-registry/trow:1.0.0
+      imagePullPolicy: IfNotPresent
+      args: [cluster, wait, --for, healthy, --timeout, 2m]
+      env:
+        - name: TROW_SERVER
+          value: http://trow.trow.svc:5000
+        - name: TROW_TOKEN_FILE
+          value: /cluster/admin.token
+      securityContext:
+        allowPrivilegeEscalation: false
+        readOnlyRootFilesystem: true
+        capabilities:
+          drop: [ALL]
+      resources:
+        requests: { cpu: 10m, memory: 32Mi }
+        limits: { cpu: 500m, memory: 128Mi }
+      volumeMounts:
+        - name: cluster
+          mountPath: /cluster
+          readOnly: true
+  volumes:
+    - name: cluster
+      secret:
+        secretName: trow-cluster
+        items:
+          - key: admin.token
+            path: admin.token
