@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use trow_api::access::CurrentRules;
 use trow_api::access::issuer::TokenVerifier;
-use trow_api::audit::Trail;
 use trow_api::auth::AuthParts;
 use trow_api::{AdminToken, Auth, AuthSettings};
 
@@ -16,18 +14,16 @@ pub(super) fn build(
     settings: &AuthSettings,
     disk: &OnDisk,
     cluster: &Cluster,
-    rules: CurrentRules,
     verifier: Arc<dyn TokenVerifier>,
-    trail: Arc<dyn Trail>,
 ) -> Auth {
     let cluster_dir = disk.cluster_dir.clone();
     Auth::new(AuthParts {
         metadata: cluster.metadata.clone(),
-        rules,
+        rules: cluster.rules.clone(),
         admin_token: AdminToken::new(disk.cluster_dir.admin_token()),
         token_key: Arc::new(move |cluster, log_outs| cluster_dir.token_key(cluster, log_outs)),
         verifier,
-        trail,
+        trail: cluster.audit.clone(),
         settings: settings.clone(),
     })
 }

@@ -9,6 +9,7 @@ use trow_raft::{ClusterId, Member, Metadata, Planted};
 
 use super::disk::OnDisk;
 use super::settings;
+use crate::audit::Audit;
 use crate::cluster::bootstrap::{self, Bootstrap, BootstrapError, Newcomer, Overseer};
 use crate::cluster::peers::{self, PeerSettings, Peers, discovery};
 use crate::config::Config;
@@ -20,6 +21,8 @@ pub(super) struct Cluster {
     pub metadata: Metadata,
     /// Who may do what, by the metadata.
     pub rules: CurrentRules,
+    /// The account of what was agreed, and asked for.
+    pub audit: Arc<Audit>,
 }
 
 /// Opens both. The other nodes are answered only once [`super::peer_server`] has started.
@@ -28,6 +31,7 @@ pub(super) async fn open(
     disk: &OnDisk,
     me: Member,
     auth: &AuthSettings,
+    audit: Arc<Audit>,
     planted: Planted,
 ) -> anyhow::Result<Cluster> {
     let peers = Peers::new(PeerSettings {
@@ -53,13 +57,14 @@ pub(super) async fn open(
         silence: peers.silence_fn(),
         annotate: Arc::new(peers::annotate),
         find: discovery::find(&peers),
+        journal: Some(audit.clone()),
     })
     .await?;
     // Before any peer is answered: it may be one of another cluster that has the same members.
     if let Some(cluster) = metadata.local().cluster()? {
         peers.set_cluster(cluster);
     }
-    Ok(Cluster { peers, rules: auth.rules(metadata.clone()), metadata })
+    Ok(Cluster { peers, rules: auth.rules(metadata.clone()), metadata, audit })
 }
 
 impl Cluster {
