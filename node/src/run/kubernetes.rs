@@ -14,8 +14,8 @@ use super::ready::NO_MEMBER;
 use crate::cluster::directory::ClusterFiles;
 use crate::config::Config;
 use crate::kubernetes::{
-    Budget, ClusterSecret, Founding, Kubernetes, NamespaceLabels, PolicyObject, WebhookConfigurations,
-    WebhookSources, WorkloadWatch, finish_leaving, watch_spread,
+    Budget, ClusterSecret, Founding, Kubernetes, NamespaceLabels, PolicyObject, RoleWatch,
+    WebhookConfigurations, WebhookSources, WorkloadWatch, finish_leaving, watch_spread,
 };
 use crate::reclaim::running::ListWorkloads;
 use crate::recovery::restore::AllowFounding;
@@ -49,6 +49,7 @@ pub(super) fn start(
         content.counts.clone(),
     ));
     tasks.spawn(PolicyObject(kubernetes.clone()).keep(metadata.clone(), content.explainer.clone()));
+    tasks.spawn(RoleWatch::new(kubernetes.clone(), metadata.clone(), cluster.rules.clone()).run());
     if let Some(file) = config.kubernetes.webhooks.clone() {
         let (trust, is_open) = webhook;
         let certificate = config.webhook.tls.as_ref().map(|tls| tls.cert.clone());
