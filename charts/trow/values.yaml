@@ -20,7 +20,7 @@ auth:
 
 access:
   audience: trow             # for which kubelets may get the tokens of Pods, as in the access document; empty: they get no such right
-  roles: true                # Roles of Kubernetes can give rights to repositories; `false`: nodes get no right to read them
+  roles: true                # Roles of Kubernetes can give rights to repositories; `false`: they give none, and nodes may not read them
 
 audit:
   pulls: true                # `false`: pulls are not recorded

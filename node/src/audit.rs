@@ -102,6 +102,11 @@ impl Audit {
         }))
     }
 
+    /// Notes that the node has run before, be it as a version without a trail.
+    pub fn has_run_before(&self) {
+        lock(&self.requests).has_run_before();
+    }
+
     /// Writes what is queued, and drops old files. Never returns.
     pub async fn write(self: Arc<Self>) {
         loop {

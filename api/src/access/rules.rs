@@ -145,12 +145,7 @@ impl AccessRules {
     /// Whether everybody who may pull from `asked` may pull from `other` too, as far as the rules plainly say so.
     pub(super) fn readers_may_also_pull(&self, asked: &RepoName, other: &RepoName) -> bool {
         let alike = |rule: &super::Rule| {
-            // Any segment of the name could be somebody's name or namespace.
-            let values = asked.as_str().split('/').map(Some).chain([None]);
-            let mut values = values.flat_map(|it| {
-                [Placeholders { user: it, namespace: None }, Placeholders { user: None, namespace: it }]
-            });
-            values
+            Placeholders::all_in(asked.as_str())
                 .all(|values| !rule.gives(Verb::Pull, asked, values) || rule.gives(Verb::Pull, other, values))
         };
         asked == other || self.lets_anyone_pull(other) || self.document.rules.iter().all(alike)

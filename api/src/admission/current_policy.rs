@@ -222,8 +222,9 @@ impl CurrentPolicy {
 /// Asks the quorum regularly, so that an idle node has a recent confirmation if the quorum is lost.
 async fn confirm_regularly(current: Weak<CurrentPolicy>, every: Duration) {
     while let Some(alive) = current.upgrade() {
-        alive.confirm(IDLE_CONFIRM_WAIT).await;
+        let is_confirmed = alive.confirm(IDLE_CONFIRM_WAIT).await;
         drop(alive);
-        tokio::time::sleep(every).await;
+        // A new cluster has no quorum at first, and until one confirms, a single slow answer denies a Pod.
+        tokio::time::sleep(if is_confirmed { every } else { IDLE_INTERVALS.1 }).await;
     }
 }

@@ -190,8 +190,11 @@ impl Authenticator {
         let (caller, proof, scopes) = match Credentials::of(&head.headers) {
             Credentials::Bearer(text) if self.auth.is_scoped(&text) => {
                 let Some((caller, scopes)) = self.auth.read_token(agreed, &text, streams)? else {
-                    let wrong = unauthorized("the token is wrong, has expired or was revoked: log in again");
-                    return Err(self.asking(request, Some(TokenError::InvalidToken), wrong));
+                    let why = "the token is wrong, has expired or was revoked: log in again";
+                    let event =
+                        RequestEvent { reason: Some(why), ..request.client.event(RequestKind::LoginFailed) };
+                    self.auth.parts().trail.record(&event);
+                    return Err(self.asking(request, Some(TokenError::InvalidToken), unauthorized(why)));
                 };
                 tracing::Span::current().record("caller", caller.name());
                 (caller, Proof::Token, scopes)

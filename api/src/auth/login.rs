@@ -132,13 +132,14 @@ impl Auth {
             return Ok(rights);
         }
         let who = rights.caller().name();
-        if *rights.caller() == Caller::Anonymous {
-            return Err(unauthorized(
-                "this needs the admin token: as a bearer token, or as the password of user admin",
-            ));
-        }
-        let why =
-            format!("{who} may not do this: it needs the admin token, or a rule with `cluster: [{right}]`");
+        let why = match rights.caller() {
+            Caller::Anonymous => {
+                "this needs the admin token: as a bearer token, or as the password of user admin".to_owned()
+            }
+            _ => format!(
+                "{who} may not do this: it needs the admin token, or a rule with `cluster: [{right}]`"
+            ),
+        };
         let reason = format!("{} {}: {why}", head.method, head.uri.path());
         self.parts().trail.record(&RequestEvent {
             who: Some(who),

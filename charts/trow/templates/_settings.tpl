@@ -28,6 +28,7 @@ node, and not all of them at their next start.
 {{- if .kubernetes.enabled -}}
   {{- $kubernetes := dict "set" $name -}}
   {{- if include "trow.writesWebhook" $.root }}{{ $_ := set $kubernetes "webhooks" "/config/webhooks.yaml" }}{{ end -}}
+  {{- if and .access (not .access.roles) }}{{ $_ := set $kubernetes "roles" false }}{{ end -}}
   {{- $_ := set $settings "kubernetes" $kubernetes -}}
   {{- if (.retention).running }}{{ $_ := set $settings "retention" (dict "running" true) }}{{ end -}}
 {{- else -}}

@@ -189,7 +189,10 @@ impl ChangeFiles {
             Some(_) if ended.is_some_and(|next| next.began_before(since)) => Ok(Source::TooOld { through }),
             Some(part) => {
                 let is_followed = ended.is_none_or(|next| next.number - part.number == 1);
-                Ok(Source::File { file: File::open(&part.path)?, len: part.len, through, is_followed, time })
+                let Some(file) = part.open()? else {
+                    return missing(through, time, "a file of changes was deleted");
+                };
+                Ok(Source::File { file, len: part.len, through, is_followed, time })
             }
         }
     }

@@ -46,6 +46,14 @@ impl Part {
         self.began.saturating_add(SKEW) < since
     }
 
+    /// None if somebody has deleted it.
+    pub(super) fn open(&self) -> io::Result<Option<File>> {
+        match File::open(&self.path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            file => file.map(Some),
+        }
+    }
+
     /// Cuts off what a crash has left behind `len`.
     pub(super) fn truncate(&mut self, len: u64) -> io::Result<()> {
         if std::mem::replace(&mut self.len, len) != len {
@@ -103,7 +111,12 @@ impl Files {
     pub(super) fn is_due(&self, now: u64) -> bool {
         let is_full = |part: &Part| part.len >= (self.max_size / SHARE).min(FILE_MAX);
         let is_old = |part: &Part| part.len > 0 && now.saturating_sub(part.began) > self.keep / SHARE;
-        self.parts.last().is_none_or(|part| is_full(part) || is_old(part))
+        // People delete and empty files when a disk is full, and so does logrotate.
+        let is_gone = |part: &Part| match part.path.metadata() {
+            Ok(file) => file.len() < part.len,
+            Err(error) => error.kind() == ErrorKind::NotFound,
+        };
+        self.parts.last().is_none_or(|part| is_full(part) || is_old(part) || is_gone(part))
     }
 
     /// Begins a new file. The one before must be synced.
@@ -146,11 +159,12 @@ impl Files {
         file.sync_data().inspect_err(|_| drop(part.truncate(synced)))
     }
 
-    /// Deletes the oldest files while there is too much, or all of their lines are too old. The newest stays.
+    /// Deletes the oldest files while there is too much, or all of their lines are too old. The newest stays, and so does
+    /// the only one with lines until they are too old.
     pub(super) fn drop_old(&mut self, now: u64) {
         let mut size: u64 = self.parts.iter().map(|part| part.len).sum();
         while let [oldest, next, ..] = self.parts.as_slice()
-            && (size > self.max_size || now.saturating_sub(next.began) > self.keep)
+            && (size > self.max_size.max(oldest.len) || now.saturating_sub(next.began) > self.keep)
         {
             match fs::remove_file(&oldest.path) {
                 Err(error) if error.kind() != ErrorKind::NotFound => {

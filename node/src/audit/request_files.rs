@@ -52,6 +52,16 @@ impl RequestFiles {
         RequestFiles { files, losses, synced_at: 0, is_marked: was_killed }
     }
 
+    /// Notes that the node has run before, which is a gap if it has no files from then.
+    pub(super) fn has_run_before(&mut self) {
+        if self.files.parts.is_empty() {
+            self.lose(
+                "the node has no trail of the requests that it answered before this start".to_owned(),
+                0,
+            );
+        }
+    }
+
     /// Writes `lines`, after which `dropped` ones found no room in the queue.
     pub(super) fn write(&mut self, lines: &[u8], dropped: u64, cluster: ClusterId, node: &str) {
         self.files.print(cluster, lines);
@@ -159,9 +169,18 @@ impl RequestFiles {
         Ok(match parts.iter().find(|part| part.number >= from.file) {
             None => Source::End(self.end()),
             Some(part) if part.number > from.file => {
-                Source::Dropped { next: Cursor { file: part.number, offset: 0 }, time: part.began }
+                let why = "older requests were dropped, by audit.keep or audit.max_size";
+                Source::Dropped { next: Cursor { file: part.number, offset: 0 }, time: part.began, why }
             }
-            Some(part) => Source::File { file: File::open(&part.path)?, from, len: part.len },
+            Some(part) => match part.open()? {
+                Some(file) => Source::File { file, from, len: part.len },
+                None => {
+                    let next = Cursor { file: part.number.saturating_add(1), offset: 0 };
+                    let time =
+                        parts.iter().find(|it| it.number == next.file).map_or_else(line::now, |it| it.began);
+                    Source::Dropped { next, time, why: "a file of requests was deleted" }
+                }
+            },
         })
     }
 }
@@ -174,7 +193,7 @@ fn cut_torn_line(part: &mut Part) -> io::Result<()> {
 /// Where a page comes from. It is read without holding up the writer.
 pub(super) enum Source {
     File { file: File, from: Cursor, len: u64 },
-    Dropped { next: Cursor, time: u64 },
+    Dropped { next: Cursor, time: u64, why: &'static str },
     End(Cursor),
 }
 
@@ -187,8 +206,8 @@ impl Source {
         let (file, from, len) = match self {
             Source::File { file, from, len } => (file, from, len),
             Source::End(next) => return Ok(RequestPage { lines: Vec::new(), next }),
-            Source::Dropped { next, time } => {
-                let gap = gap(time, "older requests were dropped, by audit.keep or audit.max_size");
+            Source::Dropped { next, time, why } => {
+                let gap = gap(time, why);
                 return Ok(RequestPage { lines: Vec::from_iter(gap), next });
             }
         };

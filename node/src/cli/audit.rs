@@ -96,7 +96,7 @@ fn describe(text: &[u8]) -> Result<String, Failure> {
         line.data.revision.map(|revision| format!("revision {revision}")).unwrap_or_default(),
         entries.map(|(first, last)| format!("log entries {first} to {last}")).unwrap_or_default(),
         reason.to_string(),
-        line.data.count.map(|count| format!("count {count}")).unwrap_or_default(),
+        line.data.count.map(|count| format!("({count} more)")).unwrap_or_default(),
     ];
     let what = what.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(", ");
     Ok(row([&line.time, line.kind.strip_prefix(PREFIX).unwrap_or(&line.kind), who, from, node, &what]))

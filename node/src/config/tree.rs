@@ -194,6 +194,8 @@ pub struct Kubernetes {
     pub namespace: String,
     /// The file with the webhooks that the leader writes into the webhook configurations.
     pub webhooks: Option<PathBuf>,
+    /// Whether Roles give rights to repositories.
+    pub roles: bool,
 }
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -258,6 +260,7 @@ impl Config {
             set: r.or("kubernetes.set", String::new()),
             pod: r.or("kubernetes.pod", String::new()),
             namespace: r.or("kubernetes.namespace", String::new()),
+            roles: r.or("kubernetes.roles", true),
             webhooks: r.optional("kubernetes.webhooks").filter(|path: &PathBuf| !path.as_os_str().is_empty()),
         };
         Config {

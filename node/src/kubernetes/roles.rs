@@ -45,6 +45,8 @@ pub struct RoleWatch {
     kubernetes: Kubernetes,
     metadata: Metadata,
     rules: CurrentRules,
+    /// `kubernetes.roles`.
+    is_on: bool,
     known: Mutex<Known>,
 }
 
@@ -60,8 +62,8 @@ struct Told {
 
 impl RoleWatch {
     /// Nothing is watched before [`RoleWatch::run`].
-    pub fn new(kubernetes: Kubernetes, metadata: Metadata, rules: CurrentRules) -> RoleWatch {
-        RoleWatch { kubernetes, metadata, rules, known: Mutex::default() }
+    pub fn new(kubernetes: Kubernetes, metadata: Metadata, rules: CurrentRules, is_on: bool) -> RoleWatch {
+        RoleWatch { kubernetes, metadata, rules, is_on, known: Mutex::default() }
     }
 
     /// Translates while this node leads and the access document believes the tokens of Kubernetes. Never returns.
@@ -92,7 +94,7 @@ impl RoleWatch {
     fn is_wanted(&self) -> Option<bool> {
         // A state that cannot be read ends the process elsewhere.
         let rules = leads(&self.metadata).then(|| self.rules.get().ok())??;
-        Some(rules.issuers().iter().any(Issuer::is_kubernetes))
+        Some(self.is_on && rules.issuers().iter().any(Issuer::is_kubernetes))
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
@@ -143,8 +145,8 @@ impl RoleWatch {
             tracing::error!(
                 bindings = fitted.left_out.len(),
                 first,
-                "the Roles of Kubernetes amount to more than 1 MiB of rules, so some bindings do not count; bind groups in \
-                 place of single service accounts, or write one rule with <namespace> in the access document"
+                "the Roles of Kubernetes amount to more than 1 MiB of rules, or 64 KiB in a namespace, so some bindings do not \
+                 count; bind groups in place of single service accounts, or write one rule with <namespace> in the access document"
             );
         }
         told.left_out = fitted.left_out.len();

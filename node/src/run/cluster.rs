@@ -63,6 +63,7 @@ pub(super) async fn open(
     // Before any peer is answered: it may be one of another cluster that has the same members.
     if let Some(cluster) = metadata.local().cluster()? {
         peers.set_cluster(cluster);
+        audit.has_run_before();
     }
     Ok(Cluster { peers, rules: auth.rules(metadata.clone()), metadata, audit })
 }

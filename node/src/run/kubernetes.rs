@@ -49,7 +49,10 @@ pub(super) fn start(
         content.counts.clone(),
     ));
     tasks.spawn(PolicyObject(kubernetes.clone()).keep(metadata.clone(), content.explainer.clone()));
-    tasks.spawn(RoleWatch::new(kubernetes.clone(), metadata.clone(), cluster.rules.clone()).run());
+    tasks.spawn(
+        RoleWatch::new(kubernetes.clone(), metadata.clone(), cluster.rules.clone(), config.kubernetes.roles)
+            .run(),
+    );
     if let Some(file) = config.kubernetes.webhooks.clone() {
         let (trust, is_open) = webhook;
         let certificate = config.webhook.tls.as_ref().map(|tls| tls.cert.clone());

@@ -82,6 +82,7 @@ data:
         url = "http://webhook-receiver.flux-system/hook/0123"
 
     [kubernetes]
+      roles = false
       set = "trow"
       webhooks = "/config/webhooks.yaml"
 
@@ -445,7 +446,7 @@ spec:
         app.kubernetes.io/instance: trow
         app.kubernetes.io/component: node
       annotations:
-        checksum/settings: 83cd216b79d559bbea82bafc210ffddc1c12eada55833a7b7497d372de9edbaf
+        checksum/settings: 933138534ca553354eef6e53ede6a20fb3ea5982d924508313d889427e3d1892
     spec:
       serviceAccountName: trow
       automountServiceAccountToken: true

@@ -1,9 +1,5 @@
 //! Requests, and queries over several nodes.
 
-use std::time::Instant;
-
-use trow_api::http::request_id::RequestId;
-
 use super::*;
 use crate::audit::line::kind;
 use crate::audit::repeats::{REMEMBERED, WINDOW};
@@ -133,24 +129,31 @@ async fn a_filter_leaves_out_other_lines_but_no_gap() {
 }
 
 #[tokio::test]
-#[ignore = "a measurement: run it with --release and --nocapture"]
-async fn what_recording_a_pull_costs() {
-    const PULLS: u32 = 1000;
-    let (node, event) = (Node::new(), pull());
-    let mut rounds = Vec::new();
-    for _ in 0..100 {
-        let record = async {
-            let began = Instant::now();
-            (0..PULLS).for_each(|_| node.audit.record(std::hint::black_box(&event)));
-            began.elapsed() / PULLS
-        };
-        rounds.push(RequestId::random().scope(record).await);
-        node.write();
+async fn files_that_are_deleted_under_a_running_node_are_a_gap_and_the_trail_goes_on() {
+    let node = Node::new();
+    node.audit.record(&pull());
+    node.push(0, 1);
+    node.write();
+    for kind in ["requests", "changes"] {
+        node.files(kind).iter().for_each(|file| std::fs::remove_file(file).unwrap());
     }
-    rounds.sort();
-    println!(
-        "a pull: {:?} in the median, {} bytes",
-        rounds[50],
-        node.size("requests") / u64::from(100 * PULLS)
-    );
+    node.audit.record(&pull());
+    node.push(1, 2);
+    node.write();
+    let lines = lines(&[&node]).await;
+    let count =
+        |kind: &str| lines.iter().filter(|line| line["type"].as_str().unwrap().ends_with(kind)).count();
+    assert_eq!([count("image.pulled"), count("image.pushed"), count("audit.gap")], [1, 1, 2], "{lines:#?}");
+}
+
+#[tokio::test]
+async fn requests_from_before_a_node_had_a_trail_are_a_gap_once() {
+    let mut node = Node::new();
+    for _ in 0..2 {
+        node.audit.has_run_before();
+        node.audit.clone().close().await;
+        node.restart();
+    }
+    let lines = lines(&[&node]).await;
+    assert!(lines.len() == 1 && reason(&lines[0]).contains("before this start"), "{lines:?}");
 }

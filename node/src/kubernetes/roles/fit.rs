@@ -38,7 +38,7 @@ pub(super) fn document(objects: &Objects, in_force: &[u8], limit: usize) -> serd
         Err(_) if before.binary_search_by(|it| it.binding.cmp(&rule.binding)).is_ok() => Claim::Changed,
         Err(_) => Claim::New,
     };
-    let (mut rules, mut left_out) = (Vec::new(), BTreeSet::new());
+    let (mut rules, mut left_out) = (Vec::new(), BTreeSet::from_iter(objects.without_room()));
     // The opening bracket. Each rule is followed by a comma, or by the closing one.
     let mut size = 1;
     for turn in [Claim::InForce, Claim::Changed, Claim::New] {

@@ -11,6 +11,10 @@ use trow_api::access::Verb;
 use trow_api::access::roles::RoleRule;
 use trow_api::upstream_name::ROOT;
 use trow_raft::RepoName;
+use trow_raft::limits::POLICY_MAX;
+
+/// About how many bytes of rules the bindings of one namespace may amount to, so that no team takes the room of the others.
+const NAMESPACE_MAX: usize = 64 << 10;
 
 /// The kinds that are watched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +27,14 @@ pub(super) enum Kind {
 
 /// Namespace and name. What belongs to the whole cluster has no namespace.
 type Key = (Option<String>, String);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Role {
+    grants: Vec<Grant>,
+    /// How many patterns they make, and the bytes of the names in those.
+    patterns: usize,
+    bytes: usize,
+}
 
 /// One rule of a role.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,7 +54,7 @@ struct Binding {
 /// The roles that name repositories, and the bindings that name service accounts: the role of any of those may change.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Objects {
-    roles: BTreeMap<Key, Vec<Grant>>,
+    roles: BTreeMap<Key, Role>,
     bindings: BTreeMap<Key, Binding>,
 }
 
@@ -72,7 +84,11 @@ impl Objects {
         if kind.is_role() {
             let grants: Vec<Grant> = list(&object.data["rules"]).iter().filter_map(grant).collect();
             if !grants.is_empty() {
-                return self.roles.insert(key, grants.clone()) != Some(grants);
+                let names = || grants.iter().flat_map(|grant| grant.names.iter().flatten());
+                let (patterns, bytes) =
+                    (names().count() + grants.len(), names().map(|name| name.as_str().len()).sum());
+                let role = Role { grants, patterns, bytes };
+                return self.roles.insert(key, role.clone()) != Some(role);
             }
         } else if let Some(binding) = binding(&object.data, key.0.as_deref()) {
             return self.bindings.insert(key, binding.clone()) != Some(binding);
@@ -86,23 +102,48 @@ impl Objects {
         if kind.is_role() { self.roles.remove(&key).is_some() } else { self.bindings.remove(&key).is_some() }
     }
 
-    /// The rules, made one at a time: a large role with many bindings amounts to far more than it takes itself.
+    /// The rules of the bindings that have room in their namespace.
     pub(super) fn rules(&self) -> impl Iterator<Item = RoleRule> {
-        self.bindings.iter().flat_map(|((namespace, name), binding)| {
-            self.roles.get(&binding.role).into_iter().flatten().filter_map(move |grant| {
-                let repos = grant.repos(namespace.as_deref())?;
-                let shown = match namespace {
-                    Some(namespace) => format!("RoleBinding {namespace}/{name}"),
-                    None => format!("ClusterRoleBinding {name}"),
-                };
+        self.bound().filter(|(.., has_room)| *has_room).flat_map(|(key, binding, role, _)| {
+            role.grants.iter().filter_map(move |grant| {
+                let repos = grant.repos(key.0.as_deref())?;
                 Some(RoleRule {
-                    binding: shown,
+                    binding: shown(key),
                     accounts: binding.accounts.clone(),
                     can: grant.can.clone(),
                     repos,
                 })
             })
         })
+    }
+
+    /// The other bindings.
+    pub(super) fn without_room(&self) -> impl Iterator<Item = String> {
+        self.bound().filter(|(.., has_room)| !has_room).map(|(key, ..)| shown(key))
+    }
+
+    /// Each binding with its role, and whether it has room. That is reckoned and not tried: a large role with many accounts
+    /// amounts to far more than it takes itself.
+    fn bound(&self) -> impl Iterator<Item = (&Key, &Binding, &Role, bool)> {
+        let mut used: BTreeMap<Option<&str>, usize> = BTreeMap::new();
+        self.bindings.iter().filter_map(move |(key, binding)| {
+            let (role, namespace) = (self.roles.get(&binding.role)?, key.0.as_deref());
+            let accounts: usize = binding.accounts.iter().map(|account| account.len() + 3).sum();
+            let patterns = role.patterns * (namespace.map_or(0, str::len) + 4) + role.bytes;
+            let size =
+                role.grants.len().saturating_mul(accounts + key.1.len() + 100).saturating_add(patterns);
+            let used = used.entry(namespace).or_default();
+            let has_room = used.saturating_add(size) <= namespace.map_or(POLICY_MAX, |_| NAMESPACE_MAX);
+            *used += if has_room { size } else { 0 };
+            Some((key, binding, role, has_room))
+        })
+    }
+}
+
+fn shown((namespace, name): &Key) -> String {
+    match namespace {
+        Some(namespace) => format!("RoleBinding {namespace}/{name}"),
+        None => format!("ClusterRoleBinding {name}"),
     }
 }
 

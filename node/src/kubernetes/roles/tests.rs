@@ -179,3 +179,20 @@ fn the_limit_has_room_for_five_thousand_bindings() {
     }
     assert!(fit::document(&objects, fit::EMPTY, super::POLICY_MAX).unwrap().left_out.is_empty());
 }
+
+#[test]
+fn one_namespace_takes_neither_the_room_nor_the_time_of_the_others() {
+    let mut objects = Objects::default();
+    objects.put(Kind::Role, &object("a/r", json!({ "rules": vec![may(&["pull"], &[]); 10_000] })));
+    role(&mut objects, "r", may(&["pull"], &[]));
+    let many: Vec<String> = (0..4000).map(|at| format!("account-{at}")).collect();
+    let many = accounts(&many.iter().map(String::as_str).collect::<Vec<_>>());
+    for at in 0..20 {
+        bind(&mut objects, &format!("a/huge-{at}"), ("Role", "r"), many.clone());
+        bind(&mut objects, &format!("a/wide-{at}"), ("ClusterRole", "r"), many.clone());
+    }
+    bind(&mut objects, "b/b", ("ClusterRole", "r"), accounts(&["web"]));
+    let fitted = fit::document(&objects, fit::EMPTY, super::POLICY_MAX).unwrap();
+    assert!(String::from_utf8(fitted.document).unwrap().contains("RoleBinding b/b"));
+    assert!(fitted.left_out.len() >= 39 && fitted.left_out.iter().all(|it| it.starts_with("RoleBinding a/")));
+}
