@@ -46,7 +46,9 @@ async fn round_trip() -> Result<()> {
         ensure!(new.json(asked).await? == old.json(asked).await?, "{asked} differs");
     }
     ensure!(new.ends(0, "webhook ca").await? == own_ca, "secrets came with the backup");
-    ensure!(new.nodes[0].tags("trow-restore").await?.status == 404);
+    let token = std::fs::read_to_string(&new.cluster.admin.token_file)?;
+    let admin = new.nodes[0].clone().authorized(&format!("Bearer {}", token.trim()));
+    ensure!(admin.tags("trow-restore").await?.status == 404);
     new.says(0, &format!("restore {}", dir.display()), "nothing was changed now").await?;
 
     new.cluster.settled(SOON).await?;
