@@ -104,7 +104,7 @@ async fn run_once(
     let peer_server = peer_server::start(ports.peers, &cluster, &content);
 
     // Clients and the admission webhook. Both listeners open once this node has caught up.
-    let verifier = issuers::start(&disk, &cluster, kubernetes, &health, &mut tasks);
+    let verifier = issuers::start(&disk, &cluster, kubernetes, &health, &mut tasks)?;
     let audit = audit::start(config, &cluster, &health, &closing, &mut tasks)?;
     let auth = auth::build(&api.auth, &disk, &cluster, verifier);
     let drain = stop::for_requests(config.server.stop_within);

@@ -184,7 +184,12 @@ impl From<Digest> for String {
 
 impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.algorithm.as_str(), self.hex())
+        // In one piece and on the stack, since every pull writes a digest.
+        let (mut text, name) = ([b':'; "sha512:".len() + 128], self.algorithm.as_str());
+        let text = &mut text[..name.len() + 1 + 2 * self.as_bytes().len()];
+        text[..name.len()].copy_from_slice(name.as_bytes());
+        hex::encode_to_slice(self.as_bytes(), &mut text[name.len() + 1..]).map_err(|_| fmt::Error)?;
+        f.write_str(std::str::from_utf8(text).map_err(|_| fmt::Error)?)
     }
 }
 

@@ -15,7 +15,7 @@ pub struct Filter {
     /// A name, in which `*` stands for any part.
     pub who: Option<String>,
     /// The repository.
-    pub repo: Option<RepoPattern>,
+    pub repo: Option<RepoFilter>,
     /// Whole types, see [`types`].
     pub types: Vec<String>,
 }
@@ -23,25 +23,25 @@ pub struct Filter {
 /// A pattern of repositories.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct RepoPattern(Pattern);
+pub struct RepoFilter(Pattern);
 
-impl TryFrom<String> for RepoPattern {
+impl TryFrom<String> for RepoFilter {
     type Error = InvalidPattern;
 
     fn try_from(text: String) -> Result<Self, InvalidPattern> {
         // The port of another registry is written so in the names of its repositories.
         let has_host = text.starts_with("f/");
-        if has_host { text.replacen(':', "__", 1) } else { text }.parse().map(RepoPattern)
+        if has_host { text.replacen(':', "__", 1) } else { text }.parse().map(RepoFilter)
     }
 }
 
-impl From<RepoPattern> for String {
-    fn from(pattern: RepoPattern) -> String {
+impl From<RepoFilter> for String {
+    fn from(pattern: RepoFilter) -> String {
         pattern.0.to_string()
     }
 }
 
-impl RepoPattern {
+impl RepoFilter {
     /// Whether the line is about such a repository.
     pub fn matches(&self, line: &Line<'_>) -> bool {
         !line.data.repository.is_empty() && self.0.matches(&line.data.repository)

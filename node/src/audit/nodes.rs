@@ -41,7 +41,7 @@ pub enum Question {
 /// The answer to the [`Question`] of the same name.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Answer {
+pub enum TrailAnswer {
     /// With the `gaps` that it cannot write.
     Ends { changes: u64, requests: Cursor, gaps: Vec<String> },
     /// A page.
@@ -75,7 +75,7 @@ pub struct Roster {
     pub cluster: ClusterId,
 }
 
-type Ask = dyn Fn(NodeId, Question) -> BoxFuture<'static, Result<Answer, NoAnswer>> + Send + Sync;
+type Ask = dyn Fn(NodeId, Question) -> BoxFuture<'static, Result<TrailAnswer, NoAnswer>> + Send + Sync;
 
 /// The trails of all members.
 #[derive(Clone)]
@@ -129,10 +129,10 @@ impl Trails {
         let mut gaps: Vec<Missing> = Vec::new();
         for node in nodes {
             match (self.ask)(*node, Question::Changes { cluster, after, filter: filter.clone() }).await {
-                Ok(Answer::Changes(page @ ChangePage::Lines { through, .. })) if through > after => {
+                Ok(TrailAnswer::Changes(page @ ChangePage::Lines { through, .. })) if through > after => {
                     return Found { page, ..found };
                 }
-                Ok(Answer::Changes(ChangePage::Missing(gap))) if gap.through > after => gaps.push(gap),
+                Ok(TrailAnswer::Changes(ChangePage::Missing(gap))) if gap.through > after => gaps.push(gap),
                 Ok(_) => found.is_one_behind = true,
                 Err(why) => found.silent.push((*node, why)),
             }
@@ -142,7 +142,7 @@ impl Trails {
     }
 }
 
-async fn call(peers: &Peers, node: NodeId, question: &Question) -> Option<Result<Answer, NoAnswer>> {
+async fn call(peers: &Peers, node: NodeId, question: &Question) -> Option<Result<TrailAnswer, NoAnswer>> {
     let request = Request::post(PATH).header(header::CONTENT_TYPE, "application/json");
     let request = request.body(Body::from(serde_json::to_vec(question).ok()?)).ok()?;
     let (head, body) = peers.http(node).call(request).await.ok()?.into_parts();
@@ -167,27 +167,27 @@ impl Audit {
         Router::new().route(PATH, post(answer)).route_layer(middleware::from_fn(only_peers)).with_state(self)
     }
 
-    pub(super) async fn answer(self: Arc<Self>, question: Question) -> Result<Answer, NoAnswer> {
+    pub(super) async fn answer(self: Arc<Self>, question: Question) -> Result<TrailAnswer, NoAnswer> {
         blocking(move || self.read(question)).await.map_err(|error| NoAnswer::Unreadable(error.to_string()))
     }
 
     /// What is queued is written first, so that a query sees all that was answered before it. Blocks.
-    pub(super) fn read(&self, question: Question) -> io::Result<Answer> {
+    pub(super) fn read(&self, question: Question) -> io::Result<TrailAnswer> {
         let node = self.request_queue.node();
         Ok(match question {
             Question::Ends { cluster } => {
                 let changes = self.written_changes().end(cluster);
                 let requests = self.written_requests();
                 let gaps = requests.gaps(cluster, node).map(|gap| gap.to_json()).collect();
-                Answer::Ends { changes, requests: requests.end(), gaps }
+                TrailAnswer::Ends { changes, requests: requests.end(), gaps }
             }
             Question::Changes { cluster, after, filter } => {
                 let source = self.written_changes().source(cluster, after, filter.since)?;
-                Answer::Changes(source.page(after, &filter)?)
+                TrailAnswer::Changes(source.page(after, &filter)?)
             }
             Question::Requests { from, filter } => {
                 let source = self.written_requests().source(from, filter.since)?;
-                Answer::Requests(source.page(&filter, self.cluster(), node)?)
+                TrailAnswer::Requests(source.page(&filter, self.cluster(), node)?)
             }
         })
     }

@@ -12,7 +12,7 @@ use super::ChangePage;
 use super::change_page::is_removal;
 use super::filter::Filter;
 use super::line::{self, Line, kind};
-use super::nodes::{Answer, NoAnswer, Question, Roster, Trails};
+use super::nodes::{NoAnswer, Question, Roster, TrailAnswer, Trails};
 use super::request_files::Cursor;
 
 /// One question to the trail. It goes in rounds, each up to where the members were when it began.
@@ -66,7 +66,7 @@ impl Query {
         let asked =
             members.iter().map(|(node, _)| (self.trails.ask)(*node, Question::Ends { cluster: *cluster }));
         for ((node, _), answer) in members.iter().zip(join_all(asked).await) {
-            let Ok(Answer::Ends { changes, requests, gaps }) = answer else {
+            let Ok(TrailAnswer::Ends { changes, requests, gaps }) = answer else {
                 self.silent.insert(*node, answer.err().unwrap_or(NoAnswer::Silent));
                 continue;
             };
@@ -163,7 +163,7 @@ impl Query {
         let requests = self.requests.entry(node).or_default();
         let question = Question::Requests { from: requests.from, filter: self.filter.clone() };
         match (self.trails.ask)(node, question).await {
-            Ok(Answer::Requests(page)) if page.next > requests.from => {
+            Ok(TrailAnswer::Requests(page)) if page.next > requests.from => {
                 let timed = |text: String| Some((Line::parse(text.as_bytes())?.millis(), text));
                 (requests.page, requests.from) =
                     (page.lines.into_iter().filter_map(timed).collect(), page.next);

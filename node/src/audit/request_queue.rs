@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use trow_api::audit::{RequestEvent, RequestKind};
 use trow_api::http::request_id;
 use trow_api::policy::Mode;
-use trow_raft::{ClusterId, Digest};
+use trow_raft::ClusterId;
 
 use super::line::{self, Data, Line, cut, kind};
 use super::lock;
@@ -93,16 +93,6 @@ impl RequestQueue {
     }
 }
 
-/// As `to_string`, which takes several allocations and goes character by character.
-fn written(digest: &Digest) -> String {
-    let mut text = Vec::with_capacity(136);
-    text.extend_from_slice(digest.algorithm().as_str().as_bytes());
-    text.push(b':');
-    let digits = |byte: &u8| [byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]);
-    text.extend(digest.as_bytes().iter().flat_map(digits));
-    String::from_utf8(text).unwrap_or_default()
-}
-
 fn describe<'a>(event: &RequestEvent<'a>, node: &'a str) -> (&'static str, Data<'a>) {
     let (kind, outcome) = match (event.kind, event.reviewed.map(|reviewed| reviewed.mode)) {
         (RequestKind::Pulled, _) => (kind::PULLED, "done"),
@@ -125,7 +115,7 @@ fn describe<'a>(event: &RequestEvent<'a>, node: &'a str) -> (&'static str, Data<
         registry: text(event.registry, HEADER_MAX),
         repository: text(event.repository, NAME_MAX),
         tag: text(event.tag, HEADER_MAX),
-        digest: event.digest.map_or(Cow::Borrowed(""), |digest| written(&digest).into()),
+        digest: event.digest.map_or(Cow::Borrowed(""), |digest| digest.to_string().into()),
         image: text(event.reviewed.and_then(|reviewed| reviewed.image), NAME_MAX),
         reason: text(event.reason, REASON_MAX),
         ..Data::default()

@@ -8,7 +8,7 @@ use super::client::block_on;
 use super::common::Common;
 use super::failure::Failure;
 use super::output::{Output, note, print};
-use crate::audit::filter::RepoPattern;
+use crate::audit::filter::RepoFilter;
 use crate::audit::line::{Data, Line, PREFIX};
 use crate::server::admin::audit::{since, types};
 
@@ -22,8 +22,8 @@ pub struct Audit {
     #[arg(long, value_name = "NAME")]
     who: Option<String>,
     /// Only what is about these repositories, such as team/**
-    #[arg(long, value_name = "PATTERN", value_parser = |text: &str| RepoPattern::try_from(text.to_owned()))]
-    repo: Option<RepoPattern>,
+    #[arg(long, value_name = "PATTERN", value_parser = |text: &str| RepoFilter::try_from(text.to_owned()))]
+    repo: Option<RepoFilter>,
     /// Only this type, such as image.deleted or login.*; may be repeated
     #[arg(long = "type", value_name = "TYPE", value_parser = |text: &str| types(text).map(|_| text.to_owned()))]
     types: Vec<String>,

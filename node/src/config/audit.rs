@@ -7,7 +7,7 @@ use trow_raft::limits::RECEIVERS_MAX;
 use super::reader::{Reader, shown};
 use super::value::ByteSize;
 use crate::audit::AuditSettings;
-use crate::audit::filter::{self, RepoPattern};
+use crate::audit::filter::{self, RepoFilter};
 use crate::audit::line::kind;
 use crate::events::receiver::{ReceiverSettings, read_secret};
 use crate::tls::trusted_certificates;
@@ -67,7 +67,7 @@ fn receiver(r: &mut Reader, name: String) -> Option<ReceiverSettings> {
     let (types, repos) = (list("types", "image.pushed"), list("repos", "**"));
     let types = types.iter().map(|written| filter::types(written, &[kind::CHANGES, &[kind::GAP]]));
     let types = types.collect::<Result<Vec<_>, _>>().map_err(|why| r.problem(shown(&at("types")), why));
-    let repos = repos.into_iter().map(RepoPattern::try_from).collect::<Result<_, _>>();
+    let repos = repos.into_iter().map(RepoFilter::try_from).collect::<Result<_, _>>();
     let repos = repos.map_err(|why| r.problem(shown(&at("repos")), why.to_string()));
     let (secret_file, ca_file) = (r.at(&at("secret_file")), r.at(&at("ca_file")));
     let send_secret = r.at(&at("send_secret")).unwrap_or(false);

@@ -17,7 +17,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 use tokio::sync::Mutex;
 
-use crate::audit::filter::RepoPattern;
+use crate::audit::filter::RepoFilter;
 use crate::blobs::store::blocking;
 use crate::text::with_causes;
 use crate::tls::{server_certificate, trusted_certificates};
@@ -36,7 +36,7 @@ pub struct ReceiverSettings {
     /// The whole types that it is sent; at least one.
     pub types: Vec<String>,
     /// Events about other repositories are not sent.
-    pub repos: Vec<RepoPattern>,
+    pub repos: Vec<RepoFilter>,
     /// What events are signed with.
     pub secret_file: Option<PathBuf>,
     /// Whether the secret itself is sent too.

@@ -53,11 +53,6 @@ pub(super) fn serve(config: &Config, id: NodeId, listener: TcpListener, tasks: &
 }
 
 impl Health {
-    /// Adds the metrics of a part that is read at each scrape.
-    pub(super) fn collect(&self, part: Box<dyn prometheus_client::collector::Collector>) {
-        self.registry.lock().unwrap_or_else(std::sync::PoisonError::into_inner).register_collector(part);
-    }
-
     /// For a part that adds its metrics itself.
     pub(super) fn registry(&self) -> anyhow::Result<MutexGuard<'_, Registry>> {
         self.registry.lock().map_err(|_| anyhow::anyhow!("the registry of metrics is lost"))

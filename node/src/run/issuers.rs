@@ -18,11 +18,11 @@ pub(super) fn start(
     kubernetes: Option<&Kubernetes>,
     health: &Health,
     tasks: &mut JoinSet<()>,
-) -> Arc<dyn TokenVerifier> {
+) -> anyhow::Result<Arc<dyn TokenVerifier>> {
     let issuers = Issuers::new(disk.data.path(), kubernetes.cloned().map(ask));
-    health.collect(Box::new(issuers.clone()));
+    health.registry()?.register_collector(Box::new(issuers.clone()));
     tasks.spawn(issuers.clone().follow(cluster.rules.clone(), cluster.metadata.applied()));
-    Arc::new(issuers)
+    Ok(Arc::new(issuers))
 }
 
 fn ask(kubernetes: Kubernetes) -> AskKubernetes {

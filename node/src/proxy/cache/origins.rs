@@ -33,7 +33,7 @@ const HEARD_MAX: usize = 16 << 10;
 pub(super) struct Origins {
     store: Store,
     registries: Registries,
-    /// None where there is no access document to go by.
+    /// None only in tests that run without consensus.
     rules: Option<CurrentRules>,
     /// Repositories besides its origin whose upstream has sent a blob. When this is lost, they send it again.
     also_from: Arc<Mutex<HashSet<(Digest, RepoName)>>>,
@@ -50,6 +50,13 @@ impl Origins {
     /// Whether the local copy may be served under this name. The caller has checked that the repository has
     /// the blob.
     pub(super) fn may_give(&self, name: &UpstreamName, digest: &Digest) -> bool {
+        let needs_user = self.registries.needs_user(name);
+        let by_document =
+            self.rules.as_ref().filter(|rules| !rules.get().is_ok_and(|rules| rules.revision().is_none()));
+        // The origin is on disk, and decides nothing then.
+        if needs_user && by_document.is_none() {
+            return true;
+        }
         let origin = self.of(digest);
         // A blob that has no origin and is not cached was pushed here, to a repository that may have been deleted since.
         let is_for_everybody =
@@ -58,7 +65,7 @@ impl Origins {
             rules.may_share(name.as_stored(), origin.as_ref(), digest).unwrap_or(false)
                 || self.also_from().contains(&(*digest, name.as_stored().clone()))
         };
-        (is_for_everybody || self.registries.needs_user(name)) && self.rules.as_ref().is_none_or(rules_allow)
+        (is_for_everybody || needs_user) && by_document.is_none_or(rules_allow)
     }
 
     /// Whether the access document keeps anybody from this repository.
