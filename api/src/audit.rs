@@ -2,8 +2,6 @@
 
 use std::net::IpAddr;
 
-use trow_raft::Digest;
-
 use crate::policy::Mode;
 
 /// Records requests.
@@ -52,8 +50,8 @@ pub struct RequestEvent<'a> {
     pub repository: Option<&'a str>,
     /// The tag.
     pub tag: Option<&'a str>,
-    /// The manifest.
-    pub digest: Option<Digest>,
+    /// The digest of the manifest.
+    pub digest: Option<&'a str>,
     /// Why it was refused, in a sentence.
     pub reason: Option<&'a str>,
     /// What an API server asked about.

@@ -18,4 +18,5 @@ pub mod task;
 pub mod text;
 pub(crate) mod upload_token;
 
+pub use access_log::ACCESS_LOG;
 pub use body::drain_on_drop;

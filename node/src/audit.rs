@@ -15,6 +15,7 @@ pub mod filter;
 pub mod line;
 mod meter;
 pub mod nodes;
+mod pull_line;
 pub mod query;
 mod repeats;
 mod request_files;
@@ -154,8 +155,8 @@ impl Audit {
     /// The files of requests, with all that was queued.
     fn written_requests(&self) -> MutexGuard<'_, RequestFiles> {
         let mut files = lock(&self.requests);
-        let (lines, dropped) = self.request_queue.take();
-        files.write(&lines, dropped, self.cluster(), self.request_queue.node());
+        let queue = &self.request_queue;
+        queue.take(|lines, dropped| files.write(lines, dropped, self.cluster(), queue.node()));
         files
     }
 

@@ -12,6 +12,9 @@ use bytes::Bytes;
 use http_body::{Body as _, Frame, SizeHint};
 use tracing::Span;
 
+/// The target of these lines.
+pub const ACCESS_LOG: &str = "trow::access";
+
 /// The body of a reply. Writes the log line when it ends.
 pub(crate) struct LoggedBody {
     body: Body,
@@ -39,7 +42,7 @@ const PATH_MAX: usize = 512;
 
 /// Makes `path` safe to log. A client can send up to 64 KiB, with line ends and terminal control characters.
 pub(crate) fn printable(path: &str) -> String {
-    let mut shown = String::new();
+    let mut shown = String::with_capacity(path.len().min(PATH_MAX));
     for byte in path.bytes().take(PATH_MAX) {
         match byte {
             0x21..=0x7e => shown.push(char::from(byte)),
@@ -92,9 +95,9 @@ impl Drop for LoggedBody {
         // When the length was stated, nobody polls the body for its end.
         let whole = self.ended || self.body.is_end_stream() || self.line.length == Some(sent);
         self.line.span.in_scope(|| match whole {
-            true => tracing::info!(target: "trow::access", status, sent, ms, "answered"),
+            true => tracing::info!(target: ACCESS_LOG, status, sent, ms, "answered"),
             false => {
-                tracing::info!(target: "trow::access", status, sent, ms, "answered in part: the body broke off or the client went away");
+                tracing::info!(target: ACCESS_LOG, status, sent, ms, "answered in part: the body broke off or the client went away");
             }
         });
     }

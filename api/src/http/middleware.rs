@@ -35,9 +35,7 @@ impl Common {
     }
 
     pub(crate) fn around(self, router: Router) -> Router {
-        router
-            .layer(middleware::from_fn(refuse))
-            .layer(middleware::from_fn_with_state(Arc::new(self), observe))
+        router.layer(middleware::from_fn_with_state(Arc::new(self), observe))
     }
 }
 
@@ -61,19 +59,19 @@ async fn observe(State(common): State<Arc<Common>>, request: Request, next: Next
     let began = Instant::now();
     let id = RequestId::accept(request.headers());
     let method = request.method().clone();
-    let path = request.uri().path().to_owned();
+    let is_admin = request.uri().path().starts_with("/-/");
     let (caller, registry) = (tracing::field::Empty, tracing::field::Empty);
-    let path_shown = printable(&path);
+    let path_shown = printable(request.uri().path());
     let span = tracing::info_span!("request", request_id = %id, %method, path = path_shown, registry, caller);
     (common.adopt)(&span, request.headers());
     let under = span.clone();
     let work = async {
-        let mut response = id.clone().scope(next.run(request)).await;
+        let mut response = id.clone().scope(refuse(request, next)).await;
         let took = began.elapsed();
         let status = response.status();
         let label = match response.extensions().get::<RouteLabel>() {
             Some(RouteLabel(label)) => label,
-            None if path.starts_with("/-/") => "admin",
+            None if is_admin => "admin",
             None => "other",
         };
         common.metrics.observe(label, &method, status.as_u16(), took);

@@ -223,10 +223,10 @@ impl Handler {
         reference: &Reference,
         response: &Response,
     ) {
-        let sent = || response.headers().get(headers::CONTENT_DIGEST)?.to_str().ok()?.parse().ok();
-        let (tag, digest) = match reference {
-            Reference::Tag(tag) => (Some(tag.as_str()), sent()),
-            Reference::Digest(digest) => (None, Some(*digest)),
+        let digest = response.headers().get(headers::CONTENT_DIGEST).and_then(|sent| sent.to_str().ok());
+        let tag = match reference {
+            Reference::Tag(tag) => Some(tag.as_str()),
+            Reference::Digest(_) => None,
         };
         let (who, repository) = (Some(sender.name.as_str()), access.need.repo().map(RepoName::as_str));
         let event = RequestEvent { who, repository, tag, digest, ..access.client.event(RequestKind::Pulled) };

@@ -70,7 +70,7 @@ pub(super) fn read_between(mut file: &File, from: u64, to: u64) -> io::Result<Bu
 }
 
 pub(super) fn count_lines(lines: &[u8]) -> u64 {
-    lines.iter().filter(|byte| **byte == b'\n').count() as u64
+    memchr::memchr_iter(b'\n', lines).count() as u64
 }
 
 pub(super) struct Files {
@@ -105,6 +105,11 @@ impl Files {
         let (max_size, keep) =
             (settings.max_size / 2, u64::try_from(settings.keep.as_millis()).unwrap_or(u64::MAX));
         Ok(Files { dir, parts, meter, stdout, max_size, keep, unsynced: None, is_failing: false })
+    }
+
+    /// About how many bytes to add at once: few enough that no file grows far beyond its size.
+    pub(super) fn piece(&self) -> usize {
+        (self.max_size / SHARE / 8).clamp(16 << 10, 512 << 10) as usize
     }
 
     /// Whether a new file has to begin.

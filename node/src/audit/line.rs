@@ -101,6 +101,18 @@ pub struct Data<'a> {
     pub parts: Option<u64>,
 }
 
+impl Data<'_> {
+    /// The repository with the tag, or else the digest.
+    pub(super) fn image_name(&self) -> Option<String> {
+        match (&*self.repository, &*self.tag, &*self.digest) {
+            ("", ..) => None,
+            (repository, "", "") => Some(repository.to_owned()),
+            (repository, "", digest) => Some([repository, "@", digest].concat()),
+            (repository, tag, _) => Some([repository, ":", tag].concat()),
+        }
+    }
+}
+
 impl<'a> Line<'a> {
     /// A line without a subject. `time` is in milliseconds since 1970.
     pub fn new(cluster: ClusterId, id: String, kind: &'static str, time: u64, data: Data<'a>) -> Self {
@@ -131,13 +143,9 @@ impl<'a> Line<'a> {
 
     /// Makes the image in its details the subject, if there is one.
     pub fn about_image(mut self) -> Self {
-        let Data { repository, tag, digest, .. } = &self.data;
-        self.subject = match (&**repository, &**tag, &**digest) {
-            ("", ..) => return self,
-            (_, "", "") => repository.clone(),
-            (repository, "", digest) => [repository, "@", digest].concat().into(),
-            (repository, tag, _) => [repository, ":", tag].concat().into(),
-        };
+        if let Some(image) = self.data.image_name() {
+            self.subject = image.into();
+        }
         self
     }
 
@@ -175,11 +183,15 @@ pub fn millis(time: SystemTime) -> u64 {
 
 /// Milliseconds since 1970, as a line has them.
 pub fn timestamp(millis: u64) -> String {
-    use std::fmt::Write as _;
     let mut text = String::with_capacity(24);
+    push_timestamp(&mut text, millis);
+    text
+}
+
+pub(super) fn push_timestamp(text: &mut String, millis: u64) {
+    use std::fmt::Write as _;
     let time = UNIX_EPOCH + Duration::from_millis(millis.min(TIME_MAX));
     let _ = write!(text, "{}", humantime::format_rfc3339_millis(time));
-    text
 }
 
 /// At most `max` bytes of a client's text.

@@ -66,10 +66,10 @@ impl RequestFiles {
     pub(super) fn write(&mut self, lines: &[u8], dropped: u64, cluster: ClusterId, node: &str) {
         self.files.print(cluster, lines);
         let mut rest = lines;
-        // In pieces, so that no file grows far beyond its size.
         while !rest.is_empty() {
-            let newline = rest.iter().skip(16 << 10).position(|byte| *byte == b'\n');
-            let (piece, after) = rest.split_at(newline.map_or(rest.len(), |at| (16 << 10) + at + 1));
+            let size = self.files.piece();
+            let newline = rest.iter().skip(size).position(|byte| *byte == b'\n');
+            let (piece, after) = rest.split_at(newline.map_or(rest.len(), |at| size + at + 1));
             if let Err(error) = self.append(piece) {
                 self.fail(&error, count_lines(rest));
                 break;

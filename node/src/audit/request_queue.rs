@@ -10,8 +10,8 @@ use trow_api::policy::Mode;
 use trow_raft::ClusterId;
 
 use super::line::{self, Data, Line, cut, kind};
-use super::lock;
 use super::repeats::Repeats;
+use super::{lock, pull_line};
 
 /// The longest texts of clients, in bytes.
 pub(super) const NAME_MAX: usize = 512;
@@ -28,13 +28,21 @@ pub(super) struct RequestQueue {
     next_id: AtomicU64,
     /// The lines, and how many found no room.
     queued: Mutex<(Vec<u8>, u64)>,
+    /// Empty; the next lines go here.
+    spare: Mutex<Vec<u8>>,
     repeats: Mutex<Repeats>,
 }
 
 impl RequestQueue {
     pub(super) fn new(node: &str) -> RequestQueue {
         let (node, next_id) = (node.to_owned(), AtomicU64::new(rand::random()));
-        RequestQueue { node, next_id, queued: Mutex::default(), repeats: Mutex::default() }
+        RequestQueue {
+            node,
+            next_id,
+            queued: Mutex::default(),
+            spare: Mutex::default(),
+            repeats: Mutex::default(),
+        }
     }
 
     pub(super) fn node(&self) -> &str {
@@ -43,19 +51,25 @@ impl RequestQueue {
 
     /// Returns whether the writer should be woken.
     pub(super) fn record(&self, cluster: ClusterId, event: &RequestEvent<'_>, now: u64) -> bool {
-        let (kind, data) = describe(event, &self.node);
+        let (kind, mut data) = describe(event, &self.node);
+        let request = request_id::current().map(|id| id.to_header());
+        let request = request.as_ref().and_then(|id| id.to_str().ok()).unwrap_or_default();
+        if event.kind == RequestKind::Pulled {
+            data.request = request.into();
+            let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+            return self.push_text(pull_line::write(cluster, id, now, &data).as_bytes());
+        }
         let mut line = Line::new(cluster, self.id(), kind, now, data).about_image();
         if let Some(reviewed) = event.reviewed {
             line.subject = cut(reviewed.object, NAME_MAX);
         }
-        if !matches!(event.kind, RequestKind::Pulled | RequestKind::LoggedIn) {
+        if event.kind != RequestKind::LoggedIn {
             let refusal = Line { id: "".into(), time: "".into(), ..line.clone() }.to_json();
             if lock(&self.repeats).count(refusal, now) {
                 return false;
             }
         }
-        let request = request_id::current().map(|id| id.to_header());
-        line.data.request = request.as_ref().and_then(|id| id.to_str().ok()).unwrap_or_default().into();
+        line.data.request = request.into();
         self.push(&line)
     }
 
@@ -71,21 +85,30 @@ impl RequestQueue {
 
     /// Returns whether the writer should be woken.
     pub(super) fn push(&self, line: &Line<'_>) -> bool {
-        // Before the lock, which all requests share.
         let mut text = Vec::with_capacity(640);
         line.write(&mut text);
+        self.push_text(&text)
+    }
+
+    fn push_text(&self, text: &[u8]) -> bool {
         let (lines, dropped) = &mut *lock(&self.queued);
         let before = lines.len();
         match before + text.len() <= QUEUE_MAX {
-            true => lines.extend_from_slice(&text),
+            true => lines.extend_from_slice(text),
             false => *dropped += 1,
         }
         before < QUEUE_MUCH && lines.len() >= QUEUE_MUCH
     }
 
-    /// The lines, and how many were dropped after them.
-    pub(super) fn take(&self) -> (Vec<u8>, u64) {
-        std::mem::take(&mut lock(&self.queued))
+    /// Gives `write` the lines, and how many were dropped after them. Their memory is used again.
+    pub(super) fn take(&self, write: impl FnOnce(&[u8], u64)) {
+        let mut spare = lock(&self.spare);
+        let (mut lines, dropped) =
+            std::mem::replace(&mut *lock(&self.queued), (std::mem::take(&mut *spare), 0));
+        write(&lines, dropped);
+        lines.clear();
+        lines.shrink_to(2 * QUEUE_MUCH);
+        *spare = lines;
     }
 
     fn id(&self) -> String {
@@ -115,7 +138,7 @@ fn describe<'a>(event: &RequestEvent<'a>, node: &'a str) -> (&'static str, Data<
         registry: text(event.registry, HEADER_MAX),
         repository: text(event.repository, NAME_MAX),
         tag: text(event.tag, HEADER_MAX),
-        digest: event.digest.map_or(Cow::Borrowed(""), |digest| digest.to_string().into()),
+        digest: text(event.digest, HEADER_MAX),
         image: text(event.reviewed.and_then(|reviewed| reviewed.image), NAME_MAX),
         reason: text(event.reason, REASON_MAX),
         ..Data::default()

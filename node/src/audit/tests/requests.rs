@@ -13,7 +13,7 @@ fn pull() -> RequestEvent<'static> {
         registry: Some("trow.example.com"),
         repository: Some("team/app"),
         tag: Some("v1"),
-        digest: Some(Digest::sha256(b"")),
+        digest: Some("sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"),
         ..RequestEvent::of(RequestKind::Pulled)
     }
 }

@@ -1,0 +1,88 @@
+//! The log on standard error: what goes into it, in which form, and how it gets there.
+
+mod json;
+mod queue;
+
+use std::sync::{Arc, OnceLock};
+
+use tracing::Subscriber;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::registry::LookupSpan;
+use tracing_subscriber::util::SubscriberInitExt as _;
+use tracing_subscriber::{EnvFilter, Layer, fmt};
+
+use crate::cli::LogFormat;
+use crate::traces::{self, TraceConfig};
+use queue::{Lines, Queue};
+
+static QUEUE: OnceLock<Arc<Queue>> = OnceLock::new();
+
+/// Starts to write log lines to standard error, and traces to a collector if there is one.
+pub fn start(filter: &str, format: LogFormat, traces: TraceConfig) -> Result<(), String> {
+    let TraceConfig { settings, mut unusable } = traces;
+    let filter = EnvFilter::try_new(directives(filter)).map_err(|error| format!("--log: {error}"))?;
+    let traces = settings.map(traces::layer).transpose().unwrap_or_else(|why| {
+        unusable.push(why);
+        None
+    });
+    let report = |lines: u64| {
+        tracing::warn!(
+            lines,
+            "lines are missing in this log, because it was read too slowly; requests did not wait for it"
+        );
+    };
+    let queue = Queue::start(std::io::stderr(), report).map_err(|error| format!("start the log: {error}"))?;
+    let queue = Lines(QUEUE.get_or_init(|| queue).clone());
+    let registry = tracing_subscriber::registry();
+    match traces {
+        // Each has its own filter, so that traces do not depend on the log level.
+        Some(traces) => registry.with(traces).with(lines(format, queue).with_filter(filter)).try_init(),
+        None => registry.with(lines(format, queue)).with(filter).try_init(),
+    }
+    .map_err(|error| error.to_string())?;
+    traces::warn(&unusable);
+    Ok(())
+}
+
+/// Waits a moment until all lines are written.
+pub fn finish() {
+    if let Some(queue) = QUEUE.get() {
+        queue.flush();
+    }
+}
+
+/// Internal errors of the logger are not logged, since that is done by a macro that panics if standard error is closed.
+fn lines<S>(format: LogFormat, queue: Lines) -> Box<dyn Layer<S> + Send + Sync>
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+{
+    let lines = fmt::layer().with_writer(queue).log_internal_errors(false);
+    match format {
+        LogFormat::Text => lines.with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr())).boxed(),
+        LogFormat::Json => lines.fmt_fields(json::Json).event_format(json::Json).boxed(),
+    }
+}
+
+/// Completes the filter of `--log`: a level without a target is for Trow alone, and its dependencies log only warnings.
+fn directives(filter: &str) -> String {
+    let (level, rest) = filter.split_once(',').map_or((filter, None), |(level, rest)| (level, Some(rest)));
+    if level.contains('=') {
+        return filter.to_owned();
+    }
+    let own = format!(
+        "warn,openraft=error,rustls_platform_verifier=off,kube_client=off,trow={level},trow_api={level},trow_raft={level}"
+    );
+    rest.map_or_else(|| own.clone(), |rest| format!("{own},{rest}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::directives;
+
+    #[test]
+    fn a_level_is_trows_and_what_follows_is_added() {
+        assert!(directives("info").ends_with("trow=info,trow_api=info,trow_raft=info"));
+        assert!(directives("info,trow::access=off").ends_with("trow_raft=info,trow::access=off"));
+        assert_eq!(directives("trow=debug,hyper=info"), "trow=debug,hyper=info");
+    }
+}
