@@ -2,11 +2,14 @@
 //!
 //! A [`Digest`] is valid by construction: [`FromStr`] and [`Digest::new`] are the only ways in.
 
+mod hasher;
+
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
-use sha2::Digest as _;
+
+pub use hasher::Hasher;
 
 /// A registered hash algorithm that Trow verifies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -89,12 +92,9 @@ impl Digest {
 
     /// The digest of `content`.
     pub fn of(algorithm: Algorithm, content: &[u8]) -> Self {
-        let mut bytes = [0; 64];
-        match algorithm {
-            Algorithm::Sha256 => bytes[..32].copy_from_slice(&sha2::Sha256::digest(content)),
-            Algorithm::Sha512 => bytes.copy_from_slice(&sha2::Sha512::digest(content)),
-        }
-        Digest { algorithm, bytes }
+        let mut hasher = Hasher::new(algorithm);
+        hasher.update(content);
+        hasher.finish()
     }
 
     /// The SHA-256 of `content`.

@@ -4,7 +4,8 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
-use sha2::Digest as _;
+
+use crate::digest::Digest;
 
 macro_rules! hex_id {
     ($($(#[$doc:meta])* $name:ident;)*) => {$(
@@ -57,10 +58,7 @@ pub struct InvalidId;
 impl NodeId {
     /// The id of the node that owns the key whose SubjectPublicKeyInfo (DER) is `spki`.
     pub fn of_key(spki: &[u8]) -> Self {
-        let hash = sha2::Sha256::digest(spki);
-        let mut first = [0; 8];
-        first.copy_from_slice(&hash[..8]);
-        NodeId(u64::from_be_bytes(first))
+        NodeId(Digest::sha256(spki).number())
     }
 }
 

@@ -37,7 +37,7 @@ pub mod state;
 
 pub use changes::{Changes, News, Touched};
 pub use command::{Applied, Command, Envelope, Outcome, Refusal};
-pub use digest::{Algorithm, Digest, PartitionId};
+pub use digest::{Algorithm, Digest, Hasher, PartitionId};
 pub use id::{BackupId, ClusterId, Generation, NodeId};
 pub use level_rise::LevelRise;
 pub use member::{Evidence, Member, MemberState, Owner, Partition};

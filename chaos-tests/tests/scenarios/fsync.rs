@@ -72,7 +72,7 @@ async fn run() -> Result<()> {
 async fn watch(cluster: &Cluster) -> Result<()> {
     let node = &cluster.nodes[0];
     let strace = Strace::watch(node.pid().context("it runs")?, &cluster.root().join("watch"))?;
-    let (image, client) = (Image::random(&[200_000]), node.client());
+    let (image, client) = (Image::random(&[300_000]), node.client());
     ensure!(image.push(&client, REPO, "watched").await?.status == 201, "the push fails");
     let synced: BTreeSet<PathBuf> = strace.synced().into_iter().map(|(path, _)| path).collect();
     drop(strace);

@@ -60,7 +60,7 @@ async fn under_load() -> Result<()> {
 }
 
 /// What must hold of a data directory before the program has touched it again: a blob under its name has
-/// its bytes, and its checksums, which were synced before it.
+/// its bytes, and unless it is small its checksums, which were synced before it.
 fn check_disks(nodes: &[Node]) -> Result<()> {
     for node in nodes {
         for hex in node.held() {
@@ -71,6 +71,9 @@ fn check_disks(nodes: &[Node]) -> Result<()> {
                 "{}: blob {hex} has other bytes after the cut",
                 node.name
             );
+            if bytes.len() <= 256 << 10 {
+                continue;
+            }
             let sidecar = node.data_dir.join("checksums/sha256").join(&hex[..2]).join(format!("{hex}.crc"));
             check_sidecar(&sidecar, bytes.len() as u64)
                 .with_context(|| format!("{}: blob {hex}", node.name))?;

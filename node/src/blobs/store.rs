@@ -7,10 +7,11 @@
 //! *cached* if it was fetched from another registry and may be evicted (`cached.rs`).
 //!
 //! - **Invariant:** a file in `blobs/` was verified against its digest and fsynced before it was renamed there.
-//! - **Invariant:** every chunk is checked before it is returned (`read.rs`).
+//! - **Invariant:** every chunk is checked before it is returned (`read.rs`), a small blob by its digest (`check.rs`).
 //! - **Invariant:** holding, caching, acknowledging and unlinking a blob happen under its digest's lock.
 
 mod blocking;
+mod buffer;
 mod byte_count;
 mod cached;
 mod check;
@@ -51,7 +52,6 @@ pub(crate) use blocking::blocking;
 pub use cached::CachedTotals;
 pub use cached::{CachedBlob, CachedBlobs};
 pub use error::{HoldError, ReadError, StoreError};
-pub use hash::Hasher;
 pub use hold::Held;
 pub use layout::{bucket_of_partition, partitions_of_bucket};
 pub use ledger::{Acknowledged, Ledger};
@@ -201,7 +201,7 @@ impl Store {
     pub async fn read_small(&self, digest: &Digest, size: u64) -> Result<Bytes, ReadError> {
         self.inner.cached.touch(digest);
         let (inner, digest) = (Arc::clone(&self.inner), *digest);
-        blocking(move || read::small(inner, digest, size)).await
+        blocking(move || read::small(&inner, &digest, size)).await
     }
 
     /// The small blobs in memory.

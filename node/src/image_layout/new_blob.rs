@@ -4,10 +4,9 @@ use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::PathBuf;
 
-use trow_raft::Algorithm;
+use trow_raft::{Algorithm, Hasher};
 
 use super::{Blob, Layout, LayoutError, UNFINISHED};
-use crate::blobs::store::Hasher;
 
 /// The bytes so far.
 pub struct NewBlob {

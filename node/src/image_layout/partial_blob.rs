@@ -4,9 +4,10 @@ use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
+use trow_raft::Hasher;
+
 use super::reader::hash;
 use super::{Blob, LayoutError};
-use crate::blobs::store::Hasher;
 
 /// The first bytes of a blob.
 pub struct PartialBlob {

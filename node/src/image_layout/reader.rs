@@ -7,13 +7,12 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use trow_raft::limits::MANIFEST_MAX;
-use trow_raft::{Algorithm, Digest};
+use trow_raft::{Algorithm, Digest, Hasher};
 
 use super::index::Index;
 use super::{
     Blob, BlobList, Entry, INDEX, LEFT_OUT, LayoutError, MARKER, Manifest, Name, UNFINISHED, VERSION,
 };
-use crate::blobs::store::Hasher;
 
 /// How much of a file is read at once, in bytes.
 const PIECE: usize = 256 << 10;

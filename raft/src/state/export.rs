@@ -8,12 +8,10 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
-use sha2::Digest as _;
-
 use super::key::Table;
 use super::rows::Rows as _;
 use super::{Exported, StateError, View};
-use crate::digest::{Algorithm, Digest};
+use crate::digest::{Algorithm, Hasher};
 
 /// The number of this format. Another format must have another number.
 pub(crate) const FORMAT: u32 = 1;
@@ -29,12 +27,10 @@ pub(super) fn to_file(
     go_on: &mut dyn FnMut(u64) -> io::Result<()>,
 ) -> Result<Exported, StateError> {
     let file = BufWriter::with_capacity(256 << 10, File::create_new(to)?);
-    let mut hashed = Hashed { to: file, hasher: sha2::Sha256::new(), len: 0 };
+    let mut hashed = Hashed { to: file, hasher: Hasher::new(Algorithm::Sha256), len: 0 };
     write(view, &mut hashed, go_on)?;
     hashed.flush()?;
-    let digest = Digest::new(Algorithm::Sha256, &hashed.hasher.finalize());
-    let digest = digest.map_err(|_| StateError::Row { table: "export" })?;
-    Ok(Exported { digest, len: hashed.len })
+    Ok(Exported { digest: hashed.hasher.finish(), len: hashed.len })
 }
 
 /// Writes all rows of `view`; see [`super::State::export`] for `go_on`.
@@ -68,7 +64,7 @@ pub(super) fn write(
 /// Counts and hashes what is written.
 struct Hashed<W> {
     to: W,
-    hasher: sha2::Sha256,
+    hasher: Hasher,
     len: u64,
 }
 

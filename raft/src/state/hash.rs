@@ -4,12 +4,11 @@
 //! states differ, but is no defence against forgery. For a manifest's bytes only their digest is hashed,
 //! which is the key.
 
-use sha2::Digest as _;
-
 use super::StateError;
 use super::key::{Table, meta};
 use super::row::Row;
 use super::rows::Rows;
+use crate::digest::{Algorithm, Hasher};
 use crate::proto::state as proto;
 
 /// Hashes are compared at log indexes that are a multiple of this.
@@ -18,15 +17,12 @@ pub(super) const EVERY: u64 = 16;
 /// What one row adds to the sum.
 pub(super) fn of_row(table: Table, key: &[u8], value: &[u8]) -> u64 {
     let value = if table == Table::Body { &[] } else { value };
-    let mut hasher = sha2::Sha256::new();
-    hasher.update([table as u8]);
-    hasher.update((key.len() as u64).to_be_bytes());
+    let mut hasher = Hasher::new(Algorithm::Sha256);
+    hasher.update(&[table as u8]);
+    hasher.update(&(key.len() as u64).to_be_bytes());
     hasher.update(key);
     hasher.update(value);
-    let digest = hasher.finalize();
-    let mut first = [0; 8];
-    first.copy_from_slice(&digest[..8]);
-    u64::from_be_bytes(first)
+    hasher.finish().number()
 }
 
 /// A hash and the index it is of.

@@ -13,9 +13,9 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use tracing::Instrument as _;
 use trow_api::http::request_id;
 use trow_api::registry::storage::ByteStream;
-use trow_raft::{Digest, NodeId};
+use trow_raft::{Digest, Hasher, NodeId};
 
-use crate::blobs::store::{Hasher, SMALL};
+use crate::blobs::store::SMALL;
 
 /// Somebody who sends the bytes that were asked for.
 pub struct Source {

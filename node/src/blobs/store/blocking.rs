@@ -15,6 +15,15 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
     joined(&mut tokio::task::spawn_blocking(work)).await
 }
 
+/// Whether a simulation decides how long the disk takes, so that every access has to go through [`blocking`].
+pub(super) fn is_simulated() -> bool {
+    #[cfg(test)]
+    if scheduler::is_running() {
+        return true;
+    }
+    false
+}
+
 /// The result of a blocking task. If the task panicked, this panics too. If the runtime shuts down and did not run the
 /// task, this waits until it is dropped.
 pub(super) async fn joined<T>(task: &mut JoinHandle<T>) -> T {

@@ -2,54 +2,76 @@
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 
+use bytes::Bytes;
 use trow_raft::Digest;
 
 use super::checksum::Checksums;
 use super::error::StoreError;
 use super::hash::verify_file;
 use super::quarantine::quarantine_locked;
-use super::{Held, Inner, sidecar};
+use super::{Held, Inner, SMALL, sidecar};
 
-/// Opens a blob for reading, with its checksums; none if it is not here or damaged. The caller holds the digest's lock.
-/// Blocks.
-///
-/// A valid sidecar and the right length are enough, since readers check every chunk. Without a valid sidecar the whole
-/// blob is verified and the sidecar is made anew.
-pub(super) fn open_locked(inner: &Inner, digest: &Digest) -> Result<Option<(File, Checksums)>, StoreError> {
-    let Some((file, metadata)) = open_file(inner, digest)? else { return Ok(None) };
-    if let Some(sums) = sidecar::read(inner, digest) {
-        if sums.length() == metadata.len() {
-            return Ok(Some((file, sums)));
+/// A blob that can be read.
+pub(super) enum Opened {
+    /// All bytes of a small one, which have its digest.
+    Small(Bytes),
+    /// The file of a larger one. Readers check every chunk.
+    Chunked(File, Checksums),
+}
+
+impl Opened {
+    fn size(&self) -> u64 {
+        match self {
+            Opened::Small(bytes) => bytes.len() as u64,
+            Opened::Chunked(_, sums) => sums.length(),
         }
-        quarantine_locked(inner, digest, metadata.ino(), "its length is wrong")?;
-        return Ok(None);
     }
-    tracing::info!(%digest, "the checksums of a blob are missing or invalid, so all of it is verified");
-    match verify_file(&file, digest) {
-        Ok(Some(sums)) => {
-            sidecar::write(inner, digest, &sums)?;
-            inner.index.set_verified(digest);
-            Ok(Some((file, sums)))
+}
+
+/// Opens a blob for reading; none if it is not here or damaged. The caller holds the digest's lock. Blocks.
+///
+/// For a blob that is not small, a valid sidecar and the right length are enough. Without a valid sidecar the whole blob
+/// is verified and the sidecar is made anew.
+pub(super) fn open_locked(inner: &Inner, digest: &Digest) -> Result<Option<Opened>, StoreError> {
+    let Some((file, metadata)) = open_file(inner, digest)? else { return Ok(None) };
+    let damaged = |why| quarantine_locked(inner, digest, metadata.ino(), why).map(|()| None);
+    let verified = if metadata.len() <= SMALL {
+        read_small(&file, metadata.len(), digest).map(|bytes| bytes.map(Opened::Small))
+    } else if let Some(sums) = sidecar::read(inner, digest) {
+        let is_whole = sums.length() == metadata.len();
+        return if is_whole { Ok(Some(Opened::Chunked(file, sums))) } else { damaged("its length is wrong") };
+    } else {
+        tracing::info!(%digest, "the checksums of a blob are missing or invalid, so all of it is verified");
+        verify_file(&file, digest).map(|sums| sums.map(|sums| Opened::Chunked(file, sums)))
+    };
+    match verified {
+        Ok(Some(opened)) => {
+            if let Opened::Chunked(_, sums) = &opened {
+                sidecar::write(inner, digest, sums)?;
+                inner.index.set_verified(digest);
+            }
+            Ok(Some(opened))
         }
-        Ok(None) => {
-            quarantine_locked(inner, digest, metadata.ino(), "its bytes do not have its digest")?;
-            Ok(None)
-        }
-        Err(err) if is_bad_disk(&err) => {
-            quarantine_locked(inner, digest, metadata.ino(), "the disk cannot read it")?;
-            Ok(None)
-        }
+        Ok(None) => damaged("its bytes do not have its digest"),
+        Err(err) if is_bad_disk(&err) => damaged("the disk cannot read it"),
         Err(err) => Err(StoreError::io("read", &inner.layout.blob(digest), err)),
     }
+}
+
+/// The `len` bytes of a file, if they have the digest.
+fn read_small(file: &File, len: u64, digest: &Digest) -> io::Result<Option<Bytes>> {
+    let mut bytes = vec![0; len as usize];
+    file.read_exact_at(&mut bytes, 0)?;
+    Ok((Digest::of(digest.algorithm(), &bytes) == *digest).then(|| bytes.into()))
 }
 
 /// Acknowledges a blob that is here, if it can be opened. Blocks.
 pub(super) fn confirm(inner: &Inner, digest: &Digest) -> Result<Option<Held>, StoreError> {
     let _lock = inner.locks.lock(digest);
-    let Some((_, sums)) = open_locked(inner, digest)? else { return Ok(None) };
-    Ok(Some(Held { size: sums.length(), generation: inner.ledger.acknowledge(digest) }))
+    let Some(opened) = open_locked(inner, digest)? else { return Ok(None) };
+    Ok(Some(Held { size: opened.size(), generation: inner.ledger.acknowledge(digest) }))
 }
 
 pub(super) fn open_file(

@@ -3,8 +3,8 @@
 use std::fs::File;
 use std::io::{self, Read};
 
-use sha2::Digest as _;
-use trow_raft::{Algorithm, Digest};
+use bytes::Bytes;
+use trow_raft::{Algorithm, Digest, Hasher};
 
 use super::checksum::{ChecksumBuilder, Checksums};
 
@@ -34,77 +34,32 @@ pub(super) fn verify_file(file: &File, digest: &Digest) -> io::Result<Option<Che
     Ok((computed == *digest).then_some(sums))
 }
 
-/// The digests and checksums of bytes as they arrive.
+/// The digest and checksums of bytes as they arrive.
 pub(super) struct StreamHasher {
-    sha256: Hasher,
-    /// Only if the digest is expected to be one of SHA-512.
-    sha512: Option<Hasher>,
+    hasher: Hasher,
     sums: ChecksumBuilder,
 }
 
 impl StreamHasher {
     /// `expected` is the algorithm of the digest, if it is known already.
     pub(super) fn new(expected: Option<Algorithm>) -> StreamHasher {
-        StreamHasher {
-            sha256: Hasher::new(Algorithm::Sha256),
-            sha512: (expected == Some(Algorithm::Sha512)).then(|| Hasher::new(Algorithm::Sha512)),
-            sums: ChecksumBuilder::default(),
-        }
+        let hasher = Hasher::new(expected.unwrap_or(Algorithm::Sha256));
+        StreamHasher { hasher, sums: ChecksumBuilder::default() }
     }
 
-    pub(super) fn update(&mut self, bytes: &[u8]) {
-        self.sha256.update(bytes);
-        if let Some(sha512) = &mut self.sha512 {
-            sha512.update(bytes);
+    pub(super) fn update(&mut self, pieces: &[Bytes]) {
+        for bytes in pieces {
+            self.hasher.update(bytes);
+            self.sums.update(bytes);
         }
-        self.sums.update(bytes);
     }
 
     /// The digest of the bytes so far; none if the algorithm was not expected.
     pub(super) fn digest(&self, algorithm: Algorithm) -> Option<Digest> {
-        match algorithm {
-            Algorithm::Sha256 => Some(self.sha256.clone().finish()),
-            Algorithm::Sha512 => self.sha512.clone().map(Hasher::finish),
-        }
+        (self.hasher.algorithm() == algorithm).then(|| self.hasher.clone().finish())
     }
 
     pub(super) fn checksums(self) -> Checksums {
         self.sums.finish()
-    }
-}
-
-/// The hash of bytes as they arrive, under either algorithm.
-#[derive(Clone)]
-pub enum Hasher {
-    /// SHA-256.
-    Sha256(sha2::Sha256),
-    /// SHA-512.
-    Sha512(sha2::Sha512),
-}
-
-impl Hasher {
-    /// Of no bytes yet.
-    pub fn new(algorithm: Algorithm) -> Hasher {
-        match algorithm {
-            Algorithm::Sha256 => Hasher::Sha256(sha2::Sha256::new()),
-            Algorithm::Sha512 => Hasher::Sha512(sha2::Sha512::new()),
-        }
-    }
-
-    /// Takes more bytes in.
-    pub fn update(&mut self, bytes: &[u8]) {
-        match self {
-            Hasher::Sha256(hasher) => hasher.update(bytes),
-            Hasher::Sha512(hasher) => hasher.update(bytes),
-        }
-    }
-
-    /// The digest of all of them.
-    pub fn finish(self) -> Digest {
-        let digest = match self {
-            Hasher::Sha256(hasher) => Digest::new(Algorithm::Sha256, &hasher.finalize()),
-            Hasher::Sha512(hasher) => Digest::new(Algorithm::Sha512, &hasher.finalize()),
-        };
-        digest.expect("a hash is as long as its algorithm says")
     }
 }

@@ -1,7 +1,8 @@
 //! How a verified staged file becomes a blob.
 //!
 //! The order of the steps makes it durable: fsync of the bytes, fsync of the sidecar, rename, fsync of the directory. Only
-//! then is the blob acknowledged. A crash between two steps leaves a whole blob or none.
+//! then is the blob acknowledged. A crash between two steps leaves a whole blob or none. A small blob has no sidecar,
+//! which halves its fsyncs: it is read whole and checked against its digest.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -14,7 +15,7 @@ use super::checksum::Checksums;
 use super::error::StoreError;
 use super::index::millis;
 use super::layout::bucket;
-use super::{Inner, sidecar, sync};
+use super::{Inner, SMALL, sidecar, sync};
 
 /// A blob that is verified and durable here, and acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +74,9 @@ fn install<'a>(
         sync::file(file, staged);
     }
     let lock = inner.locks.lock(digest);
-    sidecar::write(inner, digest, sums)?;
+    if sums.length() > SMALL {
+        sidecar::write(inner, digest, sums)?;
+    }
     let path = inner.layout.blob(digest);
     let dir = inner.layout.blob_dir(digest.algorithm(), bucket(digest));
     inner.dirs.ensure(inner.layout.root(), &dir)?;

@@ -1,7 +1,11 @@
 //! Reading blobs. Every chunk is checked before it is returned.
+//!
+//! A chunk that the kernel has in memory is read by the task that sends it. That saves two changes of thread, and the bytes
+//! are still in the processor's cache when they are checked and sent. Only a read that has to wait goes to another thread.
 
-use std::fs::{self, File};
-use std::io;
+use std::fs::File;
+use std::io::{self, IoSliceMut};
+use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::pin::Pin;
@@ -11,16 +15,22 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt};
+use rustix::fs::{Advice, fadvise};
+use rustix::io::{ReadWriteFlags, preadv2};
 use trow_raft::Digest;
 
-use super::check::{is_bad_disk, open_locked};
+use super::blocking::is_simulated;
+use super::buffer::Buffer;
+use super::check::{Opened, is_bad_disk, open_locked};
 use super::checksum::Checksums;
 use super::error::{ReadError, StoreError};
 use super::quarantine::quarantine;
-use super::{CHUNK, Inner, SMALL, blocking};
+use super::{CHUNK, Inner, blocking};
 
-/// How many chunks are read ahead of the client. A slow client takes no more memory than that.
-const AHEAD: usize = 2;
+/// Once a read had to wait, the disk is asked for so many bytes ahead of the client.
+const AHEAD: u64 = 2 << 20;
+/// After so many chunks a download lets other requests have the thread.
+const TURN: u64 = 4;
 
 /// The bytes of a blob, or of a range of it, in pieces of at most [`CHUNK`] bytes.
 ///
@@ -43,41 +53,66 @@ pub(super) async fn open(
     digest: Digest,
     range: Option<Range<u64>>,
 ) -> Result<BlobBody, ReadError> {
-    let blob = blocking(move || OpenBlob::open(inner, digest)).await?;
-    let blob = Arc::new(blob);
-    let size = blob.sums.length();
-    let range = range.unwrap_or(0..size);
-    let range = range.start.min(size)..range.end.min(size).max(range.start.min(size));
-    let chunk = CHUNK as u64;
-    let numbers = if range.is_empty() { 0..0 } else { range.start / chunk..range.end.div_ceil(chunk) };
-    let chunks = stream::iter(numbers)
-        .map(move |number| {
-            let (blob, range) = (Arc::clone(&blob), range.clone());
-            blocking(move || blob.chunk(number, &range))
-        })
-        .buffered(AHEAD)
-        // Ends after the first error.
-        .scan(false, |ended, item| {
-            let next = (!*ended).then_some(item);
-            *ended = matches!(next, Some(Err(_)) | None);
-            std::future::ready(next)
-        })
-        .boxed();
+    let (opened, inner) = blocking(move || {
+        let lock = inner.locks.lock(&digest);
+        let opened = open_locked(&inner, &digest);
+        drop(lock);
+        (opened, inner)
+    })
+    .await;
+    let cut = |size: u64| {
+        let Range { start, end } = range.unwrap_or(0..size);
+        start.min(size)..end.max(start).min(size)
+    };
+    let chunks = match opened?.ok_or(ReadError::NotHere)? {
+        Opened::Small(bytes) => {
+            let range = cut(bytes.len() as u64);
+            let part = bytes.slice(range.start as usize..range.end as usize);
+            stream::iter((!part.is_empty()).then_some(Ok(part))).boxed()
+        }
+        Opened::Chunked(file, sums) => {
+            let range = cut(sums.length());
+            stream::try_unfold((Arc::new(OpenBlob { inner, digest, file, sums }), range), next).boxed()
+        }
+    };
     Ok(BlobBody { chunks })
 }
 
-/// All bytes of a small blob of `size` bytes. They are checked against the digest too, and kept in memory. Blocks.
-pub(super) fn small(inner: Arc<Inner>, digest: Digest, size: u64) -> Result<Bytes, ReadError> {
-    let blob = OpenBlob::open(inner, digest)?;
-    if blob.sums.length() != size || size == 0 || size > SMALL {
-        return Err(ReadError::NotHere);
+/// All bytes of a small blob of `size` bytes. From now on they are in memory. Blocks.
+pub(super) fn small(inner: &Inner, digest: &Digest, size: u64) -> Result<Bytes, ReadError> {
+    let _lock = inner.locks.lock(digest);
+    match open_locked(inner, digest)? {
+        Some(Opened::Small(bytes)) if size > 0 && bytes.len() as u64 == size => {
+            inner.small.put_verified(digest, bytes.clone());
+            Ok(bytes)
+        }
+        _ => Err(ReadError::NotHere),
     }
-    let bytes = blob.chunk(0, &(0..size))?;
-    if Digest::of(digest.algorithm(), &bytes) != digest {
-        return Err(blob.damaged(0, "its bytes do not have its digest"));
+}
+
+/// A blob, and the bytes of it that are still to be read.
+type Reading = (Arc<OpenBlob>, Range<u64>);
+
+/// The next chunk, or the part of it that is wanted.
+async fn next((blob, left): Reading) -> Result<Option<(Bytes, Reading)>, ReadError> {
+    if left.is_empty() {
+        return Ok(None);
     }
-    blob.keep_in_memory(&bytes);
-    Ok(bytes)
+    let number = left.start / CHUNK as u64;
+    if number % TURN == 0 && number > 0 {
+        tokio::task::yield_now().await;
+    }
+    let (chunk, until) = (blob.bytes_of(number), left.end);
+    let buffer = match blob.read_without_waiting(number) {
+        Some(buffer) => buffer,
+        None => {
+            let blob = Arc::clone(&blob);
+            blocking(move || blob.read(number, until)).await?
+        }
+    };
+    let end = left.end.min(chunk.end);
+    let bytes = buffer.into_bytes((left.start - chunk.start) as usize..(end - chunk.start) as usize);
+    Ok(Some((bytes, (blob, end..left.end))))
 }
 
 struct OpenBlob {
@@ -88,32 +123,36 @@ struct OpenBlob {
 }
 
 impl OpenBlob {
-    /// Blocks.
-    fn open(inner: Arc<Inner>, digest: Digest) -> Result<OpenBlob, ReadError> {
-        let opened = {
-            let _lock = inner.locks.lock(&digest);
-            open_locked(&inner, &digest)?
-        };
-        let Some((file, sums)) = opened else { return Err(ReadError::NotHere) };
-        Ok(OpenBlob { inner, digest, file, sums })
+    fn bytes_of(&self, chunk: u64) -> Range<u64> {
+        let start = chunk * CHUNK as u64;
+        start..(start + CHUNK as u64).min(self.sums.length())
     }
 
-    /// Of chunk `number`, which is checked, the part that is in `range`. Blocks.
-    fn chunk(&self, number: u64, range: &Range<u64>) -> Result<Bytes, ReadError> {
-        let start = number * CHUNK as u64;
-        let end = (start + CHUNK as u64).min(self.sums.length());
-        let mut bytes = vec![0; (end - start) as usize];
-        match self.file.read_exact_at(&mut bytes, start) {
-            Ok(()) if self.sums.matches(number, &bytes) => {}
-            Ok(()) => return Err(self.damaged(start, "a chunk does not have its checksum")),
-            Err(err) if is_bad_disk(&err) => {
-                return Err(self.damaged(start, "the disk cannot read a chunk"));
-            }
-            Err(err) => return Err(ReadError::Store(self.failed("read", err))),
+    /// Chunk `number`, if it is in memory and sound, and the file system can say so. [`OpenBlob::read`] finds out the rest.
+    fn read_without_waiting(&self, number: u64) -> Option<Buffer> {
+        if is_simulated() {
+            return None;
         }
-        let from = range.start.saturating_sub(start) as usize;
-        let to = (range.end.min(end) - start) as usize;
-        Ok(Bytes::from(bytes).slice(from..to))
+        let Range { start, end } = self.bytes_of(number);
+        let mut buffer = Buffer::take((end - start) as usize);
+        let read =
+            preadv2(&self.file, &mut [IoSliceMut::new(buffer.as_mut())], start, ReadWriteFlags::NOWAIT);
+        (read.ok()? as u64 == end - start && self.sums.matches(number, buffer.as_ref())).then_some(buffer)
+    }
+
+    /// Chunk `number`, checked. The reader goes on `until` that byte. Blocks.
+    fn read(&self, number: u64, until: u64) -> Result<Buffer, ReadError> {
+        let Range { start, end } = self.bytes_of(number);
+        if let Some(ahead) = NonZeroU64::new(until.saturating_sub(end).min(AHEAD)) {
+            let _ = fadvise(&self.file, end, Some(ahead), Advice::WillNeed);
+        }
+        let mut buffer = Buffer::take((end - start) as usize);
+        match self.file.read_exact_at(buffer.as_mut(), start) {
+            Ok(()) if self.sums.matches(number, buffer.as_ref()) => Ok(buffer),
+            Ok(()) => Err(self.damaged(start, "a chunk does not have its checksum")),
+            Err(err) if is_bad_disk(&err) => Err(self.damaged(start, "the disk cannot read a chunk")),
+            Err(err) => Err(ReadError::Store(self.failed("read", err))),
+        }
     }
 
     /// Quarantines the blob.
@@ -127,15 +166,5 @@ impl OpenBlob {
 
     fn failed(&self, doing: &'static str, err: io::Error) -> StoreError {
         StoreError::io(doing, &self.inner.layout.blob(&self.digest), err)
-    }
-
-    /// Keeps the verified bytes of the blob in memory, unless its file was unlinked or replaced meanwhile. Blocks.
-    fn keep_in_memory(&self, bytes: &Bytes) {
-        let _lock = self.inner.locks.lock(&self.digest);
-        let inode = |metadata: fs::Metadata| metadata.ino();
-        let now = fs::metadata(self.inner.layout.blob(&self.digest)).map(inode).ok();
-        if now.is_some() && now == self.file.metadata().map(inode).ok() {
-            self.inner.small.put_verified(&self.digest, bytes.clone());
-        }
     }
 }

@@ -4,9 +4,10 @@
 //! next one is gathered. So an upload takes two batches of memory, and is as fast as the slowest of these steps.
 
 mod file;
+mod write_back;
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -24,9 +25,12 @@ use super::opening::OpeningStage;
 use super::space::Reserved;
 use file::StagedFile;
 pub use file::StagedReader;
+use write_back::WriteBack;
 
 /// How many bytes are hashed and written at once.
-const BATCH: usize = 256 << 10;
+const BATCH: usize = 512 << 10;
+/// So few bytes are hashed sooner than another thread wakes up.
+const HASHED_HERE: usize = 16 << 10;
 
 /// A file in `staging/` and the running hashes of its bytes. It is removed when this is dropped, and does not outlive the
 /// process. After an error it cannot be used any more.
@@ -41,6 +45,7 @@ pub struct Staged {
     gathered: Vec<Bytes>,
     gathered_len: usize,
     state: State,
+    write_back: WriteBack,
     reserved: Option<Reserved>,
     origin: Option<RepoName>,
 }
@@ -49,6 +54,8 @@ pub struct Staged {
 enum State {
     Idle(Box<StreamHasher>),
     Busy(JoinHandle<Box<StreamHasher>>, JoinHandle<io::Result<()>>),
+    /// The batch is hashed and still being written.
+    Writing(Box<StreamHasher>, JoinHandle<io::Result<()>>),
     /// The batch is written and still being hashed.
     Hashing(JoinHandle<Box<StreamHasher>>),
     Broken,
@@ -71,6 +78,7 @@ impl Staged {
             gathered: Vec::new(),
             gathered_len: 0,
             state: State::Idle(Box::new(StreamHasher::new(expected))),
+            write_back: WriteBack::default(),
             reserved,
             origin: None,
         })
@@ -180,19 +188,23 @@ impl Staged {
         self.install(digest, install).await
     }
 
-    /// Verifies the digest, then calls `install`.
+    /// Writes the last batch and verifies the digest, then calls `install`, all on one thread.
     async fn install<T: Send + 'static>(
         mut self,
         digest: Digest,
         install: impl FnOnce(&Inner, &StagedFile, &Checksums) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, HoldError> {
-        self.flush().await?;
-        let State::Idle(hasher) = std::mem::replace(&mut self.state, State::Broken) else {
+        self.finish_batch().await?;
+        let State::Idle(mut hasher) = std::mem::replace(&mut self.state, State::Broken) else {
             return Err(self.broken().into());
         };
-        let Staged { inner, file, .. } = self;
+        let Staged { inner, file, gathered, gathered_len, write_back, .. } = self;
+        write_back.finish().await;
         #[allow(clippy::result_large_err, reason = "two digests, once per blob")]
         let work = move || {
+            inner.space.require(gathered_len as u64)?;
+            file::append(&file.file, &gathered).map_err(|err| StoreError::io("write", &file.path, err))?;
+            hasher.update(&gathered);
             let computed = match hasher.digest(digest.algorithm()) {
                 Some(computed) => computed,
                 None => digest_of(&file.path, digest.algorithm())?,
@@ -201,8 +213,9 @@ impl Staged {
                 return Err(HoldError::DigestMismatch { claimed: digest, computed });
             }
             let sums = hasher.checksums();
-            inner.space.require(sums.encode().len() as u64)?;
-            Ok(inner.write_times.time(|| install(&inner, &file, &sums))?)
+            let installed = inner.write_times.time(|| install(&inner, &file, &sums))?;
+            file.was_renamed();
+            Ok(installed)
         };
         blocking(work).await
     }
@@ -219,30 +232,36 @@ impl Staged {
         }
         let batch = Arc::new(std::mem::take(&mut self.gathered));
         self.writing = std::mem::take(&mut self.gathered_len) as u64;
-        let hashed = Arc::clone(&batch);
-        let hashing = tokio::task::spawn_blocking(move || {
-            hashed.iter().for_each(|bytes| hasher.update(bytes));
-            hasher
-        });
-        let (file, times) = (Arc::clone(&self.file.file), self.inner.write_times.clone());
-        let writing = tokio::task::spawn_blocking(move || {
-            times.time(|| batch.iter().try_for_each(|bytes| (&*file).write_all(bytes)))
-        });
-        self.state = State::Busy(hashing, writing);
+        let (file, times, pieces) =
+            (Arc::clone(&self.file.file), self.inner.write_times.clone(), Arc::clone(&batch));
+        let writing = tokio::task::spawn_blocking(move || times.time(|| file::append(&file, &pieces)));
+        self.state = if self.writing <= HASHED_HERE as u64 {
+            hasher.update(&batch);
+            State::Writing(hasher, writing)
+        } else {
+            let hash = move || {
+                hasher.update(&batch);
+                hasher
+            };
+            State::Busy(tokio::task::spawn_blocking(hash), writing)
+        };
         Ok(())
     }
 
     /// Waits for the batch under way. If the call is cancelled it can be repeated: a task's result is in the state before
     /// its handle is dropped.
     async fn finish_batch(&mut self) -> Result<(), StoreError> {
-        if let State::Busy(_, writing) = &mut self.state {
+        if let State::Busy(_, writing) | State::Writing(_, writing) = &mut self.state {
             let written = joined(writing).await;
             let busy = std::mem::replace(&mut self.state, State::Broken);
             written.map_err(|err| StoreError::io("write", &self.file.path, err))?;
             self.written += std::mem::take(&mut self.writing);
-            if let State::Busy(hashing, _) = busy {
-                self.state = State::Hashing(hashing);
-            }
+            self.write_back.wrote(&self.file, self.written);
+            self.state = match busy {
+                State::Busy(hashing, _) => State::Hashing(hashing),
+                State::Writing(hasher, _) => State::Idle(hasher),
+                other => other,
+            };
         }
         if let State::Hashing(hashing) = &mut self.state {
             self.state = State::Idle(joined(hashing).await);

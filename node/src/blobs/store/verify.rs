@@ -9,12 +9,12 @@ use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 
 use rustix::fs::{Advice, fadvise};
-use trow_raft::Digest;
+use trow_raft::{Digest, Hasher};
 
 use super::check::{is_bad_disk, open_file};
 use super::checksum::ChecksumBuilder;
 use super::quarantine::quarantine;
-use super::{CHUNK, Hasher, Inner, StoreError, blocking, sidecar};
+use super::{CHUNK, Inner, SMALL, StoreError, blocking, sidecar};
 
 /// See [`Store::verify_paced`](super::Store::verify_paced).
 pub(super) async fn verify<F: Future<Output = ()>>(
@@ -77,7 +77,7 @@ impl Reading {
                 let sums = self.sums.finish();
                 let _lock = inner.locks.lock(digest);
                 if inner.layout.blob_size(digest).is_some() {
-                    if sidecar::read(inner, digest).as_ref() != Some(&sums) {
+                    if self.offset > SMALL && sidecar::read(inner, digest).as_ref() != Some(&sums) {
                         sidecar::write(inner, digest, &sums)?;
                     }
                     inner.index.set_verified(digest);

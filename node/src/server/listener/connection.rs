@@ -29,6 +29,8 @@ use super::stream::ClientStream;
 /// During shutdown, an idle connection is closed only after this long, since the client may have sent another
 /// request already. A busy client is told in its next answer instead.
 const QUIET: Duration = Duration::from_millis(500);
+/// For HTTP/1.1: the most bytes that are read at once, and buffered for the client.
+const BUFFER: usize = 256 << 10;
 /// For HTTP/2: streams at once, bytes in flight to this node, and bytes buffered for the client.
 const STREAMS: u32 = 200;
 const STREAM_WINDOW: u32 = 1 << 20;
@@ -121,7 +123,7 @@ fn builder(limits: &Limits) -> auto::Builder<TokioExecutor> {
         .http1()
         .timer(TokioTimer::new())
         .header_read_timeout(None)
-        .max_buf_size(limits.head_bytes)
+        .max_buf_size(BUFFER.max(limits.head_bytes))
         .http2()
         .timer(TokioTimer::new())
         .max_concurrent_streams(STREAMS)

@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use sha2::{Digest as _, Sha256};
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 use tonic::Status;
 
 use crate::consensus::machine::Machine;
+use crate::digest::{Algorithm, Hasher};
 use crate::state::{Import, ImportError};
 
 /// A state file outside the place of the current one. It is deleted unless it is marked as taken.
@@ -30,7 +30,7 @@ impl Drop for ReceivedFile {
 pub(super) struct NewFile {
     rows: mpsc::Sender<Bytes>,
     writing: JoinHandle<Result<(Import, ReceivedFile), ImportError>>,
-    hash: Sha256,
+    hash: Hasher,
     /// Bytes that were announced, and that came.
     size: u64,
     received: u64,
@@ -64,7 +64,7 @@ impl NewFile {
         let file = ReceivedFile { path: machine.scratch("incoming"), taken: false };
         let (rows, received) = mpsc::channel(4);
         let writing = spawn_blocking(move || write(file, received));
-        NewFile { rows, writing, hash: Sha256::new(), size, received: 0 }
+        NewFile { rows, writing, hash: Hasher::new(Algorithm::Sha256), size, received: 0 }
     }
 
     pub(super) fn received(&self) -> u64 {
@@ -94,7 +94,7 @@ impl NewFile {
 
     /// Whether `digest` is that of all data that came.
     pub(super) fn has_digest(&self, digest: &[u8]) -> bool {
-        digest == &self.hash.clone().finalize()[..]
+        digest == self.hash.clone().finish().as_bytes()
     }
 
     /// Ends the file when the transfer has ended. A returned file is complete and durable.

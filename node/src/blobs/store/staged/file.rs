@@ -1,6 +1,7 @@
 //! The file of a blob that is still arriving.
 
 use std::fs::{self, File};
+use std::io::{self, IoSlice, Write as _};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -28,11 +29,34 @@ impl StagedFile {
     pub(super) fn reader(&self) -> StagedReader {
         StagedReader { file: Arc::clone(&self.file), path: self.path.clone() }
     }
+
+    /// Says that the file has another name now, so that there is nothing to remove.
+    pub(super) fn was_renamed(mut self) {
+        self.path = PathBuf::new();
+    }
+}
+
+/// Appends all `pieces` in as few calls as can be. Blocks.
+pub(super) fn append(mut file: &File, pieces: &[Bytes]) -> io::Result<()> {
+    let mut slices: Vec<IoSlice<'_>> = pieces.iter().map(|bytes| IoSlice::new(bytes)).collect();
+    let mut left = &mut slices[..];
+    while !left.is_empty() {
+        match file.write_vectored(left) {
+            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+            Ok(written) => IoSlice::advance_slices(&mut left, written),
+            Err(err) if err.kind() == io::ErrorKind::Interrupted => {}
+            Err(err) => return Err(err),
+        }
+    }
+    Ok(())
 }
 
 impl Drop for StagedFile {
     fn drop(&mut self) {
         let path = std::mem::take(&mut self.path);
+        if path.as_os_str().is_empty() {
+            return;
+        }
         // Removing a large file takes a while, so it is not done on this thread if there is a runtime.
         match tokio::runtime::Handle::try_current() {
             Ok(runtime) => drop(runtime.spawn_blocking(move || fs::remove_file(path))),

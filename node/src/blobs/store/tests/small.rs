@@ -61,7 +61,7 @@ async fn what_is_kept_in_memory_goes_with_its_file() {
 }
 
 #[tokio::test]
-async fn a_small_blob_that_was_damaged_with_its_checksums_is_not_served() {
+async fn a_small_blob_has_no_sidecar_and_is_not_served_with_other_bytes() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let (bytes, other) = (content(5000), content(5001).slice(1..));
@@ -70,8 +70,9 @@ async fn a_small_blob_that_was_damaged_with_its_checksums_is_not_served() {
     }
     let (digest, wrong) = (Digest::sha256(&bytes), Digest::sha256(&other));
     fs::copy(path(dir.path(), &wrong), path(dir.path(), &digest)).unwrap();
-    fs::copy(sidecar(dir.path(), &wrong), sidecar(dir.path(), &digest)).unwrap();
-    assert!(matches!(pull_small(&store, &bytes).await, Err(ReadError::Damaged { .. })));
+    assert!(!sidecar(dir.path(), &digest).exists());
+    assert!(matches!(pull_small(&store, &bytes).await, Err(ReadError::NotHere)));
+    assert_eq!(store.quarantined(), 1);
     assert_eq!((store.small().get(&digest), store.has(&digest)), (None, None));
 }
 

@@ -16,9 +16,9 @@ use crate::blobs::uploads::mirror::client;
 use crate::blobs::uploads::request::Upload;
 
 /// Bytes sent on at once.
-pub const PIECE: usize = 64 << 10;
-/// Pieces that may wait for one mirror: half a MiB at most. Beyond that a slow mirror slows the sender down.
-const IN_FLIGHT: usize = 8;
+pub const PIECE: usize = 256 << 10;
+/// Pieces that may wait for one mirror: 1 MiB at most. Beyond that a slow mirror slows the sender down.
+const IN_FLIGHT: usize = 4;
 
 /// One body on its way to one mirror.
 pub struct Feed {

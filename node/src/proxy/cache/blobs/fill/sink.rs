@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use trow_api::proxy::PullError;
-use trow_raft::RepoName;
+use trow_raft::{Hasher, RepoName};
 
 use super::sources::SentBy;
 use super::window::Window;
 use super::{Fill, READ};
-use crate::blobs::store::{Hasher, HoldError, Staged, StoreError};
+use crate::blobs::store::{HoldError, Staged, StoreError};
 use crate::proxy::cache::local_blobs::LocalBlobs;
 
 /// Takes the bytes of one fill.
