@@ -9,17 +9,23 @@ use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::registry::Registry;
 use chaos_tests::report::scenario;
 use chaos_tests::require;
-use serde_json::Value;
+use serde_json::{Value, json};
 
-const CASES: [&str; 8] = [
+const CASES: [&str; 14] = [
     "get-manifest-by-tag",
     "get-manifest-by-digest",
     "head-manifest-by-tag",
     "get-blob-4kib",
     "get-blob-256kib",
     "get-blob-1mib",
+    "get-blob-1mib-4-clients",
+    "pull-big-blob",
+    "push-big-blob",
     "put-manifest",
+    "put-manifest-1-client",
     "push-blob-4kib",
+    "push-blob-4kib-8-clients",
+    "push-blob-4kib-1-client",
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -43,13 +49,35 @@ async fn run() -> Result<()> {
     let cluster = Cluster::start(Plan::of(3)).await?;
     let token = cluster.admin.token_file.display().to_string();
     let limits = ["--round", "1s", "--rounds", "1", "--user", "admin", "--password-file", &token];
-    let report = bench(&cluster, "run", &limits).await?;
+    let ids: Vec<String> =
+        cluster.nodes.iter().filter_map(|node| Some(node.pid()?.as_raw_nonzero().to_string())).collect();
+    let (processes, disk) = (format!("trow={}", ids.join(",")), cluster.root().display().to_string());
+    let costs = ["--big-blob", "8MiB", "--process", &processes, "--disk", &disk];
+    let report = bench(&cluster, "run", &[&limits[..], &costs[..]].concat()).await?;
     let rows = rows(&report)?;
     ensure!(rows.iter().map(|row| row["case"].as_str()).eq(CASES.map(Some)), "{report}");
     for row in rows {
         sound(&row["server"]).with_context(|| row.to_string())?;
         ensure!(row["peer"].is_null() && row["ratio"].is_null(), "{row}");
+        ensure!(positive(&row["server"]["cpu_us_per_operation"]), "{row}");
+        ensure!(positive(&row["server"]["memory_bytes"]), "{row}");
+        let pushes_blobs = row["case"].as_str().is_some_and(|case| case.starts_with("push-"));
+        ensure!(row["server"]["last_copy_seconds"].is_number() == pushes_blobs, "{row}");
     }
+    let clients = [64, 64, 64, 64, 64, 64, 4, 8, 1, 64, 1, 64, 8, 1];
+    ensure!(rows.iter().map(|row| row["clients"].as_u64()).eq(clients.map(Some)), "{report}");
+    let big = rows.iter().find(|row| row["case"] == "push-big-blob").context("no row of big pushes")?;
+    ensure!(big["bytes"] == 8 << 20 && big["server"]["operations"] == 1, "{big}");
+    ensure!(
+        positive(&big["server"]["gb_per_second"]) && positive(&big["server"]["cpu_seconds_per_gb"]),
+        "{big}"
+    );
+    let machine = &report["machine"];
+    ensure!(
+        positive(&machine["sha256_gb_per_second"]) && positive(&machine["durable_write_ms"]),
+        "{machine}"
+    );
+    ensure!(report["unknown"] == json!([]), "{}", report["unknown"]);
     let put = rows.iter().find(|row| row["case"] == "put-manifest").context("no row of puts")?;
     let nodes = put["nodes"].as_array().context("no figures of nodes")?;
     ensure!(nodes.len() == 3, "{put}");
@@ -61,8 +89,10 @@ async fn run() -> Result<()> {
     // All that it pushed is gone again.
     ensure!(report["left"].is_null(), "{}", report["left"]);
     let repository = report["repository"].as_str().context("no repository")?;
-    let gone = cluster.nodes[1].client().tags(repository).await?;
-    ensure!(gone.status == 404, "{repository} is still there: {gone}");
+    for repository in [repository, &format!("{repository}-1")] {
+        let gone = cluster.nodes[1].client().tags(repository).await?;
+        ensure!(gone.status == 404, "{repository} is still there: {gone}");
+    }
     cluster.done();
     Ok(())
 }
@@ -112,6 +142,8 @@ async fn beside_a_peer() -> Result<()> {
     // Neither registry was told who may delete, so what is left is named.
     ensure!(report["left"].as_str().is_some_and(|left| left.contains("401")), "{}", report["left"]);
 
+    several_peers(&cluster, &url).await?;
+
     drop(peer);
     let gone = trow(&cluster, &command(&cluster, "run", &few)).await?;
     ensure!(gone.0 == 3 && gone.2.contains(&url), "{gone:?}");
@@ -119,6 +151,35 @@ async fn beside_a_peer() -> Result<()> {
         trow(&cluster, &["bench", "run", "--server", "https://127.0.0.1:1"].map(str::to_owned)).await?;
     ensure!(wrong.0 == 2, "{wrong:?}");
     cluster.done();
+    Ok(())
+}
+
+/// Two peers with names, of which one has a process that does not exist.
+async fn several_peers(cluster: &Cluster, url: &str) -> Result<()> {
+    let other = Registry::start(&cluster.root().join("other")).await?;
+    let (a, b) = (format!("a={url},{url}"), format!("b=http://{}", other.address));
+    let peers =
+        ["--peer", &a, "--peer", &b, "--process", "b=4294967295", "--only", "push-blob-4kib-1-client"];
+    let flags = [&peers[..], &["--rounds", "2", "--round", "200ms"]].concat();
+    let report = bench(cluster, "run", &flags).await?;
+    let row = &rows(&report)?[0];
+    let (a, b) = (&row["peers"][0], &row["peers"][1]);
+    ensure!(a["name"] == "a" && b["name"] == "b" && row["peer"] == a["figures"], "{row}");
+    for peer in [a, b] {
+        sound(&peer["figures"])?;
+        ensure!(
+            positive(&peer["ratio"]["median"]) && peer["figures"]["cpu_us_per_operation"].is_null(),
+            "{peer}"
+        );
+    }
+    let faster = if a["figures"]["rate"].as_f64() > b["figures"]["rate"].as_f64() { a } else { b };
+    ensure!(row["best"] == *faster, "{row}");
+    let unknown = report["unknown"][0].as_str().unwrap_or_default();
+    ensure!(unknown.contains("CPU and memory of b cannot be read"), "{report}");
+    for wrong in [["--process", "c=1"], ["--peer", "a=http://127.0.0.1:1"], ["--big-blob", "5GiB"]] {
+        let refused = trow(cluster, &command(cluster, "run", &[&flags[..], &wrong[..]].concat())).await?;
+        ensure!(refused.0 == 2 && refused.2.contains(wrong[0]), "{refused:?}");
+    }
     Ok(())
 }
 
@@ -149,6 +210,10 @@ fn command(cluster: &Cluster, what: &str, words: &[&str]) -> Vec<String> {
 fn rows(report: &Value) -> Result<&Vec<Value>> {
     ensure!(report["errors"] == 0, "{}", report["first_error"]);
     report["rows"].as_array().context("no rows")
+}
+
+fn positive(number: &Value) -> bool {
+    number.as_f64().is_some_and(|number| number > 0.0)
 }
 
 /// Figures of operations that were done, none of which failed.

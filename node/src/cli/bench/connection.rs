@@ -1,7 +1,8 @@
 //! An HTTP/1.1 connection for many requests.
 //!
 //! The task that sends a request also drives the connection. So as little time as possible is spent in the client, and the
-//! server is what is measured. A reply counts only after its whole body has been read.
+//! server is what is measured. A reply counts only after its whole body has been read. Each piece of a body is dropped
+//! before the next one is read, so hyper reads into the same memory again and again.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -24,6 +25,11 @@ pub(super) const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+js
 /// A reply that takes longer is an error.
 const PATIENCE: Duration = Duration::from_secs(30);
 
+/// How long moving so many bytes may take: a second more for each MiB.
+pub(super) fn patience(bytes: u64) -> Duration {
+    PATIENCE + Duration::from_secs(bytes >> 20)
+}
+
 /// Why there is no reply.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ConnectionError {
@@ -33,8 +39,8 @@ pub(super) enum ConnectionError {
     Http(#[source] hyper::Error),
     #[error("the server closed the connection")]
     Closed,
-    #[error("no reply within {} s", PATIENCE.as_secs())]
-    Slow,
+    #[error("no reply within {} s", .0.as_secs())]
+    Slow(Duration),
 }
 
 /// A request.
@@ -43,13 +49,16 @@ pub(super) struct Call<'a> {
     /// Path and query.
     pub(super) path: &'a str,
     pub(super) content_type: Option<&'static str>,
-    pub(super) body: Bytes,
+    /// The body, in up to two pieces.
+    pub(super) body: [Bytes; 2],
+    /// How long the whole exchange may take.
+    pub(super) patience: Duration,
 }
 
 impl<'a> Call<'a> {
     /// A request without a body.
     pub(super) fn new(method: Method, path: &'a str) -> Self {
-        Call { method, path, content_type: None, body: Bytes::new() }
+        Call { method, path, content_type: None, body: Default::default(), patience: PATIENCE }
     }
 }
 
@@ -77,7 +86,8 @@ impl Connection {
         authorization: Option<&HeaderValue>,
     ) -> Result<Connection, ConnectionError> {
         let connect = tokio::time::timeout(PATIENCE, TcpStream::connect(address.authority()));
-        let stream = connect.await.map_err(|_| ConnectionError::Slow)?.map_err(ConnectionError::Connect)?;
+        let stream =
+            connect.await.map_err(|_| ConnectionError::Slow(PATIENCE))?.map_err(ConnectionError::Connect)?;
         stream.set_nodelay(true).map_err(ConnectionError::Connect)?;
         let shake = http1::handshake(TokioIo::new(stream));
         let (sender, driver) = shake.await.map_err(ConnectionError::Http)?;
@@ -94,15 +104,23 @@ impl Connection {
 
     /// Sends a request and reads the whole reply, but keeps only the length of the body.
     pub(super) async fn send(&mut self, call: Call<'_>) -> Result<Reply, ConnectionError> {
-        self.exchange(call, false).await
+        self.exchange(call, &mut |_| {}).await
     }
 
     /// Sends a request and reads the reply with its body.
     pub(super) async fn fetch(&mut self, call: Call<'_>) -> Result<Reply, ConnectionError> {
-        self.exchange(call, true).await
+        let mut body = BytesMut::new();
+        let reply = self.exchange(call, &mut |piece| body.extend_from_slice(piece)).await?;
+        Ok(Reply { body, ..reply })
     }
 
-    async fn exchange(&mut self, call: Call<'_>, keep: bool) -> Result<Reply, ConnectionError> {
+    /// Sends a request and shows each piece of the reply's body to `look`.
+    pub(super) async fn exchange(
+        &mut self,
+        call: Call<'_>,
+        look: &mut (dyn FnMut(&[u8]) + Send),
+    ) -> Result<Reply, ConnectionError> {
+        let patience = call.patience;
         let request = self.request(call)?;
         let sender = &mut self.sender;
         let exchange = async {
@@ -112,9 +130,7 @@ impl Connection {
                 Reply { status: head.status, headers: head.headers, length: 0, body: BytesMut::new() };
             while let Some(data) = next(&mut incoming).await.map_err(ConnectionError::Http)? {
                 read.length += data.len() as u64;
-                if keep {
-                    read.body.extend_from_slice(&data);
-                }
+                look(&data);
             }
             Ok(read)
         };
@@ -126,11 +142,12 @@ impl Connection {
                 ended = &mut self.driver => Err(ended.map_or_else(ConnectionError::Http, |()| ConnectionError::Closed)),
             }
         };
-        tokio::time::timeout(PATIENCE, driven).await.map_err(|_| ConnectionError::Slow)?
+        tokio::time::timeout(patience, driven).await.map_err(|_| ConnectionError::Slow(patience))?
     }
 
     fn request(&self, call: Call<'_>) -> Result<Request<FullBody>, ConnectionError> {
-        let mut request = Request::new(FullBody((!call.body.is_empty()).then_some(call.body)));
+        let is_empty_post = call.method == Method::POST && call.body.iter().all(Bytes::is_empty);
+        let mut request = Request::new(FullBody(call.body));
         *request.method_mut() = call.method;
         *request.uri_mut() = call.path.parse().map_err(|_| ConnectionError::Closed)?;
         let headers = request.headers_mut();
@@ -139,6 +156,10 @@ impl Connection {
             headers.insert(header::AUTHORIZATION, authorization.clone());
         }
         headers.insert(header::ACCEPT, HeaderValue::from_static(MANIFEST_TYPE));
+        if is_empty_post {
+            // Usual clients say so, and hyper does not.
+            headers.insert(header::CONTENT_LENGTH, HeaderValue::from_static("0"));
+        }
         if let Some(content_type) = call.content_type {
             headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
         }
@@ -159,8 +180,8 @@ async fn next(body: &mut Incoming) -> Result<Option<Bytes>, hyper::Error> {
     }
 }
 
-/// A body in one piece.
-pub(super) struct FullBody(Option<Bytes>);
+/// A body that is in memory.
+pub(super) struct FullBody([Bytes; 2]);
 
 impl Body for FullBody {
     type Data = Bytes;
@@ -170,14 +191,15 @@ impl Body for FullBody {
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        Poll::Ready(self.0.take().map(|bytes| Ok(Frame::data(bytes))))
+        let piece = self.0.iter_mut().find(|piece| !piece.is_empty());
+        Poll::Ready(piece.map(|piece| Ok(Frame::data(std::mem::take(piece)))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.0.is_none()
+        self.0.iter().all(Bytes::is_empty)
     }
 
     fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.0.as_ref().map_or(0, |bytes| bytes.len() as u64))
+        SizeHint::with_exact(self.0.iter().map(|piece| piece.len() as u64).sum())
     }
 }

@@ -1,11 +1,11 @@
 //! The blobs and manifests that are pushed. The same numbers always give the same bytes.
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use http::{Method, StatusCode};
 use rand::{RngCore as _, SeedableRng as _};
 use trow_raft::Digest;
 
-use super::connection::{Call, Connection, MANIFEST_TYPE, Reply};
+use super::connection::{Call, Connection, MANIFEST_TYPE, Reply, patience};
 
 const OCTETS: &str = "application/octet-stream";
 
@@ -13,20 +13,25 @@ const OCTETS: &str = "application/octet-stream";
 #[derive(Clone, Debug)]
 pub(super) struct Blob {
     pub(super) digest: Digest,
-    pub(super) bytes: Bytes,
+    /// Its first bytes, which other blobs may share.
+    pub(super) head: Bytes,
+    /// The rest.
+    pub(super) tail: Bytes,
 }
 
 impl Blob {
     pub(super) fn of(bytes: impl Into<Bytes>) -> Blob {
         let bytes = bytes.into();
-        Blob { digest: Digest::sha256(&bytes), bytes }
+        Blob { digest: Digest::sha256(&bytes), head: bytes, tail: Bytes::new() }
     }
 
-    /// `length` random bytes, which do not compress. They are the same for the same seed.
+    /// A blob of [`random_bytes`].
     pub(super) fn random(length: usize, seed: u64) -> Blob {
-        let mut bytes = vec![0; length];
-        rand::rngs::StdRng::seed_from_u64(seed).fill_bytes(&mut bytes);
-        Blob::of(bytes)
+        Blob::of(random_bytes(length, seed))
+    }
+
+    pub(super) fn length(&self) -> u64 {
+        (self.head.len() + self.tail.len()) as u64
     }
 
     pub(super) fn path(&self, repository: &str) -> String {
@@ -40,11 +45,40 @@ impl Blob {
             connection.send(Call::new(Method::POST, &start)).await.map_err(|error| error.to_string())?;
         expect_status(&started, StatusCode::ACCEPTED)?;
         let path = completion_path(&started, &self.digest).ok_or("the upload has no usable Location")?;
-        let put =
-            Call { content_type: Some(OCTETS), body: self.bytes.clone(), ..Call::new(Method::PUT, &path) };
+        let put = Call {
+            content_type: Some(OCTETS),
+            body: [self.head.clone(), self.tail.clone()],
+            patience: patience(self.length()),
+            ..Call::new(Method::PUT, &path)
+        };
         let done = connection.send(put).await.map_err(|error| error.to_string())?;
         expect_status(&done, StatusCode::CREATED)
     }
+
+    /// Pulls it, and fails unless every byte is right.
+    pub(super) async fn check(&self, connection: &mut Connection, repository: &str) -> Result<(), String> {
+        let path = self.path(repository);
+        let get = Call { patience: patience(self.length()), ..Call::new(Method::GET, &path) };
+        let (mut expected, mut same) = (self.head.clone().chain(self.tail.clone()), true);
+        let mut compare = |piece: &[u8]| {
+            same =
+                same && piece.len() <= expected.remaining() && expected.copy_to_bytes(piece.len()) == piece;
+        };
+        let reply = connection.exchange(get, &mut compare).await.map_err(|error| error.to_string())?;
+        expect_status(&reply, StatusCode::OK)?;
+        if same && !expected.has_remaining() {
+            Ok(())
+        } else {
+            Err("other bytes than were pushed".to_owned())
+        }
+    }
+}
+
+/// `length` random bytes, which do not compress. They are the same for the same seed.
+pub(super) fn random_bytes(length: usize, seed: u64) -> Bytes {
+    let mut bytes = vec![0; length];
+    rand::rngs::StdRng::seed_from_u64(seed).fill_bytes(&mut bytes);
+    bytes.into()
 }
 
 /// The path that completes an upload: its `Location`, relative or not, with the digest added.
@@ -76,9 +110,9 @@ pub(super) fn manifest(config: &Blob, layer: &Blob, note: &str) -> Bytes {
         ),
         MANIFEST_TYPE,
         config.digest,
-        config.bytes.len(),
+        config.length(),
         layer.digest,
-        layer.bytes.len(),
+        layer.length(),
         note
     );
     Bytes::from(text)
@@ -92,7 +126,11 @@ pub(super) async fn put_manifest(
     manifest: Bytes,
 ) -> Result<(), String> {
     let path = format!("/v2/{repository}/manifests/{reference}");
-    let put = Call { content_type: Some(MANIFEST_TYPE), body: manifest, ..Call::new(Method::PUT, &path) };
+    let put = Call {
+        content_type: Some(MANIFEST_TYPE),
+        body: [manifest, Bytes::new()],
+        ..Call::new(Method::PUT, &path)
+    };
     let reply = connection.send(put).await.map_err(|error| error.to_string())?;
     expect_status(&reply, StatusCode::CREATED)
 }
@@ -107,7 +145,7 @@ mod tests {
         let one = manifest(&config, &layer, "1");
         let parsed: serde_json::Value = serde_json::from_slice(&one).unwrap();
         assert_eq!(parsed["layers"][0]["digest"], layer.digest.to_string());
-        assert_eq!(parsed["config"]["size"], config.bytes.len());
+        assert_eq!(parsed["config"]["size"], config.length());
         assert_ne!(one, manifest(&config, &layer, "2"));
     }
 

@@ -1,5 +1,7 @@
 //! Why nothing could be measured.
 
+use std::path::{Path, PathBuf};
+
 use crate::cli::failure::Failure;
 
 /// Why nothing could be measured.
@@ -23,6 +25,14 @@ pub enum BenchError {
         /// How.
         why: String,
     },
+    /// The directory of `--disk` cannot be written.
+    #[error("--disk {}: {why}; name a directory that you may write to", dir.display())]
+    Disk {
+        /// The directory.
+        dir: PathBuf,
+        /// Why.
+        why: std::io::Error,
+    },
     /// The manifests to read are not there.
     #[error("{url}: {why}; fill it first with `trow bench fill`, with the same numbers")]
     NotFilled {
@@ -33,10 +43,17 @@ pub enum BenchError {
     },
 }
 
+impl BenchError {
+    pub(super) fn disk(dir: &Path) -> impl FnOnce(std::io::Error) -> BenchError {
+        move |why| BenchError::Disk { dir: dir.to_owned(), why }
+    }
+}
+
 impl From<BenchError> for Failure {
     fn from(error: BenchError) -> Self {
         match error {
             BenchError::NoServer { .. } => Failure::Unanswered(error.to_string()),
+            BenchError::Disk { .. } => Failure::Usage(error.to_string()),
             BenchError::Prepare { .. } | BenchError::NotFilled { .. } => Failure::Failed(error.to_string()),
         }
     }

@@ -10,10 +10,11 @@ use indicatif::ProgressBar;
 use super::address::Address;
 use super::connection::Call;
 use super::error::BenchError;
+use super::figures::Figures;
 use super::filled::Filled;
 use super::load::{Load, Round};
 use super::metrics::Counters;
-use super::report::{Figures, FillReport};
+use super::report::FillReport;
 use super::target::Target;
 use super::work::Work;
 
@@ -89,7 +90,7 @@ impl Fill {
             seconds: round.elapsed.as_secs_f64(),
             nodes: nodes.collect(),
             first_error: round.first_error.clone(),
-            figures: Figures::of(&[round]),
+            figures: Figures::of(&[&round]),
         }
     }
 

@@ -16,6 +16,10 @@ pub(super) struct Counters {
     pub(super) apply_seconds: f64,
     /// Entries that were applied.
     pub(super) applied: f64,
+    /// The bytes of the blobs on its disk.
+    pub(super) blob_bytes: f64,
+    /// Whether that is only an estimate, as it is for a while after the start.
+    pub(super) counting: bool,
 }
 
 /// What the operations cost a node.
@@ -77,6 +81,8 @@ fn parse(text: &str) -> Option<Counters> {
         fsyncs: number("trow_raft_log_fsyncs_total")?,
         apply_seconds: number("trow_raft_apply_seconds_total")?,
         applied: number("trow_raft_applied_entries_total")?,
+        blob_bytes: number(r#"trow_disk_bytes{kind="blobs"}"#)?,
+        counting: number("trow_uncounted_partitions").is_some_and(|uncounted| uncounted > 0.0),
     })
 }
 
@@ -87,9 +93,13 @@ mod tests {
     #[test]
     fn counters_are_found_among_others() {
         let text = "# TYPE trow_raft_log_fsyncs counter\ntrow_raft_log_fsyncs_total 12\n\
-                    trow_raft_apply_seconds_total 0.5\ntrow_raft_applied_entries_total 1000\nother 1\n";
+                    trow_raft_apply_seconds_total 0.5\ntrow_raft_applied_entries_total 1000\nother 1\n\
+                    trow_disk_bytes{kind=\"free\"} 9\ntrow_disk_bytes{kind=\"blobs\"} 7\n";
         let found = parse(text).unwrap();
-        assert_eq!(found, Counters { fsyncs: 12.0, apply_seconds: 0.5, applied: 1000.0 });
+        assert_eq!(
+            found,
+            Counters { fsyncs: 12.0, apply_seconds: 0.5, applied: 1000.0, blob_bytes: 7.0, counting: false }
+        );
         assert_eq!(parse("go_goroutines 8\n"), None);
     }
 }

@@ -1,76 +1,126 @@
-//! The objects that `trow bench run` pushes before it measures.
+//! The objects that `trow bench run` pushes before it measures, and the work of its rounds.
 
 use bytes::Bytes;
-use http::{Method, StatusCode};
+use http::Method;
 use trow_raft::{Digest, RepoName};
 
-use super::connection::Call;
+use super::case::Case;
 use super::content::{self, Blob};
 use super::error::BenchError;
+use super::series::Series;
 use super::target::Target;
-use super::work::{self, Case, Work};
+use super::work::{MOST_PUSHES, Work};
 
-/// The same objects for both registries, so that the comparison is fair.
+/// The tag of the manifest that is read.
+const TAG: &str = "read";
+/// The length of a small blob in bytes.
+const SMALL: usize = 4 << 10;
+/// No manifest has more bytes.
+const MANIFEST: u64 = 512;
+/// The number of the big blob that is pulled.
+const PULLED: u64 = 0;
+
+/// The same objects for all registries, so that the comparison is fair.
 pub(super) struct Objects {
-    pub(super) repository: RepoName,
+    repository: String,
+    /// Where a single client puts manifests, if that is measured. Some registries get slower as a repository grows, so
+    /// in one repository each row would depend on the other.
+    second_repository: Option<String>,
     config: Blob,
     small: Blob,
     middle: Blob,
     large: Blob,
     manifest: Bytes,
-    /// The pushed blobs are this one with different first bytes.
-    base: Bytes,
+    small_series: Series,
+    /// Of tiny blobs unless a row needs it.
+    big_series: Series,
+    pulls_big: bool,
+    /// No blob or tag has had this number or a higher one.
+    unused: u64,
 }
 
-/// The tag of the manifest that is read.
-const TAG: &str = "read";
+/// The most bytes that these rows push to a registry.
+pub(super) fn most_bytes(cases: &[Case], rounds: u64, big: u64) -> u64 {
+    let of_case = |case: &Case| match case {
+        Case::PullBigBlob => big,
+        Case::PushBigBlob => rounds * big,
+        Case::PutManifest | Case::PutManifestOneClient => rounds * MOST_PUSHES * MANIFEST,
+        Case::PushBlob4KiB | Case::PushBlob4KiBEightClients | Case::PushBlob4KiBOneClient => {
+            rounds * MOST_PUSHES * SMALL as u64
+        }
+        _ => 0,
+    };
+    (2 << 20) + cases.iter().map(of_case).sum::<u64>()
+}
 
 impl Objects {
-    pub(super) fn new(repository: RepoName) -> Objects {
+    /// What `cases` need; `big` is the length of the big blob.
+    pub(super) fn new(repository: &RepoName, cases: &[Case], big: usize) -> Objects {
         let seed: u64 = rand::random();
-        let (config, small) = (content::config(), Blob::random(4 << 10, seed));
+        let (config, small) = (content::config(), Blob::random(SMALL, seed));
+        let big = if cases.iter().any(|case| case.is_big()) { big } else { 0 };
         Objects {
-            repository,
+            repository: repository.as_str().to_owned(),
+            second_repository: cases.contains(&Case::PutManifestOneClient).then(|| format!("{repository}-1")),
             manifest: content::manifest(&config, &small, TAG),
             config,
             small,
             middle: Blob::random(256 << 10, seed ^ 1),
             large: Blob::random(1 << 20, seed ^ 2),
-            base: Blob::random(4 << 10, seed ^ 3).bytes,
+            small_series: Series::new(SMALL, seed ^ 3),
+            big_series: Series::new(big, seed ^ 4),
+            pulls_big: cases.contains(&Case::PullBigBlob),
+            unused: PULLED + 1,
         }
     }
 
-    fn blobs(&self) -> [&Blob; 4] {
-        [&self.config, &self.small, &self.middle, &self.large]
+    /// The big blob, if a row pulls it.
+    pub(super) fn to_pull(&self) -> Option<Blob> {
+        self.pulls_big.then(|| self.big_series.blob(PULLED))
     }
 
-    /// Pushes everything and checks that the blobs come back unchanged.
-    pub(super) async fn push(&self, target: &Target) -> Result<(), BenchError> {
-        let failed = |what: &'static str| {
-            let url = target.url();
-            move |why: String| BenchError::Prepare { url, what, why }
-        };
-        let mut connection = target.connect_first().await?;
-        let repository = self.repository.as_str();
-        for blob in self.blobs() {
-            blob.push(&mut connection, repository).await.map_err(failed("push a blob"))?;
+    /// Pushes everything but the big blob, and checks that the blobs come back unchanged. Adds the paths to `pushed`.
+    pub(super) async fn push(&self, target: &Target, pushed: &mut Vec<String>) -> Result<(), BenchError> {
+        for blob in [&self.config, &self.small, &self.middle, &self.large] {
+            self.push_blob(blob, target, pushed).await?;
+            self.check_blob(blob, target).await?;
         }
-        let put = content::put_manifest(&mut connection, repository, TAG, self.manifest.clone());
-        put.await.map_err(failed("push a manifest"))?;
-        for blob in self.blobs() {
-            let path = blob.path(repository);
-            let reply = connection.fetch(Call::new(Method::GET, &path)).await;
-            let reply = reply.map_err(|error| failed("read a blob")(error.to_string()))?;
-            content::expect_status(&reply, StatusCode::OK).map_err(failed("read a blob"))?;
-            if reply.body != blob.bytes {
-                return Err(failed("read a blob")("other bytes than were pushed".to_owned()));
+        if let Some(repository) = &self.second_repository {
+            for blob in [&self.config, &self.small] {
+                push_blob(blob, repository, target, pushed).await?;
             }
+        }
+        let mut connection = target.connect_first().await?;
+        let put = content::put_manifest(&mut connection, &self.repository, TAG, self.manifest.clone());
+        put.await.map_err(failed(target, "push a manifest"))?;
+        pushed.push(self.manifest_path(&Digest::sha256(&self.manifest).to_string()));
+        Ok(())
+    }
+
+    /// Pushes a blob, and adds its path to `pushed`.
+    pub(super) async fn push_blob(
+        &self,
+        blob: &Blob,
+        target: &Target,
+        pushed: &mut Vec<String>,
+    ) -> Result<(), BenchError> {
+        push_blob(blob, &self.repository, target, pushed).await
+    }
+
+    /// Fails unless every node gives the bytes that the blob's digest was computed from.
+    pub(super) async fn check_blob(&self, blob: &Blob, target: &Target) -> Result<(), BenchError> {
+        for node in 0..target.nodes() {
+            let node = target.beginning_at(node);
+            let mut connection = node.connect_first().await?;
+            blob.check(&mut connection, &self.repository).await.map_err(failed(&node, "read a blob"))?;
         }
         Ok(())
     }
 
-    /// The work to measure for `case`.
-    pub(super) fn work(&self, case: Case) -> Work {
+    /// The work for one round of `case`. What it pushes has not been pushed before.
+    pub(super) fn work(&mut self, case: Case) -> Work {
+        let first = self.unused;
+        self.unused += MOST_PUSHES;
         let repository = self.repository.clone();
         let manifest = |method: Method, reference: &str| Work::Read {
             method,
@@ -79,8 +129,14 @@ impl Objects {
         };
         let blob = |blob: &Blob| Work::Read {
             method: Method::GET,
-            path: blob.path(self.repository.as_str()),
-            length: blob.bytes.len() as u64,
+            path: blob.path(&self.repository),
+            length: blob.length(),
+        };
+        let put = |repository| Work::Put {
+            repository,
+            config: self.config.clone(),
+            layer: self.small.clone(),
+            first,
         };
         match case {
             Case::GetManifestByTag => manifest(Method::GET, TAG),
@@ -88,39 +144,35 @@ impl Objects {
             Case::HeadManifestByTag => manifest(Method::HEAD, TAG),
             Case::GetBlob4KiB => blob(&self.small),
             Case::GetBlob256KiB => blob(&self.middle),
-            Case::GetBlob1MiB => blob(&self.large),
-            Case::PutManifest => {
-                Work::Put { repository, config: self.config.clone(), layer: self.small.clone() }
+            Case::GetBlob1MiB | Case::GetBlob1MiBFourClients => blob(&self.large),
+            Case::PullBigBlob => blob(&self.big_series.blob(PULLED)),
+            Case::PushBigBlob => Work::Push { repository, blobs: self.big_series.batch(first, 1) },
+            Case::PutManifest => put(repository),
+            Case::PutManifestOneClient => put(self.second_repository.clone().unwrap_or(repository)),
+            Case::PushBlob4KiB | Case::PushBlob4KiBEightClients | Case::PushBlob4KiBOneClient => {
+                Work::Push { repository, blobs: self.small_series.batch(first, MOST_PUSHES) }
             }
-            Case::PushBlob4KiB => Work::Push { repository, base: self.base.clone() },
         }
     }
 
     fn manifest_path(&self, reference: &str) -> String {
         format!("/v2/{}/manifests/{reference}", self.repository)
     }
+}
 
-    /// The paths to delete at the end, manifests first.
-    pub(super) fn paths(&self) -> Vec<String> {
-        let manifest = self.manifest_path(&Digest::sha256(&self.manifest).to_string());
-        let blobs = self.blobs().map(|blob| blob.path(self.repository.as_str()));
-        std::iter::once(manifest).chain(blobs).collect()
-    }
+async fn push_blob(
+    blob: &Blob,
+    repository: &str,
+    target: &Target,
+    pushed: &mut Vec<String>,
+) -> Result<(), BenchError> {
+    let mut connection = target.connect_first().await?;
+    blob.push(&mut connection, repository).await.map_err(failed(target, "push a blob"))?;
+    pushed.push(blob.path(repository));
+    Ok(())
+}
 
-    /// Adds the paths of what `count` operations of `case` pushed.
-    pub(super) fn add_pushed(&self, case: Case, count: u64, paths: &mut Vec<String>) {
-        match case {
-            Case::PutManifest => {
-                let digest =
-                    |number| work::new_manifest_digest(&self.config, &self.small, number).to_string();
-                let pushed: Vec<String> =
-                    (0..count).map(|number| self.manifest_path(&digest(number))).collect();
-                paths.splice(1..1, pushed);
-            }
-            Case::PushBlob4KiB => paths.extend(
-                (0..count).map(|number| work::new_blob(&self.base, number).path(self.repository.as_str())),
-            ),
-            _ => {}
-        }
-    }
+fn failed(target: &Target, what: &'static str) -> impl FnOnce(String) -> BenchError + use<> {
+    let url = target.url();
+    move |why| BenchError::Prepare { url, what, why }
 }

@@ -1,44 +1,22 @@
 //! `trow bench run` and `trow bench read`.
-//!
-//! The registry and its peer take turns, round by round, so that a machine that slows down slows both.
-
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use http::{Method, StatusCode};
 use indicatif::ProgressBar;
 use trow_raft::RepoName;
 
-use super::address::Address;
+use super::case::Case;
 use super::clean::clean;
 use super::connection::Call;
 use super::content;
 use super::error::BenchError;
 use super::filled::Filled;
-use super::load::{Load, Round};
+use super::machine::Machine;
 use super::metrics::Counters;
-use super::objects::Objects;
-use super::report::{Figures, Ratio, Report, Row};
+use super::objects::{self, Objects};
+use super::plan::{Plan, Results, Task};
+use super::report::Report;
 use super::target::Target;
-use super::work::{Case, Work};
-
-/// What every measurement needs.
-#[derive(Debug)]
-pub struct Plan {
-    /// The registry.
-    pub server: Target,
-    /// The registry to compare it with.
-    pub peer: Option<Target>,
-    /// The ops listeners whose counters are read before and after each round.
-    pub ops: Vec<Address>,
-    /// Connections at once.
-    pub clients: usize,
-    /// How long each round takes.
-    pub round: Duration,
-    /// Rounds of each row.
-    pub rounds: u32,
-}
+use super::work::Work;
 
 /// `trow bench run`: pushes a few objects, and measures reading them and pushing more.
 #[derive(Debug)]
@@ -47,6 +25,10 @@ pub struct Run {
     pub plan: Plan,
     /// What to measure, a row each.
     pub cases: Vec<Case>,
+    /// The length of the big blob in bytes.
+    pub big: usize,
+    /// Whether to leave what was pushed.
+    pub keep: bool,
 }
 
 /// `trow bench read`: reads at random what `trow bench fill` pushed.
@@ -58,130 +40,66 @@ pub struct Reads {
     pub filled: Filled,
 }
 
-impl Plan {
-    /// Fails if a server cannot be reached.
-    async fn check(&self) -> Result<(), BenchError> {
-        self.server.check().await?;
-        if let Some(peer) = &self.peer {
-            peer.check().await?;
-        }
-        Counters::read(&self.ops).await.map(drop)
-    }
-
-    /// Measures one kind of operation. Also returns how many operations were begun on the registry and on its peer.
-    async fn row(
-        &self,
-        case: &str,
-        work: Work,
-        errors: &mut Errors,
-        bar: &ProgressBar,
-    ) -> Result<(Row, [u64; 2]), BenchError> {
-        bar.set_message(case.to_owned());
-        let work = Arc::new(work);
-        let numbers = [Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0))];
-        let load = |target: &Target, numbers: &Arc<AtomicU64>| Load {
-            target: target.clone(),
-            work: work.clone(),
-            clients: self.clients,
-            numbers: numbers.clone(),
-            limit: u64::MAX,
-            time: self.round,
-            retries: 0,
-        };
-        let (mut server, mut peer) = (Vec::new(), Vec::new());
-        let mut counted = vec![Counters::default(); self.ops.len()];
-        for _ in 0..self.rounds {
-            let before = Counters::read(&self.ops).await?;
-            server.push(load(&self.server, &numbers[0]).run().await);
-            let after = Counters::read(&self.ops).await?;
-            for (sum, (before, after)) in counted.iter_mut().zip(before.iter().zip(&after)) {
-                sum.add(before, after);
-            }
-            bar.inc(1);
-            if let Some(target) = &self.peer {
-                peer.push(load(target, &numbers[1]).run().await);
-                bar.inc(1);
-            }
-        }
-        server.iter().chain(&peer).for_each(|round| errors.add(case, round));
-        let figures = Figures::of(&server);
-        let nodes = self.ops.iter().zip(&counted).map(|(ops, sum)| sum.cost(ops, figures.operations));
-        let row = Row {
-            case: case.to_owned(),
-            nodes: nodes.collect(),
-            server: figures,
-            peer: self.peer.is_some().then(|| Figures::of(&peer)),
-            ratio: Ratio::of(&server, &peer),
-        };
-        Ok((row, numbers.map(|numbers| numbers.load(Ordering::Relaxed))))
-    }
-
-    fn report(&self, repository: String, rows: Vec<Row>, errors: Errors, left: Vec<String>) -> Report {
-        Report {
-            servers: self.server.urls(),
-            peer: self.peer.as_ref().map(Target::url),
-            clients: self.clients,
-            round_seconds: self.round.as_secs_f64(),
-            rounds: self.rounds,
-            repository,
-            rows,
-            errors: errors.count,
-            first_error: errors.first,
-            left: (!left.is_empty()).then(|| left.join("; ")),
-        }
-    }
-
-    /// The rounds of `rows` rows, for the progress bar.
-    fn steps(&self, rows: usize) -> u64 {
-        rows as u64 * u64::from(self.rounds) * if self.peer.is_some() { 2 } else { 1 }
-    }
-}
-
-#[derive(Default)]
-struct Errors {
-    count: u64,
-    first: Option<String>,
-}
-
-impl Errors {
-    fn add(&mut self, case: &str, round: &Round) {
-        self.count += round.errors;
-        if let Some(why) = &round.first_error {
-            self.first.get_or_insert_with(|| format!("{case}: {why}"));
-        }
-    }
-}
-
 impl Run {
-    /// Measures, and deletes what was pushed.
+    /// The most bytes that are pushed to each registry.
+    pub fn most_bytes(&self) -> u64 {
+        objects::most_bytes(&self.cases, self.plan.rounds.into(), self.big as u64)
+    }
+
+    /// Measures, and deletes what was pushed, also after a failure.
     ///
     /// # Errors
     /// Nothing could be measured. Operations that fail later are in the report.
     pub async fn run(&self, repository: RepoName, bar: &ProgressBar) -> Result<Report, BenchError> {
         let plan = &self.plan;
-        plan.check().await?;
-        bar.set_length(plan.steps(self.cases.len()));
+        let mut results = plan.begin(self.cases.len(), bar).await?;
         bar.set_message("preparing");
-        let objects = Objects::new(repository);
-        let targets: Vec<&Target> = std::iter::once(&plan.server).chain(&plan.peer).collect();
-        for target in &targets {
-            objects.push(target).await?;
-        }
-        let (mut rows, mut errors) = (Vec::new(), Errors::default());
-        let mut pushed = vec![objects.paths(); targets.len()];
-        for case in &self.cases {
-            let (row, numbers) = plan.row(&case.name(), objects.work(*case), &mut errors, bar).await?;
-            rows.push(row);
-            for (paths, count) in pushed.iter_mut().zip(numbers) {
-                objects.add_pushed(*case, count, paths);
-            }
-        }
+        let machine = Machine::measure(plan.disk.as_deref())?;
+        let mut objects = Objects::new(&repository, &self.cases, self.big);
+        let measured = self.measure(&mut objects, &mut results, bar).await;
         bar.set_message("deleting what was pushed");
         let mut left = Vec::new();
-        for (target, paths) in targets.into_iter().zip(pushed) {
-            left.extend(clean(target, plan.clients, paths).await);
+        for (contender, paths) in plan.contenders().zip(std::mem::take(&mut results.pushed)) {
+            if self.keep {
+                left.push(format!("everything at {}, because of --keep", contender.target.url()));
+            } else {
+                left.extend(clean(&contender.target, plan.clients, paths).await);
+            }
         }
-        Ok(plan.report(objects.repository.as_str().to_owned(), rows, errors, left))
+        measured?;
+        let left = (!left.is_empty()).then(|| left.join("; "));
+        Ok(Report { machine: Some(machine), left, ..plan.report(repository.as_str().to_owned(), results) })
+    }
+
+    async fn measure(
+        &self,
+        objects: &mut Objects,
+        results: &mut Results,
+        bar: &ProgressBar,
+    ) -> Result<(), BenchError> {
+        let plan = &self.plan;
+        for (contender, pushed) in plan.contenders().zip(&mut results.pushed) {
+            objects.push(&contender.target, pushed).await?;
+            if let Some(blob) = objects.to_pull() {
+                let before = Counters::read(&contender.ops).await?;
+                objects.push_blob(&blob, &contender.target, pushed).await?;
+                if contender.wait_for_copies(&before, blob.length(), 1).await?.is_none() {
+                    results.unknown.insert(contender.copies_missing());
+                }
+                objects.check_blob(&blob, &contender.target).await?;
+            }
+        }
+        plan.flush()?;
+        for case in &self.cases {
+            let task = Task {
+                case: case.name(),
+                clients: case.clients().unwrap_or(plan.clients),
+                bytes: case.is_big().then_some(self.big as u64),
+                work: &mut || objects.work(*case),
+            };
+            plan.row(task, results, bar).await?;
+        }
+        Ok(())
     }
 }
 
@@ -192,21 +110,22 @@ impl Reads {
     /// Nothing could be measured, or the first or the last manifest is not there.
     pub async fn run(&self, bar: &ProgressBar) -> Result<Report, BenchError> {
         let (plan, filled) = (&self.plan, &self.filled);
-        plan.check().await?;
-        for target in std::iter::once(&plan.server).chain(&plan.peer) {
-            check_filled(target, filled).await?;
-        }
         let works = [
-            ("any-manifest-by-tag", Work::AnyByTag(filled.clone())),
-            ("any-manifest-by-digest", Work::AnyByDigest(filled.clone())),
-            ("any-page-of-tags", Work::AnyPage(filled.clone())),
+            ("any-manifest-by-tag", Work::AnyByTag as fn(Filled, u64) -> Work),
+            ("any-manifest-by-digest", Work::AnyByDigest),
+            ("any-page-of-tags", Work::AnyPage),
         ];
-        bar.set_length(plan.steps(works.len()));
-        let (mut rows, mut errors) = (Vec::new(), Errors::default());
-        for (case, work) in works {
-            rows.push(plan.row(case, work, &mut errors, bar).await?.0);
+        let mut results = plan.begin(works.len(), bar).await?;
+        for contender in plan.contenders() {
+            check_filled(&contender.target, filled).await?;
         }
-        Ok(plan.report(filled.prefix().to_owned(), rows, errors, Vec::new()))
+        for (case, work) in works {
+            // Each round reads other manifests, or later ones would find them in a cache.
+            let work = &mut || work(filled.clone(), rand::random());
+            let task = Task { case: case.to_owned(), clients: plan.clients, bytes: None, work };
+            plan.row(task, &mut results, bar).await?;
+        }
+        Ok(plan.report(filled.prefix().to_owned(), results))
     }
 }
 

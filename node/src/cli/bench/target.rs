@@ -37,6 +37,18 @@ impl Target {
         self.addresses.first().map(Address::url).unwrap_or_default()
     }
 
+    /// How many addresses it has.
+    pub(super) fn nodes(&self) -> usize {
+        self.addresses.len()
+    }
+
+    /// The same registry with another node as the first, counted round and round.
+    pub(super) fn beginning_at(&self, node: usize) -> Target {
+        let mut target = self.clone();
+        target.addresses.rotate_left(node % self.nodes().max(1));
+        target
+    }
+
     /// A connection for the client with this number. The clients are spread evenly over the nodes.
     pub(super) async fn connect(&self, client: usize) -> Result<Connection, ConnectionError> {
         let address =

@@ -1,75 +1,76 @@
 //! The operations that are measured.
 //!
-//! Always holds: what an operation does follows from its number, which no other operation of the run has. It succeeds only
+//! Always holds: what an operation does follows from its number, which no other one of its round has. It succeeds only
 //! if the reply has the right status and length.
 
-use bytes::{Bytes, BytesMut};
 use http::{Method, StatusCode};
-use trow_raft::{Digest, RepoName};
+use trow_raft::Digest;
 
-use super::connection::{Call, Connection};
+use super::connection::{Call, Connection, patience};
 use super::content::{self, Blob, expect_status};
 use super::filled::Filled;
+use super::series::Batch;
 
 /// How many tags to read at once.
 pub(super) const PAGE: u64 = 100;
-
-/// A row of `trow bench run`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Case {
-    /// GET of a manifest by its tag.
-    GetManifestByTag,
-    /// GET of a manifest by its digest.
-    GetManifestByDigest,
-    /// HEAD of a manifest by its tag.
-    HeadManifestByTag,
-    /// GET of a blob of 4 KiB.
-    #[value(name = "get-blob-4kib")]
-    GetBlob4KiB,
-    /// GET of a blob of 256 KiB.
-    #[value(name = "get-blob-256kib")]
-    GetBlob256KiB,
-    /// GET of a blob of 1 MiB.
-    #[value(name = "get-blob-1mib")]
-    GetBlob1MiB,
-    /// PUT of a new manifest with a new tag.
-    PutManifest,
-    /// Push of a new blob of 4 KiB, in two requests.
-    #[value(name = "push-blob-4kib")]
-    PushBlob4KiB,
-}
-
-impl Case {
-    /// Its name on the command line and in the report.
-    pub(super) fn name(self) -> String {
-        clap::ValueEnum::to_possible_value(&self).map(|value| value.get_name().to_owned()).unwrap_or_default()
-    }
-}
+/// A round of pushes ends after so many, which bounds the disk that a run needs.
+pub(super) const MOST_PUSHES: u64 = 50_000;
 
 /// A kind of operation.
 #[derive(Debug)]
 pub(super) enum Work {
     /// Reads the same path every time; the reply must have `length` bytes.
     Read { method: Method, path: String, length: u64 },
-    /// Puts a new manifest with a new tag.
-    Put { repository: RepoName, config: Blob, layer: Blob },
-    /// Pushes a new blob: `base`, but with the operation's number as the first bytes.
-    Push { repository: RepoName, base: Bytes },
+    /// Puts a new manifest with a new tag; the tags are numbered from `first`.
+    Put { repository: String, config: Blob, layer: Blob, first: u64 },
+    /// Pushes each of these blobs once.
+    Push { repository: String, blobs: Batch },
     /// Deletes each of these paths once.
     Delete { paths: Vec<String> },
     /// Puts the manifest of a fill with the operation's number.
     Fill(Filled),
     /// Mounts the config and the layer of a fill from the first repository into the one with the operation's number.
     Mount(Filled),
-    /// Reads a random manifest of a fill by its tag.
-    AnyByTag(Filled),
+    /// Reads a random manifest of a fill by its tag. The number is the seed, here and below.
+    AnyByTag(Filled, u64),
     /// Reads a random manifest of a fill by its digest.
-    AnyByDigest(Filled),
+    AnyByDigest(Filled, u64),
     /// Reads a random page of the tags of a random repository of a fill.
-    AnyPage(Filled),
+    AnyPage(Filled, u64),
 }
 
 impl Work {
+    /// How many operations a round may have.
+    pub(super) fn limit(&self) -> u64 {
+        match self {
+            Work::Put { .. } => MOST_PUSHES,
+            Work::Push { blobs, .. } => blobs.count(),
+            _ => u64::MAX,
+        }
+    }
+
+    /// Whether a round of it pushes something.
+    pub(super) fn writes(&self) -> bool {
+        matches!(self, Work::Put { .. } | Work::Push { .. })
+    }
+
+    /// The length of the blob that each operation pushes.
+    pub(super) fn stored_length(&self) -> Option<u64> {
+        if let Work::Push { blobs, .. } = self { Some(blobs.length()) } else { None }
+    }
+
+    /// The path by which to delete what operation `number` of a round pushed.
+    pub(super) fn pushed_path(&self, number: u64) -> Option<String> {
+        match self {
+            Work::Put { repository, config, layer, first } => {
+                let digest = Digest::sha256(&content::manifest(config, layer, &new_tag(first + number)));
+                Some(format!("/v2/{repository}/manifests/{digest}"))
+            }
+            Work::Push { repository, blobs } => Some(blobs.get(number)?.path(repository)),
+            _ => None,
+        }
+    }
+
     /// Runs operation `number`.
     pub(super) async fn run(&self, connection: &mut Connection, number: u64) -> Result<(), String> {
         match self {
@@ -77,13 +78,13 @@ impl Work {
                 let length = if *method == Method::HEAD { 0 } else { *length };
                 get(connection, method.clone(), path, Some(length)).await
             }
-            Work::Put { repository, config, layer } => {
-                let tag = new_tag(number);
+            Work::Put { repository, config, layer, first } => {
+                let tag = new_tag(first + number);
                 let manifest = content::manifest(config, layer, &tag);
-                content::put_manifest(connection, repository.as_str(), &tag, manifest).await
+                content::put_manifest(connection, repository, &tag, manifest).await
             }
-            Work::Push { repository, base } => {
-                new_blob(base, number).push(connection, repository.as_str()).await
+            Work::Push { repository, blobs } => {
+                blobs.get(number).ok_or("no blob is left to push")?.push(connection, repository).await
             }
             Work::Delete { paths } => {
                 let Some(path) = paths.get(number as usize) else { return Ok(()) };
@@ -103,18 +104,18 @@ impl Work {
                 }
                 Ok(())
             }
-            Work::AnyByTag(filled) => {
-                let i = random(number, filled.manifests());
+            Work::AnyByTag(filled, seed) => {
+                let i = random(seed.wrapping_add(number), filled.manifests());
                 let length = filled.manifest(i).len() as u64;
                 get(connection, Method::GET, &filled.path_by_tag(i), Some(length)).await
             }
-            Work::AnyByDigest(filled) => {
-                let i = random(number, filled.manifests());
+            Work::AnyByDigest(filled, seed) => {
+                let i = random(seed.wrapping_add(number), filled.manifests());
                 let length = filled.manifest(i).len() as u64;
                 get(connection, Method::GET, &filled.path_by_digest(i), Some(length)).await
             }
-            Work::AnyPage(filled) => {
-                let i = random(number, filled.manifests());
+            Work::AnyPage(filled, seed) => {
+                let i = random(seed.wrapping_add(number), filled.manifests());
                 get(connection, Method::GET, &page(filled, i), None).await
             }
         }
@@ -130,20 +131,8 @@ fn page(filled: &Filled, i: u64) -> String {
 }
 
 /// The tag that [`Work::Put`] gives to the manifest with this number.
-pub(super) fn new_tag(number: u64) -> String {
+fn new_tag(number: u64) -> String {
     format!("n{number}")
-}
-
-/// The blob that [`Work::Push`] pushes with this number.
-pub(super) fn new_blob(base: &Bytes, number: u64) -> Blob {
-    let mut bytes = BytesMut::from(&number.to_be_bytes()[..]);
-    bytes.extend_from_slice(base.get(8..).unwrap_or_default());
-    Blob::of(bytes)
-}
-
-/// The digest of the manifest that [`Work::Put`] puts with this number.
-pub(super) fn new_manifest_digest(config: &Blob, layer: &Blob, number: u64) -> Digest {
-    Digest::sha256(&content::manifest(config, layer, &new_tag(number)))
 }
 
 async fn get(
@@ -152,7 +141,8 @@ async fn get(
     path: &str,
     length: Option<u64>,
 ) -> Result<(), String> {
-    let reply = connection.send(Call::new(method, path)).await.map_err(|error| error.to_string())?;
+    let call = Call { patience: patience(length.unwrap_or(0)), ..Call::new(method, path) };
+    let reply = connection.send(call).await.map_err(|error| error.to_string())?;
     expect_status(&reply, StatusCode::OK)?;
     match length {
         Some(length) if reply.length != length => Err(format!("{} bytes instead of {length}", reply.length)),
@@ -179,22 +169,6 @@ mod tests {
             hits[random(number, 10) as usize] += 1;
         }
         assert!(hits.iter().all(|hits| (900..1100).contains(hits)), "{hits:?}");
-    }
-
-    #[test]
-    fn every_case_has_a_name_of_its_own() {
-        let names: std::collections::BTreeSet<String> =
-            <Case as clap::ValueEnum>::value_variants().iter().map(|case| case.name()).collect();
-        assert_eq!(names.len(), 8);
-        assert!(names.contains("get-blob-256kib") && names.contains("put-manifest"), "{names:?}");
-    }
-
-    #[test]
-    fn pushed_blobs_differ_and_keep_their_length() {
-        let base = Bytes::from(vec![7; 4096]);
-        let (one, two) = (new_blob(&base, 1), new_blob(&base, 2));
-        assert_ne!(one.digest, two.digest);
-        assert_eq!(one.bytes.len(), 4096);
     }
 
     #[test]

@@ -1,0 +1,148 @@
+//! One of the registries of a run, and what a round costs it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use super::address::Address;
+use super::connection::patience;
+use super::error::BenchError;
+use super::load::{Load, Round};
+use super::metrics::Counters;
+use super::process::Usage;
+use super::target::Target;
+use super::work::Work;
+
+/// The pause between two looks at the nodes' copies. Each look costs the nodes CPU, which is being measured.
+const POLL: Duration = Duration::from_millis(50);
+
+/// How many copies of a blob Trow keeps by default, if it has so many nodes.
+const COPIES: usize = 3;
+
+/// A registry that is measured.
+#[derive(Debug)]
+pub struct Contender {
+    /// Its name in the report.
+    pub name: String,
+    /// Where its clients go.
+    pub target: Target,
+    /// The ops listeners of its nodes, if it is Trow.
+    pub ops: Vec<Address>,
+    /// The ids of its processes, if they are on this machine.
+    pub processes: Vec<u32>,
+}
+
+/// One round of one registry.
+#[derive(Debug, Default)]
+pub(super) struct Turn {
+    pub(super) round: Round,
+    /// How many operations were begun.
+    pub(super) begun: u64,
+    /// What its processes used until the last copy was there, and their memory then.
+    pub(super) usage: Option<Usage>,
+    /// The CPU time of this process.
+    pub(super) client_cpu_seconds: Option<f64>,
+    /// From the last reply until the last copy was there.
+    pub(super) last_copy: Option<Duration>,
+    /// The counters of its nodes, before and after.
+    pub(super) counters: Vec<(Counters, Counters)>,
+    /// Which figures are unknown, and why.
+    pub(super) unknown: Vec<String>,
+}
+
+impl Contender {
+    /// Fails if a node cannot be reached. Waits a while for nodes that still count their blobs.
+    pub(super) async fn check(&self) -> Result<(), BenchError> {
+        self.target.check().await?;
+        let begin = Instant::now();
+        while Counters::read(&self.ops).await?.iter().any(|node| node.counting)
+            && begin.elapsed() < patience(0)
+        {
+            tokio::time::sleep(POLL).await;
+        }
+        Ok(())
+    }
+
+    /// Runs round `number` of a row.
+    pub(super) async fn turn(
+        &self,
+        work: &Arc<Work>,
+        clients: usize,
+        time: Duration,
+        number: usize,
+    ) -> Result<Turn, BenchError> {
+        let numbers = Arc::new(AtomicU64::new(0));
+        let load = Load {
+            // A single client would otherwise always meet the leader, or never.
+            target: self.target.beginning_at(number),
+            work: work.clone(),
+            clients,
+            numbers: numbers.clone(),
+            limit: work.limit(),
+            time,
+            retries: 0,
+        };
+        let mut turn = Turn::default();
+        let own_cpu = || Usage::of(&[std::process::id()]).ok().map(|usage| usage.cpu_seconds);
+        let before = Counters::read(&self.ops).await?;
+        let (used, own) = (Usage::of(&self.processes), own_cpu());
+        turn.round = load.run().await;
+        turn.client_cpu_seconds = own_cpu().zip(own).map(|(after, before)| after - before);
+        turn.begun = numbers.load(Ordering::Relaxed).min(work.limit());
+        let mut complete = true;
+        if let Some(length) = work.stored_length().filter(|_| !self.ops.is_empty()) {
+            turn.last_copy = self.wait_for_copies(&before, length, turn.round.operations()).await?;
+            complete = turn.last_copy.is_some();
+        }
+        if !complete {
+            turn.unknown.push(self.copies_missing());
+        }
+        match used.and_then(|before| Ok((before, Usage::of(&self.processes)?))) {
+            Ok((before, after)) if complete && !self.processes.is_empty() => {
+                turn.usage = Some(Usage { cpu_seconds: after.cpu_seconds - before.cpu_seconds, ..after });
+            }
+            Ok(_) => {}
+            Err(why) => turn.unknown.push(format!("CPU and memory of {} cannot be read: {why}", self.name)),
+        }
+        turn.counters = before.into_iter().zip(Counters::read(&self.ops).await?).collect();
+        Ok(turn)
+    }
+
+    /// Waits until the nodes have grown by all copies of `count` blobs of `length` bytes since `before`.
+    ///
+    /// Returns how long that took, or nothing if they stopped growing too early.
+    pub(super) async fn wait_for_copies(
+        &self,
+        before: &[Counters],
+        length: u64,
+        count: u64,
+    ) -> Result<Option<Duration>, BenchError> {
+        if before.iter().any(|node| node.counting) {
+            return Ok(None);
+        }
+        let held = |nodes: &[Counters]| nodes.iter().map(|node| node.blob_bytes).sum::<f64>();
+        let wanted = held(before) + (length * count) as f64 * COPIES.min(self.ops.len()) as f64;
+        let begin = Instant::now();
+        let (mut most, mut grown_at) = (0.0, begin);
+        while grown_at.elapsed() < patience(length) {
+            let now = held(&Counters::read(&self.ops).await?);
+            if now >= wanted {
+                return Ok(Some(begin.elapsed()));
+            }
+            if now > most {
+                (most, grown_at) = (now, Instant::now());
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        Ok(None)
+    }
+
+    /// What to say if [`Contender::wait_for_copies`] gives up.
+    pub(super) fn copies_missing(&self) -> String {
+        format!(
+            "the nodes of {} still count their blobs or did not get all copies, so the cost of pushes is unknown; name the ops listener of \
+             every node, or none if it keeps fewer than three copies",
+            self.name
+        )
+    }
+}

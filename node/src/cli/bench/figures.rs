@@ -1,0 +1,179 @@
+//! The figures of a row, and how they are computed.
+
+use serde::Serialize;
+
+use super::contender::Turn;
+use super::load::Round;
+
+/// Bytes in a gigabyte.
+pub(super) const GB: f64 = 1e9;
+
+/// The figures of one registry.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Figures {
+    /// Operations by second, the median of the rounds.
+    pub rate: f64,
+    /// The median latency in milliseconds.
+    pub p50_ms: f64,
+    /// The 99th percentile of the latency in milliseconds.
+    pub p99_ms: f64,
+    /// How many operations succeeded.
+    pub operations: u64,
+    /// How many operations failed.
+    pub errors: u64,
+    /// The rate in gigabytes, for the big blob.
+    pub gb_per_second: Option<f64>,
+    /// The CPU time of its processes for one operation, in microseconds, until the last copy was there.
+    pub cpu_us_per_operation: Option<f64>,
+    /// The same in seconds for a gigabyte, for the big blob.
+    pub cpu_seconds_per_gb: Option<f64>,
+    /// The resident memory of its processes in sum; the most at the end of a round.
+    pub memory_bytes: Option<u64>,
+    /// From the last reply of a round until the last copy was there; the median.
+    pub last_copy_seconds: Option<f64>,
+    /// The rate in gigabytes if that wait is counted too.
+    pub gb_per_second_until_last_copy: Option<f64>,
+    /// The CPU time of `trow bench` itself for one operation, in microseconds.
+    pub client_cpu_us_per_operation: Option<f64>,
+}
+
+/// The ratios of the rates in two rounds that followed each other.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Ratio {
+    /// The median.
+    pub median: f64,
+    /// The least.
+    pub min: f64,
+    /// The greatest.
+    pub max: f64,
+}
+
+impl Figures {
+    /// The figures of some rounds with the same work.
+    pub(super) fn of(rounds: &[&Round]) -> Figures {
+        let mut latencies: Vec<u32> =
+            rounds.iter().flat_map(|round| round.latencies.iter().copied()).collect();
+        latencies.sort_unstable();
+        Figures {
+            rate: median(rounds.iter().map(|round| round.rate()).collect()),
+            p50_ms: f64::from(quantile(&latencies, 50)) / 1000.0,
+            p99_ms: f64::from(quantile(&latencies, 99)) / 1000.0,
+            operations: latencies.len() as u64,
+            errors: rounds.iter().map(|round| round.errors).sum(),
+            ..Figures::default()
+        }
+    }
+
+    /// The same with what they cost. What is unknown for one round is unknown for all.
+    pub(super) fn of_turns(turns: &[Turn], bytes: Option<u64>) -> Figures {
+        let figures = Figures::of(&rounds(turns));
+        let each =
+            |figure: &dyn Fn(&Turn) -> Option<f64>| turns.iter().map(figure).collect::<Option<Vec<f64>>>();
+        let us_per_operation = |seconds: Vec<f64>| {
+            (figures.operations > 0).then(|| seconds.iter().sum::<f64>() * 1e6 / figures.operations as f64)
+        };
+        let in_gb = |rate: f64| bytes.map(|bytes| rate * bytes as f64 / GB);
+        let cpu = each(&|turn| Some(turn.usage?.cpu_seconds)).and_then(us_per_operation);
+        let rates_until_last_copy = each(&|turn| {
+            Some(turn.round.operations() as f64 / (turn.round.elapsed + turn.last_copy?).as_secs_f64())
+        });
+        Figures {
+            gb_per_second: in_gb(figures.rate),
+            cpu_us_per_operation: cpu,
+            cpu_seconds_per_gb: cpu.zip(bytes).map(|(us, bytes)| seconds_per_gb(us, bytes)),
+            memory_bytes: turns.iter().try_fold(0, |most, turn| Some(turn.usage?.memory_bytes.max(most))),
+            last_copy_seconds: each(&|turn| Some(turn.last_copy?.as_secs_f64())).map(median),
+            gb_per_second_until_last_copy: rates_until_last_copy.map(median).and_then(in_gb),
+            client_cpu_us_per_operation: each(&|turn| turn.client_cpu_seconds).and_then(us_per_operation),
+            ..figures
+        }
+    }
+}
+
+impl Ratio {
+    /// Compares each round of the registry with the peer's round that followed it.
+    pub(super) fn of(server: &[&Round], peer: &[&Round]) -> Option<Ratio> {
+        let quotients: Vec<f64> = server
+            .iter()
+            .zip(peer)
+            .map(|(server, peer)| server.rate() / peer.rate().max(f64::EPSILON))
+            .collect();
+        let min = quotients.iter().copied().min_by(f64::total_cmp)?;
+        let max = quotients.iter().copied().max_by(f64::total_cmp)?;
+        Some(Ratio { median: median(quotients), min, max })
+    }
+}
+
+/// The rounds of these turns.
+pub(super) fn rounds(turns: &[Turn]) -> Vec<&Round> {
+    turns.iter().map(|turn| &turn.round).collect()
+}
+
+/// How long a gigabyte takes, if `bytes` take `us` microseconds.
+pub(super) fn seconds_per_gb(us: f64, bytes: u64) -> f64 {
+    us / 1e6 * GB / bytes as f64
+}
+
+/// The median; 0 of no values.
+pub(super) fn median(mut values: Vec<f64>) -> f64 {
+    values.sort_by(f64::total_cmp);
+    let middle = values.len() / 2;
+    match values.get(middle) {
+        None => 0.0,
+        Some(upper) if values.len() % 2 == 1 => *upper,
+        Some(upper) => (values[middle - 1] + upper) / 2.0,
+    }
+}
+
+/// The smallest value that at least `percent` of the sorted values do not exceed.
+fn quantile(sorted: &[u32], percent: usize) -> u32 {
+    let rank = (sorted.len() * percent).div_ceil(100).saturating_sub(1);
+    sorted.get(rank).copied().unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::process::Usage;
+    use super::*;
+    use std::time::Duration;
+
+    fn round(operations: usize, latency: u32) -> Round {
+        Round { elapsed: Duration::from_secs(1), latencies: vec![latency; operations], ..Round::default() }
+    }
+
+    #[test]
+    fn a_quantile_is_a_value_that_was_seen() {
+        let hundred: Vec<u32> = (1..=100).collect();
+        assert_eq!((quantile(&hundred, 50), quantile(&hundred, 99)), (50, 99));
+        assert_eq!((quantile(&[7], 50), quantile(&[7], 99)), (7, 7));
+        assert_eq!(quantile(&[], 99), 0);
+    }
+
+    #[test]
+    fn the_rate_is_the_median_of_the_rounds() {
+        let figures = Figures::of(&[&round(10, 1000), &round(1000, 2000), &round(30, 3000)]);
+        assert_eq!((figures.rate, figures.p50_ms, figures.operations), (30.0, 2.0, 1040));
+        assert_eq!(median(vec![1.0, 2.0, 3.0, 10.0]), 2.5);
+    }
+
+    #[test]
+    fn cost_is_by_gigabyte_and_unknown_if_one_round_lacks_it() {
+        let turn = |memory_bytes| Turn {
+            round: round(1, 1),
+            usage: Some(Usage { cpu_seconds: 3.0, memory_bytes }),
+            last_copy: Some(Duration::from_secs(1)),
+            ..Turn::default()
+        };
+        let known = Figures::of_turns(&[turn(9), turn(7)], Some(500_000_000));
+        assert_eq!((known.gb_per_second, known.gb_per_second_until_last_copy), (Some(0.5), Some(0.25)));
+        assert_eq!((known.cpu_seconds_per_gb, known.memory_bytes), (Some(6.0), Some(9)));
+        let unknown = Figures::of_turns(&[turn(9), Turn { usage: None, ..turn(7) }], None);
+        assert_eq!((unknown.cpu_us_per_operation, unknown.memory_bytes), (None, None));
+    }
+
+    #[test]
+    fn a_ratio_compares_rounds_that_followed_each_other() {
+        let ratio = Ratio::of(&[&round(20, 1), &round(30, 1)], &[&round(10, 1), &round(10, 1)]).unwrap();
+        assert_eq!((ratio.min, ratio.median, ratio.max), (2.0, 2.5, 3.0));
+    }
+}

@@ -1,0 +1,171 @@
+//! The rounds of a measurement.
+//!
+//! The registries take turns, round by round, so that a machine that slows down slows all of them.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use indicatif::ProgressBar;
+
+use super::address::Address;
+use super::contender::{Contender, Turn};
+use super::error::BenchError;
+use super::figures::Figures;
+use super::machine;
+use super::metrics::{Counters, NodeCost};
+use super::report::{PeerRow, Registry, Report, Row};
+use super::work::Work;
+
+/// What every measurement needs.
+#[derive(Debug)]
+pub struct Plan {
+    /// The registry.
+    pub server: Contender,
+    /// The registries to compare it with.
+    pub peers: Vec<Contender>,
+    /// Connections at once, in the rows without a number of their own.
+    pub clients: usize,
+    /// How long each round takes.
+    pub round: Duration,
+    /// Rounds of each row.
+    pub rounds: u32,
+    /// A directory on the registries' file system, which is flushed before each round that writes.
+    pub disk: Option<PathBuf>,
+}
+
+/// What to measure in a row.
+pub(super) struct Task<'a> {
+    pub(super) case: String,
+    pub(super) clients: usize,
+    /// The bytes that one operation moves, if the row is about bytes.
+    pub(super) bytes: Option<u64>,
+    /// Prepares the work of a round, which is the same for all registries.
+    pub(super) work: &'a mut (dyn FnMut() -> Work + Send),
+}
+
+/// What has been measured so far.
+#[derive(Default)]
+pub(super) struct Results {
+    rows: Vec<Row>,
+    errors: u64,
+    first_error: Option<String>,
+    /// Which figures are unknown, and why.
+    pub(super) unknown: BTreeSet<String>,
+    /// The paths of what was pushed, for each of [`Plan::contenders`].
+    pub(super) pushed: Vec<Vec<String>>,
+}
+
+impl Plan {
+    /// The registry, then its peers.
+    pub(super) fn contenders(&self) -> impl Iterator<Item = &Contender> {
+        std::iter::once(&self.server).chain(&self.peers)
+    }
+
+    /// Begins a measurement of so many rows. Fails if a server cannot be reached.
+    pub(super) async fn begin(&self, rows: usize, bar: &ProgressBar) -> Result<Results, BenchError> {
+        for contender in self.contenders() {
+            contender.check().await?;
+        }
+        let contenders = self.contenders().count();
+        bar.set_length((rows * contenders) as u64 * u64::from(self.rounds));
+        Ok(Results { pushed: vec![Vec::new(); contenders], ..Results::default() })
+    }
+
+    /// Measures one kind of operation.
+    pub(super) async fn row(
+        &self,
+        task: Task<'_>,
+        results: &mut Results,
+        bar: &ProgressBar,
+    ) -> Result<(), BenchError> {
+        bar.set_message(task.case.clone());
+        let mut turns: Vec<Vec<Turn>> = self.contenders().map(|_| Vec::new()).collect();
+        for number in 0..self.rounds as usize {
+            let work = Arc::new((task.work)());
+            for (index, contender) in self.contenders().enumerate() {
+                if work.writes() {
+                    self.flush()?;
+                }
+                let turn = contender.turn(&work, task.clients, self.round, number).await?;
+                results.pushed[index].extend((0..turn.begun).map_while(|number| work.pushed_path(number)));
+                results.add(&task.case, contender, &turn);
+                turns[index].push(turn);
+                bar.inc(1);
+            }
+        }
+        results.rows.push(self.summary(&task, &turns[0], &turns[1..]));
+        Ok(())
+    }
+
+    /// Leaves the disk with nothing to do. It blocks, but no client runs meanwhile.
+    pub(super) fn flush(&self) -> Result<(), BenchError> {
+        self.disk.as_deref().map_or(Ok(()), machine::flush)
+    }
+
+    fn summary(&self, task: &Task<'_>, own: &[Turn], others: &[Vec<Turn>]) -> Row {
+        let server = Figures::of_turns(own, task.bytes);
+        let peer_row = |(peer, turns): (&Contender, &Vec<Turn>)| {
+            let figures = Figures::of_turns(turns, task.bytes);
+            let nodes = node_costs(peer, turns, figures.operations);
+            PeerRow::new(peer.name.clone(), (&server, own), (figures, turns), nodes)
+        };
+        let peers: Vec<PeerRow> = self.peers.iter().zip(others).map(peer_row).collect();
+        Row {
+            case: task.case.clone(),
+            clients: task.clients,
+            bytes: task.bytes,
+            nodes: node_costs(&self.server, own, server.operations),
+            server,
+            peer: peers.first().map(|peer| peer.figures.clone()),
+            ratio: peers.first().and_then(|peer| peer.ratio),
+            best: peers.iter().max_by(|a, b| a.figures.rate.total_cmp(&b.figures.rate)).cloned(),
+            peers,
+        }
+    }
+
+    pub(super) fn report(&self, repository: String, results: Results) -> Report {
+        let registry = |one: &Contender| Registry {
+            name: one.name.clone(),
+            servers: one.target.urls(),
+            processes: one.processes.clone(),
+        };
+        Report {
+            servers: self.server.target.urls(),
+            peer: self.peers.first().map(|peer| peer.target.url()),
+            registries: self.contenders().map(registry).collect(),
+            clients: self.clients,
+            round_seconds: self.round.as_secs_f64(),
+            rounds: self.rounds,
+            repository,
+            machine: None,
+            rows: results.rows,
+            errors: results.errors,
+            first_error: results.first_error,
+            unknown: results.unknown.into_iter().collect(),
+            left: None,
+        }
+    }
+}
+
+impl Results {
+    fn add(&mut self, case: &str, contender: &Contender, turn: &Turn) {
+        self.errors += turn.round.errors;
+        if let Some(why) = &turn.round.first_error {
+            self.first_error.get_or_insert_with(|| format!("{case}: {why}, at {}", contender.name));
+        }
+        self.unknown.extend(turn.unknown.iter().cloned());
+    }
+}
+
+fn node_costs(contender: &Contender, turns: &[Turn], operations: u64) -> Vec<NodeCost> {
+    let cost = |(node, ops): (usize, &Address)| {
+        let mut sum = Counters::default();
+        for (before, after) in turns.iter().map(|turn| &turn.counters[node]) {
+            sum.add(before, after);
+        }
+        sum.cost(ops, operations)
+    };
+    contender.ops.iter().enumerate().map(cost).collect()
+}
