@@ -14,7 +14,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use trow_raft::metadata::SuccessorError;
-use trow_raft::{ClusterId, Metadata, ProposeError, StateError, Unconfirmed};
+use trow_raft::{ClusterId, Metadata, ProposeError, StateError, Unconfirmed, boxed};
 
 use crate::blobs::store::blocking;
 use crate::cluster::replacement::{self, Replacement, Role};
@@ -94,7 +94,7 @@ impl Founder {
         };
         let turn = self.turn.clone().try_lock_owned().map_err(busy)?;
         let (founder, written) = (self.clone(), write(replacement::next_dir(&self.data_dir)));
-        let work = tokio::spawn(async move {
+        let work = boxed::spawn(async move {
             let written = written.await;
             blocking(move || founder.change_over(written, turn)).await
         });

@@ -34,7 +34,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use trow_raft::Planted;
+use trow_raft::{Planted, boxed};
 
 use crate::config::{Config, Sources};
 use crate::kubernetes::{Kubernetes, is_scaled_away};
@@ -139,17 +139,18 @@ async fn run_once(
     let mut listeners = webhook::join(clients, webhook);
 
     // Membership, and the work in the background that comes with it.
-    tasks.spawn(initial_sync::new(config, &cluster, &content, &upkeep, &startup.newcomer, planted).watch());
-    tasks.spawn(disk::follow_growth(content.store.clone(), cluster.metadata.clone()));
+    boxed::spawn_in(
+        &mut tasks,
+        initial_sync::new(config, &cluster, &content, &upkeep, &startup.newcomer, planted).watch(),
+    );
+    boxed::spawn_in(&mut tasks, disk::follow_growth(content.store.clone(), cluster.metadata.clone()));
     let membership = cluster.bootstrap(config, &disk, startup.newcomer, kubernetes, planted);
     upkeep.start(&cluster, &content, &mut tasks);
     let workloads = kubernetes::workloads(config, kubernetes, &cluster.metadata, &mut tasks);
-    tasks.spawn(reclaim::run(
-        cluster.metadata.clone(),
-        content.reclaim,
-        content.reclaim_meter.clone(),
-        workloads,
-    ));
+    boxed::spawn_in(
+        &mut tasks,
+        reclaim::run(cluster.metadata.clone(), content.reclaim, content.reclaim_meter.clone(), workloads),
+    );
     if let Some(kubernetes) = kubernetes {
         let webhook = (trust, startup.webhook_open);
         kubernetes::start(config, kubernetes, &cluster, &content, webhook, &mut tasks)?;

@@ -11,6 +11,7 @@
 //! Rules like C1 or H3 are explained in `docs/protocol.md`.
 
 pub mod backup;
+pub mod boxed;
 pub mod changes;
 pub mod codec;
 pub mod command;

@@ -44,6 +44,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 
@@ -98,8 +99,9 @@ impl Metadata {
     ///
     /// # Errors
     /// The files are not usable, or the timers contradict each other.
-    pub async fn open(settings: Settings) -> Result<Metadata, OpenError> {
-        open::open(settings).await
+    pub fn open(settings: Settings) -> BoxFuture<'static, Result<Metadata, OpenError>> {
+        // Boxed, so that consensus is compiled with this crate and not with the program, which comes last and alone.
+        Box::pin(open::open(settings))
     }
 
     /// Records the first voters. All nodes of `set` call this with the same set, each only when it was never

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{Semaphore, watch};
+use trow_raft::boxed;
 
 use super::fingerprint::{Fingerprint, RemovedLines};
 use super::htpasswd::Htpasswd;
@@ -148,7 +149,7 @@ impl Users {
         state.pending.insert(key, verdict.clone());
         let (inner, file) = (self.0.clone(), state.file.clone());
         let (name, password) = (name.to_owned(), password.to_owned());
-        tokio::spawn(async move {
+        boxed::spawn(async move {
             let _slot = inner.slots.acquire().await;
             let check = {
                 let file = file.clone();

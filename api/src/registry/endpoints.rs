@@ -64,18 +64,39 @@ impl Endpoints {
         query: &Query,
         body: RequestBody,
     ) -> Result<Response, Error> {
+        let (reader, request, is_head) = (&self.reader, &head.headers, head.method == Method::HEAD);
+        match route {
+            Route::Manifest(repo, reference) if is_head || head.method == Method::GET => {
+                let key = ManifestKey { repo: &repo, reference: &reference };
+                manifest::get(reader, &self.manifests, &self.pulls, key, request, is_head).await
+            }
+            Route::Blob(repo, digest) if is_head => {
+                blob::head(reader, &self.link_grace, (&repo, &digest), request).await
+            }
+            Route::Blob(repo, digest) if head.method == Method::GET => {
+                blob::get(reader, &self.blobs, &self.metrics, (&repo, &digest), request).await
+            }
+            // Boxed, or each pull would copy a future that has room for all of them.
+            other => Box::pin(self.answer_others(sender, other, head, query, body)).await,
+        }
+    }
+
+    /// Everything but a pull.
+    async fn answer_others(
+        &self,
+        sender: &Sender,
+        route: Route,
+        head: &Parts,
+        query: &Query,
+        body: RequestBody,
+    ) -> Result<Response, Error> {
         let (metadata, reader, request, method) = (&self.metadata, &self.reader, &head.headers, &head.method);
-        let is_head = method == Method::HEAD;
-        let reads = is_head || method == Method::GET;
+        let reads = method == Method::HEAD || method == Method::GET;
         let actor = sender.name.as_str();
         match route {
             Route::Catalog if reads => tags::catalog(reader, &sender.rights, query).await,
             Route::Tags(repo) if reads => tags::list(reader, &repo, query).await,
             Route::Referrers(repo, subject) if reads => referrers::list(reader, &repo, &subject, query).await,
-            Route::Manifest(repo, reference) if reads => {
-                let key = ManifestKey { repo: &repo, reference: &reference };
-                manifest::get(reader, &self.manifests, &self.pulls, key, request, is_head).await
-            }
             Route::Manifest(repo, reference) if method == Method::PUT => {
                 let (sparse, memory) = (self.sparse, &self.manifest_memory);
                 let push =
@@ -85,12 +106,6 @@ impl Endpoints {
             Route::Manifest(repo, reference) if method == Method::DELETE => {
                 self.check_deletes()?;
                 manifest::delete(metadata, &sender.rights, (repo, reference), request).await
-            }
-            Route::Blob(repo, digest) if is_head => {
-                blob::head(reader, &self.link_grace, (&repo, &digest), request).await
-            }
-            Route::Blob(repo, digest) if reads => {
-                blob::get(reader, &self.blobs, &self.metrics, (&repo, &digest), request).await
             }
             Route::Blob(repo, digest) if method == Method::DELETE => {
                 self.check_deletes()?;

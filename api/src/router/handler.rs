@@ -70,7 +70,7 @@ pub(super) async fn serve(State(handler): State<Arc<Handler>>, request: Request)
     let written = WrittenPath { repo, has_registry: rewritten.is_some() };
     let is_version_check = matches!(route, Ok(Route::Base));
     let answer = match route {
-        Ok(Route::Token) => handler.token(written, head, body).await,
+        Ok(Route::Token) => Box::pin(handler.token(written, head, body)).await,
         route => handler.answer(route, written, head, body).await,
     };
     let mut response = answer.unwrap_or_else(IntoResponse::into_response);
@@ -164,7 +164,7 @@ impl Handler {
         // A change is completed even if the client goes away.
         let origin = self.authenticator.auth.origin(&access.client);
         let work = async move { Ok(self.dispatch(&access, &sender, request, &head, body).await) };
-        task::to_the_end(origin.scope(work), |cause| Error::internal(&cause)).await
+        Box::pin(task::to_the_end(origin.scope(work), |cause| Error::internal(&cause))).await
     }
 
     async fn dispatch(
@@ -190,7 +190,7 @@ impl Handler {
             (_, Target::Own(_)) => {
                 self.endpoints.answer(sender, request.route, head, &request.query, body).await
             }
-            (_, Target::UpstreamRepository(name)) => self.pull(sender, name, &request, head).await,
+            (_, Target::UpstreamRepository(name)) => Box::pin(self.pull(sender, name, &request, head)).await,
             (Route::Catalog, Target::UpstreamRegistry(_)) if reads => {
                 let why = "the repositories of other registries cannot be listed";
                 Err(Error::new(Problem::NoSuchPath, why))

@@ -28,7 +28,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use trow_raft::command::SYSTEM;
-use trow_raft::{Command, Digest, Outcome, PartitionId, Touched};
+use trow_raft::{Command, Digest, Outcome, PartitionId, Touched, boxed};
 
 use crate::blobs::AgreedState;
 use crate::blobs::other_nodes::OtherNodes;
@@ -187,7 +187,7 @@ impl Repair {
         for digest in self.work.start_fetches() {
             let (store, agreed, others) = (self.store.clone(), self.agreed.clone(), self.others.clone());
             let limit = Arc::clone(&self.limit);
-            self.tasks.spawn(async move {
+            boxed::spawn_in(&mut self.tasks, async move {
                 TaskDone::Fetch(digest, fetch::fetch(&store, &agreed, &others, &limit, digest).await)
             });
         }
@@ -196,7 +196,7 @@ impl Repair {
     fn start_settling(&mut self) {
         let Some(asked) = self.work.start_settling() else { return };
         let (store, agreed, others) = (self.store.clone(), self.agreed.clone(), self.others.clone());
-        self.tasks.spawn(async move {
+        boxed::spawn_in(&mut self.tasks, async move {
             let left = settle::settle(&store, &agreed, &others, asked.clone()).await;
             TaskDone::Settle { asked, left }
         });
@@ -206,7 +206,7 @@ impl Repair {
     fn start_reporting(&mut self) {
         let Some(partitions) = self.work.start_reporting() else { return };
         let (agreed, generation) = (self.agreed.clone(), self.store.generation());
-        self.tasks.spawn(async move {
+        boxed::spawn_in(&mut self.tasks, async move {
             let node = agreed.me;
             let command = Command::PartitionReady { node, generation, partitions: partitions.clone() };
             let reported = (agreed.propose)(SYSTEM, command).await;
@@ -233,7 +233,7 @@ impl Repair {
     fn record_lost(&mut self, digest: Digest, seen: u64) {
         tracing::error!(%digest, "every member says that it does not have this blob, so it is recorded as lost; push it again, or start a node that still has its file");
         let propose = Arc::clone(&self.agreed.propose);
-        self.tasks.spawn(async move {
+        boxed::spawn_in(&mut self.tasks, async move {
             let _ = propose(SYSTEM, Command::SetLost { digests: vec![digest], seen }).await;
             TaskDone::RecordLost
         });

@@ -23,6 +23,7 @@ mod index;
 mod layout;
 mod ledger;
 mod locks;
+mod no_wait;
 mod opening;
 mod quarantine;
 mod read;

@@ -27,7 +27,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tracing::debug;
-use trow_raft::{NodeId, Planted};
+use trow_raft::{NodeId, Planted, boxed};
 
 use super::AgreedState;
 use super::peers::PeerBlobs;
@@ -74,7 +74,7 @@ impl Uploads {
         let issuer = TicketIssuer::new(secret, limits.expiry);
         let sessions = Arc::new(Sessions::new(limits));
         let every = limits.expiry.clamp(Duration::from_secs(1), EXPIRE_EVERY);
-        tokio::spawn(expire(Arc::downgrade(&sessions), every));
+        boxed::spawn(expire(Arc::downgrade(&sessions), every));
         let slow = SlowMirrors { me, agreed: agreed.clone(), peers: peers.clone() };
         let mirrors = Arc::new(Mirrors {
             me,

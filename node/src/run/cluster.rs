@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::task::JoinHandle;
 use trow_api::AuthSettings;
 use trow_api::access::CurrentRules;
-use trow_raft::{ClusterId, Member, Metadata, Planted};
+use trow_raft::{ClusterId, Member, Metadata, Planted, boxed};
 
 use super::disk::OnDisk;
 use super::settings;
@@ -88,6 +88,6 @@ impl Cluster {
             planted,
         };
         let (peers, metadata) = (self.peers.clone(), self.metadata.clone());
-        tokio::spawn(async move { bootstrap::run(&peers, &metadata, bootstrap).await })
+        boxed::spawn(async move { bootstrap::run(&peers, &metadata, bootstrap).await })
     }
 }

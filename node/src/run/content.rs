@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 use trow_api::ManifestCache;
 use trow_api::admission::{Explainer, Namespaces};
-use trow_raft::Planted;
+use trow_raft::{Planted, boxed};
 
 use super::cluster::Cluster;
 use super::disk::OnDisk;
@@ -155,16 +155,16 @@ pub(super) fn build(
 impl Upkeep {
     /// Starts the work in the background.
     pub(super) fn start(self, cluster: &Cluster, content: &Content, tasks: &mut JoinSet<()>) {
-        tasks.spawn(content.counts.clone().run());
-        tasks.spawn(content.scrub.clone().run());
-        tasks.spawn(content.scrub.state.clone().run());
+        boxed::spawn_in(tasks, content.counts.clone().run());
+        boxed::spawn_in(tasks, content.scrub.clone().run());
+        boxed::spawn_in(tasks, content.scrub.state.clone().run());
         let (disks, store) = (content.disks.clone(), content.store.clone());
         let (metadata, peers) = (cluster.metadata.clone(), cluster.peers.clone());
-        tasks.spawn(DiskWatch { disks, metadata, store, peers }.run());
-        tasks.spawn(self.repair.run());
-        tasks.spawn(self.removal.run());
-        tasks.spawn(self.evictor.run());
-        tasks.spawn(expiry::run(cluster.metadata.clone()));
-        tasks.spawn(content.cache.logins.clone().run());
+        boxed::spawn_in(tasks, DiskWatch { disks, metadata, store, peers }.run());
+        boxed::spawn_in(tasks, self.repair.run());
+        boxed::spawn_in(tasks, self.removal.run());
+        boxed::spawn_in(tasks, self.evictor.run());
+        boxed::spawn_in(tasks, expiry::run(cluster.metadata.clone()));
+        boxed::spawn_in(tasks, content.cache.logins.clone().run());
     }
 }

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use trow_raft::ClusterId;
+use trow_raft::{ClusterId, boxed};
 
 use crate::cluster::bootstrap::{self, BootstrapError};
 use crate::cluster::directory;
@@ -40,7 +40,7 @@ impl Signals {
         let mut terminate = signal(SignalKind::terminate()).context("catch SIGTERM")?;
         let mut interrupt = signal(SignalKind::interrupt()).context("catch SIGINT")?;
         let (caught, signals) = mpsc::channel(1);
-        tokio::spawn(async move {
+        boxed::spawn(async move {
             loop {
                 tokio::select! {
                     _ = terminate.recv() => {}

@@ -10,7 +10,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use trow_api::admission::AdmissionMetrics;
 use trow_api::{HttpMetrics, ManifestCache};
-use trow_raft::NodeId;
+use trow_raft::{NodeId, boxed};
 
 use super::cluster::Cluster;
 use super::content::{Content, Upkeep};
@@ -44,7 +44,7 @@ pub(super) fn serve(config: &Config, id: NodeId, listener: TcpListener, tasks: &
     let name: Arc<str> = config.cluster.name.as_str().into();
     let ops = Ops { name, id, readiness: readiness.clone(), registry: registry.clone() };
     let server = axum::serve(listener, ops::router(ops));
-    tasks.spawn(async move {
+    boxed::spawn_in(tasks, async move {
         if let Err(error) = server.await {
             tracing::error!(cause = %error, "the ops listener failed: no health and no metrics until the node is started again");
         }

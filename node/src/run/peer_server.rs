@@ -5,6 +5,7 @@
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use trow_raft::boxed;
 
 use super::cluster::Cluster;
 use super::content::Content;
@@ -28,7 +29,7 @@ pub(super) fn start(listener: TcpListener, cluster: &Cluster, content: &Content)
         blobs.merge(scrub::peers::router(content.scrub.clone())).merge(content.survivors.peer_router());
     let routes = PeerRoutes { raft, blobs: blobs.merge(audit.clone().peer_router()) };
     let closing = CancellationToken::new();
-    let task = tokio::spawn(listener::serve(listener, peers.clone(), routes, closing.clone()));
+    let task = boxed::spawn(listener::serve(listener, peers.clone(), routes, closing.clone()));
     PeerServer { task, closing }
 }
 

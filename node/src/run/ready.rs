@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use tokio::task::JoinSet;
-use trow_raft::{MemberState, Metadata, StateError};
+use trow_raft::{MemberState, Metadata, StateError, boxed};
 
 use super::cluster::Cluster;
 use super::disk::OnDisk;
@@ -47,7 +47,7 @@ impl Startup {
         tasks: &mut JoinSet<()>,
     ) -> anyhow::Result<Startup> {
         let confirmed = Arc::new(AtomicBool::new(false));
-        tasks.spawn(confirm(cluster.metadata.clone(), confirmed.clone()));
+        boxed::spawn_in(tasks, confirm(cluster.metadata.clone(), confirmed.clone()));
         let newcomer = Newcomer::load(disk.data.path(), disk.identity.id())
             .context("read whether this node joined lately: newcomer")?;
         Ok(Startup {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use tokio_util::sync::CancellationToken;
 use trow_api::auth::{Htpasswd, Users};
+use trow_raft::boxed;
 
 use crate::watch::{self, Content};
 
@@ -46,7 +47,7 @@ pub fn serve(path: PathBuf, closing: CancellationToken) -> Result<Users, Vec<Str
     }
     let users = Users::new(file);
     let current = users.clone();
-    tokio::spawn(watch::on_change([path.clone()], [content], closing, move |[content]| {
+    boxed::spawn(watch::on_change([path.clone()], [content], closing, move |[content]| {
         match parse(&path, content) {
             Ok(file) => {
                 tracing::info!(file = %path.display(), users = file.len(), "the users were read again");

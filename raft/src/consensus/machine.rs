@@ -33,6 +33,7 @@ use super::state_files::{FilesError, StateFiles};
 use super::too_old::too_old;
 use super::types::{Encoded, Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use super::wire;
+use crate::boxed;
 use crate::changes::Changes;
 use crate::codec;
 use crate::command::Command;
@@ -281,7 +282,7 @@ impl Machine {
         let has_rows = state.freeze();
         drop(changing);
         let machine = self.clone();
-        let write = tokio::spawn(async move {
+        let write = boxed::spawn(async move {
             let _saving = saving;
             if has_rows && !machine.0.planted.is(Variant::C5CheckpointAhead) {
                 let mut flushed = machine.0.flushed.clone();

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -54,17 +55,20 @@ impl Proposer {
     }
 
     /// See [`Metadata::propose`](super::Metadata::propose).
-    pub(super) async fn propose(
-        &self,
-        actor: &str,
+    pub(super) fn propose<'a>(
+        &'a self,
+        actor: &'a str,
         command: Command,
         fixed_tags: TagPatterns,
         purpose: Purpose,
-    ) -> Result<Applied, ProposeError> {
-        let began = Instant::now();
-        let result = self.try_propose(actor, command, fixed_tags, purpose).await;
-        self.meter.proposed(&result, began.elapsed());
-        result
+    ) -> BoxFuture<'a, Result<Applied, ProposeError>> {
+        // The future is large, and would be part of that of every request.
+        Box::pin(async move {
+            let began = Instant::now();
+            let result = self.try_propose(actor, command, fixed_tags, purpose).await;
+            self.meter.proposed(&result, began.elapsed());
+            result
+        })
     }
 
     async fn try_propose(

@@ -24,6 +24,8 @@ const ROUND: Duration = Duration::from_millis(600);
 const AGAIN: Duration = Duration::from_millis(500);
 /// A quorum that is back confirms a read within this time, unless it is busy.
 const RETURN: Duration = Duration::from_millis(100);
+/// See [`Rounds::gather`].
+const TURNS: usize = 8;
 
 /// Hears the index that a round confirmed, or that it failed.
 type Waiter = oneshot::Sender<Option<u64>>;
@@ -117,6 +119,7 @@ impl Reads {
 impl Rounds {
     pub(super) async fn run(mut self) {
         let admits_late = self.planted.is(Variant::H3JoinSentRound);
+        let mut is_busy = false;
         loop {
             let first = match self.quorum.is_leader_alone() {
                 true => tokio::time::timeout(AGAIN, self.waiters.recv()).await,
@@ -127,9 +130,7 @@ impl Rounds {
                 Ok(None) => return,
                 Err(_) => Vec::new(),
             };
-            while let Ok(waiter) = self.waiters.try_recv() {
-                waiters.push(waiter);
-            }
+            self.gather(&mut waiters, if is_busy { TURNS } else { 0 }).await;
             let answer = tokio::time::timeout(ROUND, self.leader.read_index()).await.ok().flatten();
             self.quorum.set_leader_alone(answer == Some(ReadAnswer::NoQuorum));
             let index = match answer {
@@ -139,11 +140,27 @@ impl Rounds {
             while admits_late && let Ok(waiter) = self.waiters.try_recv() {
                 waiters.push(waiter);
             }
+            is_busy = waiters.len() > 1;
             self.meter.round(index.is_some(), waiters.len());
             for waiter in waiters {
                 // It fails if the reader has stopped waiting.
                 let _ = waiter.send(index);
             }
+        }
+    }
+
+    /// Adds the reads that wait. Up to `turns` times, requests that have arrived and are not read yet go first and join too:
+    /// a round costs the cluster as much as ten reads.
+    async fn gather(&mut self, waiters: &mut Vec<Waiter>, turns: usize) {
+        for _ in 0..turns {
+            let before = self.waiters.len();
+            tokio::task::yield_now().await;
+            if self.waiters.len() == before {
+                break;
+            }
+        }
+        while let Ok(waiter) = self.waiters.try_recv() {
+            waiters.push(waiter);
         }
     }
 }

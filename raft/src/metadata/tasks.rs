@@ -2,6 +2,8 @@
 
 use tokio::sync::watch;
 
+use crate::boxed;
+
 /// Starts tasks and stops them all. Clones share them.
 #[derive(Clone)]
 pub(super) struct Tasks {
@@ -16,7 +18,7 @@ impl Tasks {
     /// Runs `task` until it ends or the node stops.
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let mut stopped = self.stopped.subscribe();
-        tokio::spawn(async move {
+        boxed::spawn(async move {
             tokio::select! {
                 _ = stopped.wait_for(|stopped| *stopped) => {}
                 () = task => {}

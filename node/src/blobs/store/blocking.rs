@@ -1,5 +1,7 @@
 //! Running work that blocks.
 
+use std::any::Any;
+
 use tokio::task::JoinHandle;
 
 #[cfg(test)]
@@ -12,16 +14,10 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
         scheduler::wait_for_disk().await;
         return work();
     }
-    joined(&mut tokio::task::spawn_blocking(work)).await
-}
-
-/// Whether a simulation decides how long the disk takes, so that every access has to go through [`blocking`].
-pub(super) fn is_simulated() -> bool {
-    #[cfg(test)]
-    if scheduler::is_running() {
-        return true;
-    }
-    false
+    // One type of task for all callers, for the reason that `trow_raft::boxed` gives.
+    let work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send> = Box::new(move || Box::new(work()));
+    let result = joined(&mut tokio::task::spawn_blocking(work)).await;
+    *result.downcast().expect("it is what `work` returned")
 }
 
 /// The result of a blocking task. If the task panicked, this panics too. If the runtime shuts down and did not run the

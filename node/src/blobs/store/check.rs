@@ -11,7 +11,10 @@ use super::checksum::Checksums;
 use super::error::StoreError;
 use super::hash::verify_file;
 use super::quarantine::quarantine_locked;
-use super::{Held, Inner, SMALL, sidecar};
+use super::{Held, Inner, SMALL, no_wait, sidecar};
+
+/// The most bytes that are read and checked without another thread when a blob is opened.
+const AT_ONCE: u64 = 16 << 10;
 
 /// A blob that can be read.
 pub(super) enum Opened {
@@ -58,6 +61,24 @@ pub(super) fn open_locked(inner: &Inner, digest: &Digest) -> Result<Option<Opene
         Err(err) if is_bad_disk(&err) => damaged("the disk cannot read it"),
         Err(err) => Err(StoreError::io("read", &inner.layout.blob(digest), err)),
     }
+}
+
+/// As [`open_locked`], if the blob is sound and the kernel has what it takes in memory. It needs no lock: all files of one
+/// digest are the same.
+pub(super) fn open_without_waiting(inner: &Inner, digest: &Digest) -> Option<Opened> {
+    let file = no_wait::open(&inner.layout.blob(digest))?;
+    let len = file.metadata().ok()?.len();
+    let read = |file: &File, len: u64| {
+        let mut bytes = vec![0; (len <= AT_ONCE).then_some(len as usize)?];
+        no_wait::read(file, &mut bytes, 0).map(|()| bytes)
+    };
+    if len <= SMALL {
+        let bytes = read(&file, len).filter(|bytes| Digest::of(digest.algorithm(), bytes) == *digest);
+        return bytes.map(|bytes| Opened::Small(bytes.into()));
+    }
+    let sidecar = read(&no_wait::open(&inner.layout.sidecar(digest))?, Checksums::encoded_len(len))?;
+    let sums = Checksums::decode(&sidecar).filter(|sums| sums.length() == len)?;
+    Some(Opened::Chunked(file, sums))
 }
 
 /// The `len` bytes of a file, if they have the digest.

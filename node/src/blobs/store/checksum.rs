@@ -36,6 +36,11 @@ impl Checksums {
         known.is_some_and(|crc| *crc == crc32c::crc32c(bytes))
     }
 
+    /// How long the sidecar of a blob of `length` bytes is.
+    pub(super) fn encoded_len(length: u64) -> u64 {
+        HEADER as u64 + 4 * length.div_ceil(CHUNK as u64)
+    }
+
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(HEADER + 4 * self.chunks.len());
         out.extend_from_slice(MAGIC);

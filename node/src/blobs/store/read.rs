@@ -4,7 +4,7 @@
 //! are still in the processor's cache when they are checked and sent. Only a read that has to wait goes to another thread.
 
 use std::fs::File;
-use std::io::{self, IoSliceMut};
+use std::io;
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -16,21 +16,19 @@ use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt};
 use rustix::fs::{Advice, fadvise};
-use rustix::io::{ReadWriteFlags, preadv2};
 use trow_raft::Digest;
 
-use super::blocking::is_simulated;
 use super::buffer::Buffer;
-use super::check::{Opened, is_bad_disk, open_locked};
+use super::check::{Opened, is_bad_disk, open_locked, open_without_waiting};
 use super::checksum::Checksums;
 use super::error::{ReadError, StoreError};
 use super::quarantine::quarantine;
-use super::{CHUNK, Inner, blocking};
+use super::{CHUNK, Inner, blocking, no_wait};
 
 /// Once a read had to wait, the disk is asked for so many bytes ahead of the client.
 const AHEAD: u64 = 2 << 20;
 /// After so many chunks a download lets other requests have the thread.
-const TURN: u64 = 4;
+const TURN: u64 = 8;
 
 /// The bytes of a blob, or of a range of it, in pieces of at most [`CHUNK`] bytes.
 ///
@@ -53,18 +51,22 @@ pub(super) async fn open(
     digest: Digest,
     range: Option<Range<u64>>,
 ) -> Result<BlobBody, ReadError> {
-    let (opened, inner) = blocking(move || {
-        let lock = inner.locks.lock(&digest);
-        let opened = open_locked(&inner, &digest);
-        drop(lock);
-        (opened, inner)
-    })
-    .await;
+    let opened = match open_without_waiting(&inner, &digest) {
+        Some(opened) => opened,
+        None => {
+            let inner = Arc::clone(&inner);
+            let open = move || {
+                let _lock = inner.locks.lock(&digest);
+                open_locked(&inner, &digest)
+            };
+            blocking(open).await?.ok_or(ReadError::NotHere)?
+        }
+    };
     let cut = |size: u64| {
         let Range { start, end } = range.unwrap_or(0..size);
         start.min(size)..end.max(start).min(size)
     };
-    let chunks = match opened?.ok_or(ReadError::NotHere)? {
+    let chunks = match opened {
         Opened::Small(bytes) => {
             let range = cut(bytes.len() as u64);
             let part = bytes.slice(range.start as usize..range.end as usize);
@@ -130,14 +132,10 @@ impl OpenBlob {
 
     /// Chunk `number`, if it is in memory and sound, and the file system can say so. [`OpenBlob::read`] finds out the rest.
     fn read_without_waiting(&self, number: u64) -> Option<Buffer> {
-        if is_simulated() {
-            return None;
-        }
         let Range { start, end } = self.bytes_of(number);
         let mut buffer = Buffer::take((end - start) as usize);
-        let read =
-            preadv2(&self.file, &mut [IoSliceMut::new(buffer.as_mut())], start, ReadWriteFlags::NOWAIT);
-        (read.ok()? as u64 == end - start && self.sums.matches(number, buffer.as_ref())).then_some(buffer)
+        no_wait::read(&self.file, buffer.as_mut(), start)?;
+        self.sums.matches(number, buffer.as_ref()).then_some(buffer)
     }
 
     /// Chunk `number`, checked. The reader goes on `until` that byte. Blocks.

@@ -29,8 +29,8 @@ use write_back::WriteBack;
 
 /// How many bytes are hashed and written at once.
 const BATCH: usize = 512 << 10;
-/// So few bytes are hashed sooner than another thread wakes up.
-const HASHED_HERE: usize = 16 << 10;
+/// A blob of so few bytes may stay in memory until it is held, see [`Staged::secure`].
+const IN_MEMORY: u64 = 8 << 10;
 
 /// A file in `staging/` and the running hashes of its bytes. It is removed when this is dropped, and does not outlive the
 /// process. After an error it cannot be used any more.
@@ -54,8 +54,6 @@ pub struct Staged {
 enum State {
     Idle(Box<StreamHasher>),
     Busy(JoinHandle<Box<StreamHasher>>, JoinHandle<io::Result<()>>),
-    /// The batch is hashed and still being written.
-    Writing(Box<StreamHasher>, JoinHandle<io::Result<()>>),
     /// The batch is written and still being hashed.
     Hashing(JoinHandle<Box<StreamHasher>>),
     Broken,
@@ -115,6 +113,24 @@ impl Staged {
             self.start_batch().await?;
         }
         self.finish_batch().await
+    }
+
+    /// Waits until all appended bytes are sure to stay for as long as this does, and there is room for them. A few stay in
+    /// memory, since no staged file outlives the process either. Most such blobs are then written and held in one step.
+    ///
+    /// # Errors
+    /// As [`Staged::write`].
+    pub async fn secure(&mut self) -> Result<(), StoreError> {
+        if self.len > IN_MEMORY {
+            return self.flush().await;
+        }
+        self.finish_batch().await?;
+        if self.gathered.is_empty() {
+            return Ok(());
+        }
+        // A copy, since the pieces keep all of a connection's buffer alive.
+        self.gathered = vec![self.gathered.concat().into()];
+        self.inner.space.require(self.len)
     }
 
     /// Bytes appended so far.
@@ -235,33 +251,26 @@ impl Staged {
         let (file, times, pieces) =
             (Arc::clone(&self.file.file), self.inner.write_times.clone(), Arc::clone(&batch));
         let writing = tokio::task::spawn_blocking(move || times.time(|| file::append(&file, &pieces)));
-        self.state = if self.writing <= HASHED_HERE as u64 {
+        let hashing = tokio::task::spawn_blocking(move || {
             hasher.update(&batch);
-            State::Writing(hasher, writing)
-        } else {
-            let hash = move || {
-                hasher.update(&batch);
-                hasher
-            };
-            State::Busy(tokio::task::spawn_blocking(hash), writing)
-        };
+            hasher
+        });
+        self.state = State::Busy(hashing, writing);
         Ok(())
     }
 
     /// Waits for the batch under way. If the call is cancelled it can be repeated: a task's result is in the state before
     /// its handle is dropped.
     async fn finish_batch(&mut self) -> Result<(), StoreError> {
-        if let State::Busy(_, writing) | State::Writing(_, writing) = &mut self.state {
+        if let State::Busy(_, writing) = &mut self.state {
             let written = joined(writing).await;
             let busy = std::mem::replace(&mut self.state, State::Broken);
             written.map_err(|err| StoreError::io("write", &self.file.path, err))?;
             self.written += std::mem::take(&mut self.writing);
             self.write_back.wrote(&self.file, self.written);
-            self.state = match busy {
-                State::Busy(hashing, _) => State::Hashing(hashing),
-                State::Writing(hasher, _) => State::Idle(hasher),
-                other => other,
-            };
+            if let State::Busy(hashing, _) = busy {
+                self.state = State::Hashing(hashing);
+            }
         }
         if let State::Hashing(hashing) = &mut self.state {
             self.state = State::Idle(joined(hashing).await);

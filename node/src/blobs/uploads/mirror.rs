@@ -1,7 +1,7 @@
 //! This node as the mirror of an upload: it writes what the upload's home sends, and holds the blob when
 //! told.
 //!
-//! A mirror obeys one home per term, and none of an older term. It reports only bytes that are in its file. A
+//! A mirror obeys one home per term, and none of an older term. It reports only bytes that it can keep. A
 //! home sends one request at a time, so that a new one means that the home has given up an earlier one that
 //! still runs here: that one is interrupted.
 

@@ -59,10 +59,10 @@ impl Run {
         let measured = self.measure(&mut objects, &mut results, bar).await;
         bar.set_message("deleting what was pushed");
         let mut left = Vec::new();
-        for (contender, paths) in plan.contenders().zip(std::mem::take(&mut results.pushed)) {
-            if self.keep {
-                left.push(format!("everything at {}, because of --keep", contender.target.url()));
-            } else {
+        if self.keep {
+            left.push("everything, because of --keep".to_owned());
+        } else {
+            for (contender, paths) in plan.contenders().zip(std::mem::take(&mut results.pushed)) {
                 left.extend(clean(&contender.target, plan.clients, paths).await);
             }
         }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::join_all;
 use tracing::info;
-use trow_raft::{Digest, Evidence, NodeId, Planted, Variant};
+use trow_raft::{Digest, Evidence, NodeId, Planted, Variant, boxed};
 
 use super::feed::{Feed, PIECE};
 use super::slow_mirrors::{SLOW, SlowMirrors};
@@ -241,7 +241,7 @@ impl Mirrors {
         let ticket = self.issuer.issue(session);
         for node in std::mem::take(&mut state.leftovers) {
             let (peers, repo, ticket) = (self.peers.clone(), session.repo.clone(), ticket.clone());
-            tokio::spawn(async move {
+            boxed::spawn(async move {
                 let _ = client::discard(&peers, node, Upload { repo: &repo, ticket: &ticket }).await;
             });
         }

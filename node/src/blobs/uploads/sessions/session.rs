@@ -221,13 +221,13 @@ impl Session {
         change(&mut lock(&self.status))
     }
 
-    /// Waits until all bytes that arrived are in the file, and notes how many there are.
+    /// Waits until all bytes that arrived are sure to stay, and notes how many there are.
     ///
     /// # Errors
     /// The file failed; the content is [`Content::Gone`] then.
     pub async fn flush(&self, state: &mut State) -> Result<(), Fault> {
         let Content::Open { staged, .. } = &mut state.content else { return Ok(()) };
-        if let Err(error) = staged.flush().await {
+        if let Err(error) = staged.secure().await {
             state.content = Content::Gone;
             return Err(store_fault(error));
         }
