@@ -28,7 +28,7 @@ pub fn start(filter: &str, format: LogFormat, traces: TraceConfig) -> Result<(),
     let report = |lines: u64| {
         tracing::warn!(
             lines,
-            "lines are missing in this log, because it was read too slowly; requests did not wait for it"
+            "lines are missing in this log, because it was read too slowly or could not be written; requests did not wait for it"
         );
     };
     let queue = Queue::start(std::io::stderr(), report).map_err(|error| format!("start the log: {error}"))?;

@@ -42,9 +42,17 @@ enum Sync {
     BlobEntry,
     /// The entry that commits the manifest.
     ManifestEntry,
+    /// The bytes and the name of a small blob, which has no checksums.
+    SmallBlob,
+    SmallBlobDirectory,
+    /// The first bytes of a large blob, while the rest arrives.
+    WriteBack,
 }
 
-const ALL: [Sync; 6] = [
+const ALL: [Sync; 9] = [
+    Sync::SmallBlob,
+    Sync::SmallBlobDirectory,
+    Sync::WriteBack,
     Sync::StagedBlob,
     Sync::StagedSidecar,
     Sync::SidecarDirectory,
@@ -101,13 +109,20 @@ async fn fails(cluster: &mut Cluster, sync: Sync, acked: &mut Vec<Acked>) -> Res
     let root = cluster.root().to_owned();
     let node = &mut cluster.nodes[0];
     let client = node.client().within(Duration::from_secs(20));
-    let (image, content) = (Image::random(&[]), Content::random(300_000));
+    let size = match sync {
+        Sync::SmallBlob | Sync::SmallBlobDirectory => 4096,
+        Sync::WriteBack => 24 << 20,
+        _ => 300_000,
+    };
+    let (image, content) = (Image::random(&[]), Content::random(size));
     let digest = content.digest();
 
-    let started = client.start_upload(REPO).await?;
-    let patched = client.patch(&location(&started).context("Location")?, content).await?;
-    ensure!(patched.status == 202, "PATCH: {}", patched.status);
-    let upload = location(&patched).context("Location")?;
+    let mut upload = location(&client.start_upload(REPO).await?).context("Location")?;
+    if sync != Sync::WriteBack {
+        let patched = client.patch(&upload, content).await?;
+        ensure!(patched.status == 202, "PATCH: {}", patched.status);
+        upload = location(&patched).context("Location")?;
+    }
     if sync == Sync::ManifestEntry {
         let (config, content) = image.blobs[0];
         ensure!(client.push_blob(REPO, content, &config).await?.status == 201, "the push fails");
@@ -117,9 +132,11 @@ async fn fails(cluster: &mut Cluster, sync: Sync, acked: &mut Vec<Acked>) -> Res
     let strace = Strace::fail(node.pid().context("it runs")?, &root.join(format!("{sync:?}")), &paths)?;
     let answer = match sync {
         Sync::ManifestEntry => client.put_manifest(REPO, "never", MANIFEST, image.manifest.clone()).await,
+        Sync::WriteBack => client.patch(&upload, content).await,
         _ => client.finish_upload(&upload, Content::empty(), &digest).await,
     };
-    if let Ok(answer) = &answer {
+    // The answer to a chunk promises nothing about the disk.
+    if let Some(answer) = answer.ok().filter(|_| sync != Sync::WriteBack) {
         ensure!(!answer.ok(), "acknowledged with {} although {paths:?} was not synced", answer.status);
     }
     let status = node.wait(Duration::from_secs(20)).context("the node goes on after a failed fsync")?;
@@ -145,13 +162,15 @@ fn paths(data_dir: &Path, sync: Sync, digest: &Digest) -> Result<Vec<PathBuf>> {
         numbers.max().context("nothing is staged")
     };
     Ok(match sync {
-        Sync::StagedBlob => vec![data_dir.join("staging").join(newest()?.to_string())],
+        Sync::StagedBlob | Sync::SmallBlob | Sync::WriteBack => {
+            vec![data_dir.join("staging").join(newest()?.to_string())]
+        }
         Sync::StagedSidecar => {
             let newest = newest()?;
             (newest + 1..newest + 4).map(|number| data_dir.join("staging").join(number.to_string())).collect()
         }
         Sync::SidecarDirectory => directories(data_dir, "checksums", first),
-        Sync::BlobDirectory => directories(data_dir, "blobs", first),
+        Sync::BlobDirectory | Sync::SmallBlobDirectory => directories(data_dir, "blobs", first),
         Sync::BlobEntry | Sync::ManifestEntry => vec![find(data_dir, "log.redb")?],
     })
 }

@@ -101,7 +101,7 @@ async fn cut_after_the_last(plan: Plan) -> Result<()> {
     ensure!(image.push(&nodes[0], REPO, "first").await?.status == 201, "the push fails");
     acked.push(Acked::Manifest(REPO.to_owned(), image));
     for turn in 0..6 {
-        let content = Content::random(300_000 + turn);
+        let content = Content::random(if turn % 2 == 0 { 4096 } else { 300_000 } + turn);
         let digest = content.digest();
         let answer = nodes[turn as usize % 3].push_blob(REPO, content, &digest).await?;
         ensure!(answer.status == 201, "push {turn}: {}", answer);

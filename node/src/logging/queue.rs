@@ -9,19 +9,35 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
-use tracing::Metadata;
+use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 use trow_api::http::ACCESS_LOG;
 
 /// How long lines of requests are gathered.
 const GATHER: Duration = Duration::from_millis(10);
-/// The longest wait for a line. After it nobody waits until the log has been read again.
+/// The longest wait for a line.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// The most bytes that wait with lines of requests, and with other lines.
-const REQUESTS_MAX: usize = 4 << 20;
-const OTHERS_MAX: usize = 5 << 20;
 /// A pipe keeps so many bytes together when others write to it too (`PIPE_BUF`).
 const ATOMIC: usize = 4096;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Urgency {
+    Request,
+    Other,
+    /// It may say why the process ends.
+    Error,
+}
+
+impl Urgency {
+    /// A line is dropped if so many bytes wait already.
+    fn room(self) -> usize {
+        match self {
+            Urgency::Request => 4 << 20,
+            Urgency::Other => 5 << 20,
+            Urgency::Error => 6 << 20,
+        }
+    }
+}
 
 pub(super) struct Queue {
     state: Mutex<State>,
@@ -39,7 +55,9 @@ struct State {
     taken: u64,
     written: u64,
     is_awaited: bool,
+    /// Somebody waited in vain: the reader has not caught up since, or has taken nothing at all.
     is_stalled: bool,
+    is_stuck: bool,
     thread: Option<ThreadId>,
 }
 
@@ -56,19 +74,24 @@ impl Queue {
         Ok(queue)
     }
 
-    fn push(&self, line: &[u8], is_request: bool) {
+    fn push(&self, line: &[u8], urgency: Urgency) {
         let mut state = self.state();
-        if state.lines.len() >= if is_request { REQUESTS_MAX } else { OTHERS_MAX } {
+        let is_report = urgency != Urgency::Request && state.thread == Some(thread::current().id());
+        if state.lines.len() >= urgency.room() && !is_report {
             state.dropped += 1;
             return;
         }
         let is_first = state.lines.is_empty();
         state.lines.extend_from_slice(line);
-        if !is_request {
-            self.wait(state);
-        } else if is_first {
-            drop(state);
-            self.work.notify_one();
+        match urgency {
+            _ if is_report => {}
+            Urgency::Error => self.wait(state),
+            Urgency::Other if !state.is_stalled => self.wait(state),
+            _ if is_first => {
+                drop(state);
+                self.work.notify_one();
+            }
+            _ => {}
         }
     }
 
@@ -78,7 +101,7 @@ impl Queue {
     }
 
     fn wait(&self, mut state: MutexGuard<'_, State>) {
-        if state.is_stalled || state.thread == Some(thread::current().id()) {
+        if state.is_stuck {
             return;
         }
         let round = state.taken + u64::from(!state.lines.is_empty());
@@ -86,7 +109,9 @@ impl Queue {
         self.work.notify_one();
         let waited = self.done.wait_timeout_while(state, PATIENCE, |state| state.written < round);
         let (mut state, waited) = waited.unwrap_or_else(PoisonError::into_inner);
-        state.is_stalled |= waited.timed_out();
+        if waited.timed_out() {
+            (state.is_stalled, state.is_stuck) = (true, true);
+        }
     }
 
     fn run(&self, mut out: impl Write, report: impl Fn(u64)) -> ! {
@@ -98,18 +123,19 @@ impl Queue {
             let (mut state, _) = gathered.unwrap_or_else(PoisonError::into_inner);
             std::mem::swap(&mut state.lines, &mut lines);
             (state.taken, state.is_awaited) = (state.taken + 1, false);
-            let dropped = std::mem::take(&mut state.dropped);
             drop(state);
 
-            // If standard error is closed, there is nobody to tell.
-            let _ = write_whole_lines(&mut out, &lines);
+            let unwritten = write_whole_lines(&mut out, &lines);
+            let failed = memchr::memchr_iter(b'\n', unwritten).count() as u64;
             lines.clear();
             lines.shrink_to(256 << 10);
 
             let mut state = self.state();
-            state.written += 1;
+            (state.written, state.is_stuck) = (state.written + 1, false);
             // A reader that is merely slow is not waited for either, until it has caught up.
             state.is_stalled &= state.lines.len() > ATOMIC;
+            state.dropped += failed;
+            let dropped = if failed == 0 { std::mem::take(&mut state.dropped) } else { 0 };
             drop(state);
             self.done.notify_all();
             if dropped > 0 {
@@ -123,8 +149,9 @@ impl Queue {
     }
 }
 
-/// Writes `lines` in pieces that end with a line, so that the audit trail can go to the same pipe.
-fn write_whole_lines(out: &mut impl Write, mut lines: &[u8]) -> io::Result<()> {
+/// Writes `lines` in pieces that end with a line, so that the audit trail can go to the same pipe. Returns those that
+/// could not be written.
+fn write_whole_lines<'a>(out: &mut impl Write, mut lines: &'a [u8]) -> &'a [u8] {
     let is_end = |byte: &u8| *byte == b'\n';
     while !lines.is_empty() {
         let end = lines[..lines.len().min(ATOMIC)]
@@ -132,10 +159,12 @@ fn write_whole_lines(out: &mut impl Write, mut lines: &[u8]) -> io::Result<()> {
             .rposition(is_end)
             .or_else(|| lines.iter().position(is_end));
         let (piece, rest) = lines.split_at(end.map_or(lines.len(), |end| end + 1));
-        out.write_all(piece)?;
+        if out.write_all(piece).is_err() {
+            break;
+        }
         lines = rest;
     }
-    Ok(())
+    lines
 }
 
 /// The queue as `tracing` writes to it.
@@ -144,24 +173,29 @@ pub(super) struct Lines(pub(super) Arc<Queue>);
 /// Takes one whole line at a time.
 pub(super) struct Line<'a> {
     queue: &'a Queue,
-    is_request: bool,
+    urgency: Urgency,
 }
 
 impl<'a> MakeWriter<'a> for Lines {
     type Writer = Line<'a>;
 
     fn make_writer(&'a self) -> Line<'a> {
-        Line { queue: &self.0, is_request: false }
+        Line { queue: &self.0, urgency: Urgency::Other }
     }
 
     fn make_writer_for(&'a self, event: &Metadata<'_>) -> Line<'a> {
-        Line { queue: &self.0, is_request: event.target() == ACCESS_LOG }
+        let urgency = match (event.target(), *event.level()) {
+            (ACCESS_LOG, _) => Urgency::Request,
+            (_, Level::ERROR) => Urgency::Error,
+            _ => Urgency::Other,
+        };
+        Line { queue: &self.0, urgency }
     }
 }
 
 impl Write for Line<'_> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        self.queue.push(line, self.is_request);
+        self.queue.push(line, self.urgency);
         Ok(line.len())
     }
 
@@ -181,8 +215,8 @@ mod tests {
     fn a_line_that_is_no_request_is_written_behind_earlier_ones_before_its_author_goes_on() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let queue = Queue::start(file.reopen().unwrap(), drop).unwrap();
-        queue.push(b"request\n", true);
-        queue.push(b"other\n", false);
+        queue.push(b"request\n", Urgency::Request);
+        queue.push(b"other\n", Urgency::Other);
         assert_eq!(std::fs::read_to_string(file.path()).unwrap(), "request\nother\n");
     }
 
@@ -190,10 +224,10 @@ mod tests {
     fn a_log_that_nobody_reads_holds_nobody_up_and_every_line_is_written_or_counted() {
         let ((reader, writer), (report, reports)) = (io::pipe().unwrap(), mpsc::channel());
         let queue = Queue::start(writer, move |lines| report.send(lines).unwrap()).unwrap();
-        let (line, all) = ([&[b'x'; 999][..], b"\n"].concat(), 3 * REQUESTS_MAX / 1000);
-        (0..all).for_each(|_| queue.push(&line, true));
-        (0..1000).for_each(|_| queue.push(b"other\n", false));
-        queue.push(b"last\n", false);
+        let (line, all) = ([&[b'x'; 999][..], b"\n"].concat(), 3 * Urgency::Request.room() / 1000);
+        (0..all).for_each(|_| queue.push(&line, Urgency::Request));
+        (0..1000).for_each(|_| queue.push(b"other\n", Urgency::Other));
+        queue.push(b"last\n", Urgency::Other);
 
         let read = BufReader::new(reader).lines().map(Result::unwrap).take_while(|line| line != "last");
         let (others, requests): (Vec<_>, Vec<_>) = read.partition(|line| line == "other");

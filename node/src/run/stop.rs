@@ -80,6 +80,7 @@ async fn give_up_after(limit: Duration) {
         seconds = limit.as_secs(),
         "stopping took too long: ending without a checkpoint; nothing acknowledged is lost, the next start takes longer"
     );
+    crate::logging::finish();
     std::process::exit(0);
 }
 

@@ -353,7 +353,7 @@ impl Machine {
 }
 
 /// The entries, if they are applied sooner than another thread wakes up: a few small pushes. Those read no more rows than a
-/// pull does, and the prefetcher has fetched them.
+/// few pulls do, which read on the same threads, and mostly the prefetcher has fetched them.
 fn quick(entries: &[Entry]) -> Option<Vec<ApplyEntry>> {
     let is_small =
         |entry: &Entry| entry.payload.envelope.as_ref().is_some_and(|bytes| bytes.0.len() <= QUICK_BYTES);

@@ -52,7 +52,8 @@ pub(super) fn quarantine_locked(
         "a blob is damaged on disk; it was quarantined and is fetched again from another node; if this repeats, replace the disk"
     );
     fs::rename(&path, &kept).map_err(|err| StoreError::io("quarantine", &path, err))?;
-    // Damage may have changed the length. The blob was counted with the one in the sidecar.
+    // Damage may have changed the length. The blob was counted with the one in the sidecar. A small blob has none, so the
+    // count may be off by its size until the next start.
     let size = sidecar::read(inner, digest).map_or(metadata.len(), |sums| sums.length());
     forget(inner, digest, size);
     if let Err(err) = delete_oldest(fs::read_dir(&dir)) {

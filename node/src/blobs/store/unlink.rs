@@ -29,7 +29,7 @@ pub(super) fn unlink(
 /// Removes all that belongs to a blob whose file is gone. It was counted with `size` bytes. The caller holds the
 /// digest's lock.
 pub(super) fn forget(inner: &Inner, digest: &Digest, size: u64) {
-    // After a crash right before this the sidecar stays, which does no harm: the next hold of the blob replaces it.
+    // After a crash right before this the sidecar stays, which does no harm: it is right for any file of that digest.
     let _ = fs::remove_file(inner.layout.sidecar(digest));
     inner.bytes.changed(digest, Some(size), None);
     inner.small.remove(digest);

@@ -90,7 +90,10 @@ impl Contender {
         turn.client_cpu_seconds = own_cpu().zip(own).map(|(after, before)| after - before);
         turn.begun = numbers.load(Ordering::Relaxed).min(work.limit());
         let mut complete = true;
-        if let Some(length) = work.stored_length().filter(|_| !self.ops.is_empty()) {
+        if work.stored_length().is_some() && self.target.nodes() > self.ops.len().max(1) {
+            // Copies are made after the reply, and cannot be seen on all nodes.
+            complete = self.processes.is_empty();
+        } else if let Some(length) = work.stored_length().filter(|_| !self.ops.is_empty()) {
             turn.last_copy = self.wait_for_copies(&before, length, turn.round.operations()).await?;
             complete = turn.last_copy.is_some();
         }
