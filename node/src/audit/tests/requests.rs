@@ -57,8 +57,8 @@ async fn repeated_refusals_are_counted_and_none_is_lost_when_there_are_too_many_
 async fn a_flood_of_requests_becomes_gaps_and_pushes_out_no_change() {
     let (node, long) = (Node::with(AuditSettings { max_size: 1 << 20, ..SETTINGS }), "x".repeat(512));
     node.push(0, 1);
-    let event = RequestEvent { who: Some(&long), repository: Some(&long), reason: Some(&long), ..pull() };
-    let sent = QUEUE_MAX as u64 / 2048;
+    let event = RequestEvent { who: Some(&long), repository: Some(&long), ..pull() };
+    let sent = QUEUE_MAX as u64 / 1536;
     (0..sent).for_each(|_| node.audit.record(&event));
     node.write();
     assert!(node.size("requests") <= 512 << 10);

@@ -28,7 +28,7 @@ pub use file::StagedReader;
 use write_back::WriteBack;
 
 /// How many bytes are hashed and written at once.
-const BATCH: usize = 512 << 10;
+const BATCH: usize = 256 << 10;
 /// A blob of so few bytes may stay in memory until it is held, see [`Staged::secure`].
 const IN_MEMORY: u64 = 8 << 10;
 

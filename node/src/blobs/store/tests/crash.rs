@@ -10,11 +10,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use trow_raft::{Digest, Planted};
 
-use crate::blobs::store::Store;
+use crate::blobs::store::{CHUNK, Store};
 
 /// Where the child keeps its store; only the child has it.
 const CHILD: &str = "TROW_TEST_STORE";
-const CONTENT: &[u8] = b"what is pushed while everything breaks";
+/// Too large to be small, so that it has a sidecar.
+const CONTENT: &[u8] = &[7; CHUNK + 1];
 /// More fsyncs than a push has.
 const MOST: u32 = 40;
 
