@@ -9,6 +9,7 @@ pub mod check;
 mod current;
 pub mod explain;
 pub mod issuer;
+mod own_rules;
 mod pattern;
 mod read;
 mod rights;
@@ -26,6 +27,7 @@ use serde::{Deserialize, Serialize};
 pub use caller::{Caller, IssuedCaller, ROBOT_PREFIX, RobotCaller, is_plain_name};
 pub use current::CurrentRules;
 pub use issuer::Issuer;
+pub use own_rules::OwnRule;
 pub use rights::{Grant, Rights};
 pub use rules::{AccessRules, AnonymousLimits};
 

@@ -42,4 +42,4 @@ pub use http::metrics::HttpMetrics;
 pub use registry::manifest::cache::ManifestCache;
 pub use registry::metadata_reader::WithoutQuorum;
 pub use registry::storage::{Blobs, ByteStream, ReadBlobError, UploadError, UploadToken};
-pub use router::{Api, Settings, router};
+pub use router::{Api, Settings, router, router_with};

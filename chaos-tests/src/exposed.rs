@@ -75,6 +75,7 @@ const ROUTES: Values = OneOf(&[
     "tags",
     "referrers",
     "admin",
+    "console",
     "validate",
     "mutate",
     "other",

@@ -13,6 +13,7 @@ mod blobs;
 mod cli;
 mod cluster;
 mod config;
+mod console;
 mod events;
 mod failpoint;
 mod image_layout;

@@ -126,7 +126,15 @@ async fn run_once(
         webhook.serve(content.scrub.state.guard(router), limits.drain, metadata, open, closing.clone())
     });
     let trust = webhook::trust(config, &disk, &cluster);
-    let router = clients::router(api, (auth, audit), &cluster, &content, metrics, trust.clone(), kubernetes);
+    let router = clients::router(
+        (api, config.server.console),
+        (auth, audit),
+        &cluster,
+        &content,
+        metrics,
+        trust.clone(),
+        kubernetes,
+    );
     let clients = clients::serve(
         ports.clients,
         content.scrub.state.guard(router),

@@ -25,6 +25,15 @@ pub fn counted(count: u64, what: &str) -> String {
     if count == 1 { format!("1 {what}") } else { format!("{count} {what}s") }
 }
 
+/// `n1`, `n1 and n2`, or `n1, n2 and n3`.
+pub fn listed(names: &[&str]) -> String {
+    match names {
+        [] => String::new(),
+        [one] => (*one).to_owned(),
+        [first @ .., last] => format!("{} and {last}", first.join(", ")),
+    }
+}
+
 /// A time in milliseconds, such as `9 min 40 s`.
 pub fn human_duration(ms: u64) -> String {
     let seconds = ms / 1000;

@@ -126,16 +126,21 @@ impl RepoPattern {
 
     /// What all the names that it matches begin with. None if it can match nothing.
     pub(super) fn prefix(&self, values: Placeholders<'_>) -> Option<String> {
+        self.filled(values)?.split('*').next().map(str::to_owned)
+    }
+
+    /// Its text, with the values in place of `<user>` and `<namespace>`. None if one of them is missing.
+    pub(super) fn filled(&self, values: Placeholders<'_>) -> Option<String> {
         if self.has_user() && values.user.is_none() || self.has_namespace() && values.namespace.is_none() {
             return None;
         }
         let texts = self.0.iter().map(|segment| match segment {
-            Segment::Any => "*",
+            Segment::Any => "**",
             Segment::Text(text) => text,
             Segment::User => values.user.unwrap_or_default(),
             Segment::Namespace => values.namespace.unwrap_or_default(),
         });
-        texts.collect::<Vec<_>>().join("/").split('*').next().map(str::to_owned)
+        Some(texts.collect::<Vec<_>>().join("/"))
     }
 
     pub(super) fn has_user(&self) -> bool {

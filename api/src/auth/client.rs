@@ -97,6 +97,16 @@ impl Client {
         self.scheme.is_none()
     }
 
+    /// The host that the client asked.
+    pub fn host(&self) -> Option<&str> {
+        self.host.as_ref()?.to_str().ok()
+    }
+
+    /// Whether the client is known to speak TLS.
+    pub fn is_https(&self) -> bool {
+        self.scheme == Some("https")
+    }
+
     /// The URL of `path` on this registry, as this client reaches it.
     pub(super) fn url(&self, path: &str) -> Option<String> {
         Some(format!("{}://{}{path}", self.scheme?, self.host.as_ref()?.to_str().ok()?))

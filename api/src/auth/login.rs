@@ -328,7 +328,7 @@ impl Auth {
     }
 
     /// None if the credentials that the token was given for have changed.
-    fn caller_of(&self, agreed: &Agreed, token: &Token) -> Result<Option<Caller>, StateError> {
+    pub(super) fn caller_of(&self, agreed: &Agreed, token: &Token) -> Result<Option<Caller>, StateError> {
         Ok(match &token.holder {
             Holder::Nobody => Some(Caller::Anonymous),
             Holder::Admin { fingerprint } => {
@@ -375,7 +375,7 @@ impl Auth {
 }
 
 /// The answer is always the same, so that nobody can find out which users exist.
-fn wrong() -> Error {
+pub(super) fn wrong() -> Error {
     unauthorized("the credentials are wrong")
 }
 

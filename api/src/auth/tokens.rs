@@ -153,6 +153,27 @@ impl Signer {
             .filter(|token| token.is_login && seconds(now) < token.end())
     }
 
+    /// The signer for sessions of the console. Neither takes what the other made.
+    pub(super) fn for_sessions(&self) -> Signer {
+        let key = hmac::sign(&self.0, b"sessions of the console");
+        Signer(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, key.as_ref())))
+    }
+
+    /// Makes the token of a session that lasts for `life` seconds.
+    pub(super) fn make_session(&self, holder: Holder, now: SystemTime, life: u64) -> String {
+        self.sign(&Token { holder, scopes: Vec::new(), made: seconds(now), life, is_login: false })
+    }
+
+    /// The content of what [`Signer::make_session`] made, until it ends.
+    pub(super) fn read_session(&self, text: &str, now: SystemTime) -> Option<Token> {
+        self.verify(text).filter(|token| seconds(now) < token.end())
+    }
+
+    /// What the forms of the session with this token carry.
+    pub(super) fn form_key(&self, token: &str) -> String {
+        BASE64_URL_SAFE_NO_PAD.encode(hmac::sign(&self.0, format!("form {token}").as_bytes()))
+    }
+
     fn sign(&self, token: &Token) -> String {
         let mut bytes = serde_json::to_vec(token).unwrap_or_default();
         let tag = hmac::sign(&self.0, &bytes);

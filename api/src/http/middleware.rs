@@ -74,6 +74,7 @@ async fn observe(State(common): State<Arc<Common>>, request: Request, next: Next
         let label = match response.extensions().get::<RouteLabel>() {
             Some(RouteLabel(label)) => label,
             None if path.starts_with("/-/") => "admin",
+            None if path.starts_with("/ui/") => "console",
             None => "other",
         };
         common.metrics.observe(label, &method, status.as_u16(), took);

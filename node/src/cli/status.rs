@@ -1,34 +1,21 @@
 //! The text of `trow cluster status`: first the verdict and what to do, then the figures.
 //!
-//! The first line says whether anything is wrong. For everything that is wrong there is advice, even if only that nothing
+//! The first line says whether anything is wrong, as the console does. For everything that is wrong there is advice, even if only that nothing
 //! needs to be done.
 
-mod checks;
-mod disks;
-mod remedy;
 mod scrub;
 #[cfg(test)]
 mod tests;
-mod verdict;
 
 use super::table::Table;
 use crate::cluster::zones::SharedZones;
 use crate::server::admin::document::{LevelRiseDocument, MissingDocument, StatusDocument};
+use crate::server::admin::verdict::Verdict;
 use crate::text::{human_bytes, human_duration};
-use verdict::Verdict;
 
 /// The verdict in one line.
 pub(super) fn summary(status: &StatusDocument) -> String {
-    verdict(status).summary(status)
-}
-
-fn verdict(status: &StatusDocument) -> Verdict {
-    let mut verdict = Verdict::default();
-    match status.cluster_id {
-        None => checks::no_cluster(&mut verdict, status),
-        Some(_) => checks::run(&mut verdict, status),
-    }
-    verdict
+    Verdict::of(status).summary(status)
 }
 
 /// The whole text.
@@ -41,14 +28,16 @@ pub(super) fn report(status: &StatusDocument) -> String {
         SharedZones::of(status.members.iter().map(|member| (&*member.name, &*member.zone)), status.rf);
     let zones = zones.map_or_else(String::new, |shared| format!("\n  note: {shared}"));
     let scrub = scrub::too_slow(status);
+    let verdict = Verdict::of(status);
     format!(
-        "{}{zones}\n\n{}\n\n\
+        "{}\n{}{zones}\n\n{}\n\n\
          cluster     {}{stale}\n\
          quorum      {quorum}, leader {}, term {}, level {}, applied {}, state {} at {}{level}\n\
          partitions  {} of {} ready, {} moving\n\
          blobs       {} durable ({}), factor {}, {}, {} away, {} lost{scrub}\n\
          policy      {}",
-        verdict(status).with_advice(status),
+        verdict.headline(status),
+        verdict.with_advice(status),
         members(status),
         status.cluster_id.as_deref().unwrap_or("(none yet)"),
         status.leader.as_deref().unwrap_or("-"),

@@ -82,6 +82,8 @@ pub struct Server {
     pub tls: Option<CertificateFiles>,
     /// How long the node may take to stop.
     pub stop_within: Duration,
+    /// Whether the console is served.
+    pub console: bool,
 }
 
 /// The admission webhook.
@@ -215,6 +217,7 @@ impl Config {
             trusted_proxies: r.or("server.trusted_proxies", Vec::new()),
             tls: tls(r, CertificateOf::Server),
             stop_within: r.or("server.stop_within", Duration::from_secs(30)),
+            console: r.or("server.console", true),
         };
         let ops_listen = r.or("ops.listen", loopback(5002));
         let webhook = Webhook {

@@ -1,4 +1,4 @@
-//! The listener for clients: the registry's API and administration.
+//! The listener for clients: the registry's API, administration and the console.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,6 +17,7 @@ use super::content::Content;
 use super::health::ApiMetrics;
 use super::{kubernetes, ready, wiring};
 use crate::blobs::peers::PeerBlobs;
+use crate::console::{self, Node};
 use crate::kubernetes::Kubernetes;
 use crate::proxy::warm::Warmer;
 use crate::recovery::restore::Restore;
@@ -32,7 +33,7 @@ pub(super) const BACKLOG: u32 = 1024;
 
 /// All that clients and administrators can ask for.
 pub(super) fn router(
-    settings: trow_api::Settings,
+    (settings, has_console): (trow_api::Settings, bool),
     (auth, audit): (Auth, admin::audit::AuditQueries),
     cluster: &Cluster,
     content: &Content,
@@ -46,6 +47,8 @@ pub(super) fn router(
         metadata: cluster.metadata.clone(),
         blobs: content.blobs.clone(),
         survey: wiring::survey(&cluster.peers, content.status.clone()),
+        is_heard: wiring::is_heard(&cluster.peers),
+        last_status: admin::status::LastStatus::default(),
         blobs_in: wiring::blobs_in(&content.counts),
         holds: wiring::holds(&cluster.peers, cluster.metadata.clone(), content.store.clone()),
         scrub: scrub::peers::ask_members(content.scrub.clone(), PeerBlobs::over(&cluster.peers)),
@@ -68,7 +71,12 @@ pub(super) fn router(
             allow_founding: kubernetes::allow_founding(kubernetes),
         },
     };
-    trow_api::router(Api {
+    let node = Node {
+        me: cluster.peers.me().clone(),
+        hostname: settings.hostnames.first().cloned(),
+        auth: auth.clone(),
+    };
+    let api = Api {
         metadata: cluster.metadata.clone(),
         blobs: Arc::new(content.blobs.clone()),
         upstreams,
@@ -80,7 +88,8 @@ pub(super) fn router(
         settings,
         admin: admin::router(admin),
         adopt: traces::adopt,
-    })
+    };
+    trow_api::router_with(api, |api| if has_console { console::router(node, api) } else { Router::new() })
 }
 
 /// Listens from the moment that this node has caught up until `closing`, and sets `open` then. Requests that are under

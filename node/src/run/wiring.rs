@@ -24,7 +24,7 @@ use crate::cluster::replacement;
 use crate::proxy::cache::Cache;
 use crate::scrub::Scrub;
 use crate::server::admin::distinct;
-use crate::server::admin::survey::{BlobsIn, Holds, MemberReport, Question, Survey};
+use crate::server::admin::survey::{BlobsIn, Holds, IsHeard, MemberReport, Question, Survey};
 
 /// The other nodes, as repair and removal use them.
 pub(super) fn others(peers: &PeerBlobs) -> OtherNodes {
@@ -109,6 +109,7 @@ pub(super) fn status(
                 state_hash,
                 state_hash_at,
                 max_level: max_level(),
+                version: env!("CARGO_PKG_VERSION").to_owned(),
                 disk: PeerDisk { total: disk.total, free: disk.free, blobs: disk.blobs, inodes, speed },
                 uploads: Some(uploads),
                 counts: None,
@@ -172,6 +173,12 @@ pub(super) fn survey(peers: &Peers, status: StatusFn) -> Survey {
             std::iter::once(me).chain(others).collect()
         })
     })
+}
+
+/// Whether a member has answered a moment ago. Nobody is asked.
+pub(super) fn is_heard(peers: &Peers) -> IsHeard {
+    let peers = peers.clone();
+    Arc::new(move |node| node == peers.id() || peers.last_status(node, LATE).is_some())
 }
 
 /// How many durable blobs each partition has.

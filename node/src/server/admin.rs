@@ -15,6 +15,7 @@ mod health;
 pub mod images;
 pub mod members;
 mod metadata;
+mod partitions;
 pub mod policy;
 mod request;
 mod robots;
@@ -23,6 +24,7 @@ pub mod survey;
 #[cfg(test)]
 mod tests;
 mod upgrade;
+pub mod verdict;
 mod warm;
 mod webhook;
 
@@ -50,7 +52,7 @@ use crate::server::webhook_tls::Trust;
 use document::StatefulSetDocument;
 use error::AdminError;
 use policy::AskOrigin;
-use survey::{BlobsIn, Holds, Survey};
+use survey::{BlobsIn, Holds, IsHeard, Survey};
 
 /// Says which StatefulSet this node belongs to, and how many Pods that asks for.
 pub type StatefulSet = Arc<dyn Fn() -> Option<StatefulSetDocument> + Send + Sync>;
@@ -64,6 +66,10 @@ pub struct Admin {
     pub blobs: ClusterBlobs,
     /// Asks the members how they are.
     pub survey: Survey,
+    /// Tells which members answer.
+    pub is_heard: IsHeard,
+    /// The status that was made last.
+    pub last_status: status::LastStatus,
     /// Counts the blobs of partitions.
     pub blobs_in: BlobsIn,
     /// Pulls images from upstreams.
@@ -154,13 +160,13 @@ async fn answer(
     head: &Parts,
     body: Body,
 ) -> Result<Response, AdminError> {
-    let Admin { metadata, blobs, survey, blobs_in, warmer, explainer, holds, trust, .. } = &admin;
+    let Admin { metadata, blobs, survey, warmer, explainer, holds, trust, .. } = &admin;
     let segments: Vec<&str> = path.split('/').collect();
     let (actor, uri) = (rights.caller().name(), &head.uri);
     match (&head.method, segments.as_slice()) {
-        (&Method::GET, ["status"]) => {
-            status::get(metadata, survey, blobs_in, &admin.stateful_set).await.map(json)
-        }
+        (&Method::GET, ["status"]) => status::get(&admin, request::query(uri)?).await.map(json),
+        (&Method::GET, ["partitions"]) => partitions::get(metadata, &admin.is_heard).await.map(json),
+        (_, ["partitions"]) => Err(AdminError::Method),
         (&Method::GET, ["health"]) => {
             health::get(metadata, survey, uri.query().unwrap_or_default()).await.map(json)
         }

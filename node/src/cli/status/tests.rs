@@ -17,6 +17,7 @@ fn member(name: &str) -> MemberDocument {
         peer: Some("127.0.0.1:5001".into()),
         applied: Some(90),
         max_level: 1,
+        version: None,
         last_seen_ms: Some(0),
         silent_ms: None,
         repair_in_ms: None,
@@ -60,6 +61,8 @@ fn status(members: Vec<MemberDocument>) -> StatusDocument {
         level_rise: None,
         stateful_set: None,
         restoring: false,
+        asked_at: None,
+        verdict: None,
     }
 }
 
@@ -92,9 +95,37 @@ fn the_policy_in_force_is_named() {
     assert!(report(&set).ends_with("\npolicy      revision 12"));
 }
 
-/// The verdict, without the tables below it.
+/// The verdict, without the headline above and the tables below it.
 fn verdict(status: &StatusDocument) -> String {
-    report(status).split("\n\n").next().unwrap().to_owned()
+    report(status).split("\n\n").next().unwrap().split_once('\n').unwrap().1.to_owned()
+}
+
+#[test]
+fn the_first_line_says_the_worst_and_what_to_do_about_it() {
+    let says =
+        |status: &StatusDocument, headline: &str| assert_eq!(report(status).lines().next(), Some(headline));
+    says(&status(vec![member("n1")]), "Each image is on one disk alone: add 2 nodes.");
+    says(&status(["n1", "n2"].map(member).to_vec()), "Each image is on 2 disks alone: add 1 node.");
+    let mut status = status(["n1", "n2", "n3"].map(member).to_vec());
+    says(&status, "All is well: 3 nodes answer, and every image has its 3 copies.");
+    status.members.push(MemberDocument { state: "joining".into(), ..member("n4") });
+    says(&status, "n4 is joining. There is nothing to do.");
+    status.members[3].state = "draining".into();
+    status.partitions.moving = 7;
+    says(&status, "n4 is leaving: leave it running until it has left.");
+    status.members.pop();
+    status.members[2].missing = Some(MissingDocument { blobs: 4, bytes: 9, done_in_ms: None });
+    says(&status, "n3 is getting its copies back. There is nothing to do.");
+    status.members[1].disk = Some(DiskDocument { total: 400 << 30, free: 31 << 30, ..Default::default() });
+    says(&status, "n2 has 31.0 GiB of disk left.");
+    status.members[2] = down("n3", 5000, None);
+    says(&status, "n3 does not answer: start it again.");
+    status.blobs.lost = 4;
+    says(&status, "4 blobs are on no node: push their images again.");
+    (status.members[1], status.quorum) = (down("n2", 5000, None), false);
+    says(&status, "Nothing can be pushed: n2 and n3 do not answer.");
+    status.cluster_id = None;
+    says(&status, "This node belongs to no cluster yet: it waits for other nodes.");
 }
 
 #[test]
@@ -134,7 +165,7 @@ fn a_silent_node_is_named_with_the_time_that_is_left() {
         verdict(&degraded),
         "DEGRADED: n3 has not been heard of for 40 s; 14 blobs are below 3 copies\n  \
          to do: start n3 again: in 9 min 19 s its copies are made on other nodes\n  \
-         to do: if n3 is gone for good: trow cluster remove n3\n  \
+         to do: if n3 is gone for good: `trow cluster remove n3`\n  \
          to do: nothing else: copies follow by themselves; `trow cluster wait --for settled` returns when they have"
     );
     // A node that was only slow for a moment still has all its copies.

@@ -31,6 +31,8 @@ pub struct PeerStatus {
     pub state_hash_at: u64,
     /// The highest feature level that it supports.
     pub max_level: u32,
+    /// The version of its program; empty from a node of an earlier version.
+    pub version: String,
     /// Its disk.
     pub disk: PeerDisk,
     /// Its uploads; `None` from a node of an earlier version.

@@ -100,6 +100,7 @@ pub(super) fn status_to(status: PeerStatus, removed: bool) -> pb::StatusReply {
         leader: status.leader.map_or(0, |leader| leader.0),
         state_hash: status.state_hash,
         state_hash_at: status.state_hash_at,
+        version: status.version,
         max_level: status.max_level,
         disk: Some(disk_to(status.disk)),
         audit: status.audit.map(|audit| pb::Audit {
@@ -142,6 +143,7 @@ pub(super) fn status_from(reply: pb::StatusReply) -> PeerStatus {
         leader: (reply.leader != 0).then_some(NodeId(reply.leader)),
         state_hash: reply.state_hash,
         state_hash_at: reply.state_hash_at,
+        version: reply.version,
         max_level: reply.max_level,
         disk: disk_from(reply.disk.unwrap_or_default()),
         uploads: reply.uploads.map(|up| PeerUploads { sessions: up.sessions, bytes: up.bytes }),

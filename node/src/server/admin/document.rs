@@ -5,12 +5,14 @@
 
 pub mod access;
 pub mod cache;
+pub mod cluster;
 pub mod images;
 pub mod policy;
 
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::peers::{PeerInodes, PeerScrub, PeerSpeed};
+use cluster::VerdictDocument;
 
 /// `GET status`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -53,6 +55,12 @@ pub struct StatusDocument {
     /// Whether a restore has begun and not ended.
     #[serde(default)]
     pub restoring: bool,
+    /// When the members were asked, RFC 3339; null from a node of an earlier version.
+    #[serde(default)]
+    pub asked_at: Option<String>,
+    /// What all this amounts to; null from a node of an earlier version.
+    #[serde(default)]
+    pub verdict: Option<VerdictDocument>,
 }
 
 /// A StatefulSet of Kubernetes.
@@ -127,12 +135,23 @@ pub struct MemberDocument {
     /// The highest feature level that its program supports, as the cluster knows it.
     #[serde(default)]
     pub max_level: u32,
+    /// The version of its program; null when it does not answer, or does not say.
+    #[serde(default)]
+    pub version: Option<String>,
     /// Its uploads, those that it mirrors included; null when it does not report them.
     #[serde(default)]
     pub uploads: Option<UploadsDocument>,
     /// Its scrub; null when it does not answer, or is of an earlier version.
     #[serde(default)]
     pub scrub: Option<PeerScrub>,
+}
+
+impl MemberDocument {
+    /// Whether it does not answer.
+    pub fn is_down(&self) -> bool {
+        // A draining or joining member that does not answer shows no applied index.
+        self.state == "down" || self.applied.is_none()
+    }
 }
 
 /// Copies that a member has yet to get.

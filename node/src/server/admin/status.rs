@@ -1,14 +1,16 @@
 //! `GET status`: the cluster, its members and its blobs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
 
+use serde::Deserialize;
+use tokio::sync::Mutex;
+use trow_raft::member::write_quorum;
 use trow_raft::metadata::View;
-use trow_raft::{
-    Leadership, LevelRise, Member, MemberState, Metadata, NodeId, Partition, PartitionId, StateError,
-};
+use trow_raft::{Leadership, LevelRise, Member, MemberState, NodeId, Partition, PartitionId, StateError};
 
-use super::StatefulSet;
+use super::Admin;
 use super::distinct::distinct;
 use super::document::{
     BlobsDocument, DiskDocument, LevelRiseDocument, MemberDocument, MissingDocument, PartitionsDocument,
@@ -16,15 +18,42 @@ use super::document::{
 };
 use super::error::AdminError;
 use super::metadata::CONFIRM;
-use super::survey::{ASK, BlobsIn, MemberReport, Question, Survey};
+use super::survey::{ASK, BlobsIn, MemberReport, Question};
+use super::verdict::Verdict;
+
+/// For so long a status is given to all who ask for a shared one.
+const SHARED: Duration = Duration::from_secs(2);
+
+/// The shared status, and when it was finished. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct LastStatus(Arc<Mutex<Option<(Instant, StatusDocument)>>>);
+
+#[derive(Deserialize)]
+pub(super) struct StatusQuery {
+    /// Whether an answer that others got a moment ago will do. Scripts that look after a change need a new one.
+    #[serde(default)]
+    shared: bool,
+}
+
+/// The status. However many ask for a shared one, the members are asked once in [`SHARED`].
+pub(super) async fn get(admin: &Admin, query: StatusQuery) -> Result<StatusDocument, AdminError> {
+    if !query.shared {
+        return ask(admin).await;
+    }
+    // Those who come meanwhile wait for this answer.
+    let mut last = admin.last_status.0.lock().await;
+    if let Some((_, status)) = last.as_ref().filter(|(made, _)| made.elapsed() < SHARED) {
+        return Ok(status.clone());
+    }
+    let status = ask(admin).await?;
+    *last = Some((Instant::now(), status.clone()));
+    Ok(status)
+}
 
 /// Asks all members, and puts their answers together with the state.
-pub(super) async fn get(
-    metadata: &Metadata,
-    survey: &Survey,
-    blobs_in: &BlobsIn,
-    stateful_set: &StatefulSet,
-) -> Result<StatusDocument, AdminError> {
+async fn ask(admin: &Admin) -> Result<StatusDocument, AdminError> {
+    let Admin { metadata, survey, blobs_in, stateful_set, .. } = admin;
+    let asked_at = SystemTime::now();
     let (confirmed, answers) = tokio::join!(metadata.read(CONFIRM), survey(Question::Counts, ASK));
     // A slow read alone does not mean that the quorum is lost.
     let quorum = confirmed.is_ok() || metadata.leadership().quorum;
@@ -39,6 +68,7 @@ pub(super) async fn get(
         grace: metadata.grace(),
         blobs_in: blobs_in.clone(),
         stateful_set: stateful_set(),
+        asked_at,
     };
     // It reads the rows of all partitions, which takes a while.
     let document = tokio::task::spawn_blocking(move || cluster.document()).await;
@@ -65,6 +95,7 @@ struct ClusterView {
     grace: Duration,
     blobs_in: BlobsIn,
     stateful_set: Option<StatefulSetDocument>,
+    asked_at: SystemTime,
 }
 
 impl ClusterView {
@@ -79,7 +110,7 @@ impl ClusterView {
             |id: NodeId| members.iter().find(|member| member.id == id).map(|member| member.name.clone());
         let (durable, bytes) = view.blob_totals()?;
         let (under_replicated, counted) = self.under_replicated(&members, &partitions)?;
-        Ok(StatusDocument {
+        let mut status = StatusDocument {
             cluster_id: view.cluster()?.map(|id| id.to_string()),
             quorum: self.quorum,
             stale: !self.quorum,
@@ -110,7 +141,34 @@ impl ClusterView {
                 .map(|rise| LevelRiseDocument { level: rise.level, in_ms: rise.left.as_millis() as u64 }),
             stateful_set: self.stateful_set.clone(),
             restoring: view.is_restoring()?,
-        })
+            asked_at: Some(humantime::format_rfc3339_millis(self.asked_at).to_string()),
+            verdict: None,
+        };
+        let spare = self.spare(write_quorum(status.rf, members.len()), &partitions);
+        status.verdict = Some(Verdict::of(&status).document(&status, spare));
+        Ok(status)
+    }
+
+    /// Whether a member answers.
+    fn is_live(&self, node: NodeId) -> bool {
+        node == self.me || self.answers.get(&node).is_some_and(|answer| answer.known().is_some())
+    }
+
+    /// How many more nodes may fail, whichever they are, with a quorum and a copy of every blob left. A blob is on at least
+    /// `durable` nodes.
+    fn spare(&self, durable: usize, partitions: &[Partition]) -> u64 {
+        let lacks_nothing = |node: NodeId| self.answers.get(&node).and_then(MemberReport::missing) == Some(0);
+        let copies = |partition: &Partition| {
+            let owners = partition.owners.iter();
+            let whole = owners.clone().filter(|owner| owner.ready && lacks_nothing(owner.node)).count();
+            let sources = partition.sources.iter().filter(|source| self.is_live(**source)).count();
+            let unsure = owners.filter(|owner| !owner.ready || !self.is_live(owner.node)).count();
+            (whole + sources).max(durable.saturating_sub(unsure))
+        };
+        let by_copies = partitions.iter().map(copies).min().unwrap_or_default().saturating_sub(1);
+        let voters = self.voters.iter().filter(|voter| self.is_live(**voter)).count();
+        let by_votes = voters.saturating_sub(self.voters.len() / 2 + 1);
+        if self.quorum { by_copies.min(by_votes) as u64 } else { 0 }
     }
 
     fn member(&self, member: &Member) -> MemberDocument {
@@ -156,6 +214,7 @@ impl ClusterView {
                 speed: report.disk.speed,
             }),
             max_level: member.max_level,
+            version: report.map(|report| report.version.clone()).filter(|version| !version.is_empty()),
             scrub: report.and_then(|report| report.scrub.clone()),
             missing: report.and_then(|report| report.counts).filter(|counts| counts.uncounted == 0).map(
                 |counts| MissingDocument {
@@ -179,20 +238,17 @@ impl ClusterView {
         members: &[Member],
         partitions: &[Partition],
     ) -> Result<(u64, bool), StateError> {
-        let live = |node: NodeId| {
-            node == self.me || self.answers.get(&node).is_some_and(|answer| answer.known().is_some())
-        };
         let (mut count, mut is_complete) = (0, true);
         let mut add = |blobs: Option<u64>| {
             count += blobs.unwrap_or_default();
             is_complete &= blobs.is_some();
         };
-        let answers = self.answers.values().filter(|answer| live(answer.node));
+        let answers = self.answers.values().filter(|answer| self.is_live(answer.node));
         answers.for_each(|answer| add(answer.missing()));
         let goal =
             (self.view.rf()? as usize).min(members.iter().filter(|member| member.state.counts()).count());
         for (partition, id) in partitions.iter().zip(PartitionId::all()) {
-            let alive = partition.owners.iter().filter(|owner| live(owner.node)).count();
+            let alive = partition.owners.iter().filter(|owner| self.is_live(owner.node)).count();
             if alive < goal {
                 add((self.blobs_in)(id));
             }

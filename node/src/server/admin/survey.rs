@@ -26,6 +26,9 @@ pub enum Question {
 /// Asks every member, this node included, within the given time.
 pub type Survey = Arc<dyn Fn(Question, Duration) -> BoxFuture<'static, Vec<MemberReport>> + Send + Sync>;
 
+/// Tells whether a member has answered a moment ago, without asking it.
+pub type IsHeard = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
+
 /// Tells how many durable blobs a partition has; `None` while they are not counted.
 pub type BlobsIn = Arc<dyn Fn(PartitionId) -> Option<u64> + Send + Sync>;
 

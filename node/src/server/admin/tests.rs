@@ -121,6 +121,8 @@ impl Node {
             survivors,
             restore: super::Restore { founder, allow_founding: Arc::new(|| Box::pin(async { Ok(()) })) },
             survey: Arc::new(|_, _| Box::pin(async { Vec::new() })),
+            is_heard: Arc::new(|_| true),
+            last_status: Default::default(),
             blobs_in: Arc::new(|_| Some(0)),
             scrub: Arc::new(|_| Box::pin(async { Ok(Default::default()) })),
             holds: Arc::new(move |digests| {

@@ -2,6 +2,7 @@
 
 use crate::config::ordinal;
 use crate::server::admin::document::{StatefulSetDocument, StatusDocument};
+use crate::text::listed;
 
 /// What is advised where the cluster runs.
 #[derive(Clone, Copy)]
@@ -10,6 +11,11 @@ pub(super) struct Remedies<'s>(Option<&'s StatefulSetDocument>);
 impl<'s> Remedies<'s> {
     pub(super) fn of(status: &'s StatusDocument) -> Remedies<'s> {
         Remedies(status.stateful_set.as_ref())
+    }
+
+    /// Whether people start nodes themselves.
+    pub(super) fn is_by_hand(self) -> bool {
+        self.0.is_none()
     }
 
     /// For a node that waits for others to begin a cluster with.
@@ -60,7 +66,7 @@ impl<'s> Remedies<'s> {
                      and a new node takes its place"
                 )
             }
-            _ => format!("if {name} is gone for good: trow cluster remove {name}"),
+            _ => format!("if {name} is gone for good: `trow cluster remove {name}`"),
         }
     }
 
@@ -100,13 +106,4 @@ fn scaled_to(set: &StatefulSetDocument, names: &[&str]) -> Option<u32> {
     let last = names.iter().filter_map(|name| ordinal(&set.name, name)).max()?;
     let needed = u32::try_from(last).ok()?.checked_add(1)?;
     (needed > set.replicas?).then_some(needed)
-}
-
-/// `n1`, `n1 and n2`, or `n1, n2 and n3`.
-pub(super) fn listed(names: &[&str]) -> String {
-    match names {
-        [] => String::new(),
-        [one] => (*one).to_owned(),
-        [first @ .., last] => format!("{} and {last}", first.join(", ")),
-    }
 }

@@ -4,11 +4,12 @@
 
 use std::time::Duration;
 
-use super::remedy::{Remedies, listed};
-use super::verdict::{Severity, Verdict, nodes};
+use super::remedy::Remedies;
+use super::{Severity, Verdict, nodes};
+use crate::cluster::peers::PeerScrub;
 use crate::server::admin::document::{MemberDocument, StatusDocument};
 use crate::server::admin::survey::MAY_BE_GONE;
-use crate::text::{counted, human_duration};
+use crate::text::{counted, human_duration, listed};
 
 /// A member counts as behind when more log entries than this are missing.
 const BEHIND: u64 = 1024;
@@ -24,10 +25,10 @@ pub(super) fn run(verdict: &mut Verdict, status: &StatusDocument) {
     quorum(verdict, status);
     restore(verdict, status);
     lost(verdict, status);
-    status.members.iter().filter(|member| is_down(member)).for_each(|member| down(verdict, status, member));
+    status.members.iter().filter(|member| member.is_down()).for_each(|member| down(verdict, status, member));
     copies(verdict, status);
     members(verdict, status);
-    super::scrub::wrong_states(verdict, status);
+    wrong_states(verdict, status);
     few(verdict, status);
 }
 
@@ -36,7 +37,7 @@ fn quorum(verdict: &mut Verdict, status: &StatusDocument) {
         return;
     }
     let voters: Vec<&MemberDocument> = status.members.iter().filter(|m| m.role == "voter").collect();
-    let silent: Vec<&str> = voters.iter().filter(|m| is_down(m)).map(|m| m.name.as_str()).collect();
+    let silent: Vec<&str> = voters.iter().filter(|m| m.is_down()).map(|m| m.name.as_str()).collect();
     let answer = voters.len() - silent.len();
     verdict.find(Severity::NoQuorum, format!("{answer} of {} voters answer this node", voters.len()));
     if answer > voters.len() / 2 {
@@ -52,7 +53,7 @@ fn quorum(verdict: &mut Verdict, status: &StatusDocument) {
         "until then writes are refused, content by digest is served, and tags and this answer may be stale",
     );
     let may_be_gone = |member: &&MemberDocument| {
-        is_down(member) && member.last_seen_ms.is_none_or(|ago| Duration::from_millis(ago) >= MAY_BE_GONE)
+        member.is_down() && member.last_seen_ms.is_none_or(|ago| Duration::from_millis(ago) >= MAY_BE_GONE)
     };
     if voters.iter().copied().filter(may_be_gone).count() * 2 >= voters.len() {
         verdict.advise(
@@ -116,7 +117,7 @@ fn copies(verdict: &mut Verdict, status: &StatusDocument) {
     let blobs = &status.blobs;
     let members = status.members.iter().filter(|member| member.state != "joining").count() as u64;
     let goal = u64::from(status.rf).min(members);
-    let down = status.members.iter().any(is_down);
+    let down = status.members.iter().any(MemberDocument::is_down);
     let worst = if down { Severity::Degraded } else { Severity::Repairing };
     let moving = status.partitions.moving;
     if blobs.under_replicated == 0 && blobs.counted && blobs.away == 0 && moving == 0 {
@@ -155,7 +156,7 @@ fn copies(verdict: &mut Verdict, status: &StatusDocument) {
 
 /// Some members still compare their files with the metadata, so it is not known whether copies are missing.
 fn uncounted(verdict: &mut Verdict, status: &StatusDocument) {
-    let answer = status.members.iter().filter(|member| !is_down(member));
+    let answer = status.members.iter().filter(|member| !member.is_down());
     let counting: Vec<&str> =
         answer.filter(|member| member.missing.is_none()).map(|member| member.name.as_str()).collect();
     let who = match counting.as_slice() {
@@ -173,7 +174,7 @@ fn few(verdict: &mut Verdict, status: &StatusDocument) {
     let members = status.members.iter().filter(|member| member.state != "joining").count() as u64;
     let wanted = u64::from(status.rf);
     // Members that are down have findings of their own.
-    if members >= wanted || status.members.iter().any(is_down) {
+    if members >= wanted || status.members.iter().any(MemberDocument::is_down) {
         return;
     }
     let (on, more) = (nodes(members), wanted - members);
@@ -213,9 +214,14 @@ fn members(verdict: &mut Verdict, status: &StatusDocument) {
     }
 }
 
-fn is_down(member: &MemberDocument) -> bool {
-    // A draining or joining member that does not answer shows no applied index.
-    member.state == "down" || member.applied.is_none()
+/// Finds the members that say that their state is wrong.
+fn wrong_states(verdict: &mut Verdict, status: &StatusDocument) {
+    for member in &status.members {
+        if let Some(PeerScrub { problem: Some(problem), remedy: Some(remedy), .. }) = &member.scrub {
+            verdict.find(Severity::Degraded, format!("{} {problem}", member.name));
+            verdict.advise(remedy);
+        }
+    }
 }
 
 /// `1 blob is` or `3 blobs are`.

@@ -1,7 +1,7 @@
 //! Checks of a member's disk: room, inodes and speed.
 
 use super::remedy::Remedies;
-use super::verdict::{Severity, Verdict};
+use super::{Severity, Verdict};
 use crate::blobs::store::INODES_KEPT;
 use crate::cluster::peers::PeerInodes;
 use crate::server::admin::document::{MemberDocument, StatusDocument};

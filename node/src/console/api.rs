@@ -1,0 +1,112 @@
+//! How a page asks this node's API in the name of its visitor.
+
+use axum::body::Body;
+use bytes::Bytes;
+use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tower::ServiceExt as _;
+use tracing::Instrument as _;
+
+use super::Visit;
+
+/// Where the routes of administration are.
+pub(super) const ADMIN: &str = "/-/trow/v1/";
+/// Largest answer that a page reads.
+const ANSWER_MAX: usize = 32 << 20;
+/// The headers that say where a request comes from, for the audit trail.
+const PASSED_ON: [&str; 4] = ["host", "user-agent", "x-forwarded-for", "x-forwarded-proto"];
+
+/// The API refused a request, or failed.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub(super) struct ApiError {
+    pub(super) status: StatusCode,
+    /// The messages of all errors.
+    pub(super) message: String,
+    /// The `errors` of the answer.
+    pub(super) errors: Vec<Value>,
+}
+
+impl Visit {
+    /// The document at a route of administration.
+    pub(super) async fn get<T: DeserializeOwned>(&self, route: &str) -> Result<T, ApiError> {
+        document(&self.administer(Method::GET, route, Bytes::new()).await?)
+    }
+
+    /// Sends `body` to a route of administration. An empty answer reads as null.
+    pub(super) async fn send<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        route: &str,
+        body: impl Into<Bytes>,
+    ) -> Result<T, ApiError> {
+        document(&self.administer(method, route, body.into()).await?)
+    }
+
+    /// The bytes that a route of administration answers with.
+    pub(super) async fn administer(
+        &self,
+        method: Method,
+        route: &str,
+        body: Bytes,
+    ) -> Result<Bytes, ApiError> {
+        let request = Request::builder().method(method).uri(format!("{ADMIN}{route}")).body(body);
+        let request = request.map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
+        Ok(self.call(request).await?.into_body())
+    }
+
+    /// Sends any request, by its full path.
+    pub(super) async fn call(&self, request: Request<Bytes>) -> Result<Response<Bytes>, ApiError> {
+        // A span of its own, or each call would add the caller's name to the log line of the page once more.
+        let answer = self.console().api.clone().oneshot(self.as_visitor(request));
+        let Ok(response) = answer.instrument(tracing::info_span!("api")).await;
+        let (head, body) = response.into_parts();
+        let body = axum::body::to_bytes(body, ANSWER_MAX).await.map_err(|error| {
+            let why = format!("the answer cannot be read ({error}): ask for less, or try again");
+            ApiError::new(StatusCode::SERVICE_UNAVAILABLE, why)
+        })?;
+        match head.status.is_success() {
+            true => Ok(Response::from_parts(head, body)),
+            false => Err(ApiError::read(head.status, &body)),
+        }
+    }
+
+    fn as_visitor(&self, request: Request<Bytes>) -> Request<Body> {
+        let (mut head, body) = request.into_parts();
+        head.extensions = self.head().extensions.clone();
+        for name in PASSED_ON {
+            for value in self.head().headers.get_all(name) {
+                head.headers.append(name, value.clone());
+            }
+        }
+        // HTTP/2 has the host in the URL.
+        let host = self.head().uri.authority().and_then(|host| HeaderValue::from_str(host.as_str()).ok());
+        head.headers.extend(host.map(|host| (header::HOST, host)));
+        let bearer = self.session().and_then(|session| format!("Bearer {}", session.bearer()).parse().ok());
+        head.headers.extend(bearer.map(|bearer: HeaderValue| (header::AUTHORIZATION, bearer)));
+        head.headers.insert(header::CONTENT_LENGTH, body.len().into());
+        Request::from_parts(head, Body::from(body))
+    }
+}
+
+impl ApiError {
+    fn new(status: StatusCode, message: String) -> ApiError {
+        ApiError { status, message, errors: Vec::new() }
+    }
+
+    fn read(status: StatusCode, body: &[u8]) -> ApiError {
+        let answer: Value = serde_json::from_slice(body).unwrap_or_default();
+        let errors = answer["errors"].as_array().cloned().unwrap_or_default();
+        let messages: Vec<&str> = errors.iter().filter_map(|error| error["message"].as_str()).collect();
+        let message =
+            if messages.is_empty() { format!("the answer was {status}") } else { messages.join("; ") };
+        ApiError { status, message, errors }
+    }
+}
+
+fn document<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
+    serde_json::from_slice(if body.is_empty() { b"null" } else { body }).map_err(|error| {
+        ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the answer cannot be read: {error}"))
+    })
+}

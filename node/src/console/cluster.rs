@@ -1,0 +1,97 @@
+//! Cluster: is it all right, and if not, what do I do?
+
+mod figures;
+mod lately;
+mod leave;
+mod nodes;
+pub(super) mod picture;
+
+use http::StatusCode;
+use maud::{Markup, html};
+use trow_api::access::ClusterRight;
+
+use super::{Failure, Page, Reply, Visit, markup};
+use crate::server::admin::document::StatusDocument;
+use crate::server::admin::document::cluster::{PlacementDocument, VerdictDocument};
+use crate::server::admin::verdict::NOT_BORN;
+use crate::text::human_duration;
+
+/// All open pages of a node share one status.
+const STATUS: &str = "status?shared=true";
+
+pub(super) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> {
+    if rest == "nodes" {
+        return leave::answer(visit).await;
+    }
+    let status: StatusDocument = visit.get(STATUS).await?;
+    let placement: PlacementDocument = visit.get("partitions").await?;
+    let verdict = status.verdict.clone().unwrap_or_default();
+    let main = html! {
+        (picture::patterns())
+        h1 #headline data-live { (verdict.headline) }
+        p.lede #lede data-live { (lede(&status, &verdict)) }
+        div #todo data-live { (todo(&verdict)) }
+        div #nodes data-live { (nodes::all(&status, &placement)) }
+        div #figures data-live { (figures::all(&status, &verdict, &visit.link("policy/", &[]))) }
+        @if visit.is_logged_in() && visit.may_cluster(ClusterRight::Admin) {
+            p.acts { a href=(visit.link("nodes", &[])) { "Let a node leave, or remove one" } }
+        }
+    };
+    let page = Page::new(title(&verdict), main)
+        .command("trow cluster status")
+        .json("GET", "status")
+        .stale(status.stale);
+    Ok(Reply::Page(match visit.may_cluster(ClusterRight::Audit) {
+        true => page.later(lately::events(visit.clone())),
+        false => page,
+    }))
+}
+
+/// Every page of a node without a cluster. Nobody can log in yet, so it tells nothing but that.
+pub(super) fn not_born() -> Page {
+    let main = html! {
+        h1 { (NOT_BORN) }
+        p.lede { "Start the nodes that it waits for; its log names them. Nothing can be pushed or pulled until then." }
+    };
+    Page::new("No cluster yet", main)
+        .command("trow cluster status")
+        .status(StatusCode::SERVICE_UNAVAILABLE)
+        .waiting()
+}
+
+/// It has the state, for tabs in the background.
+fn title(verdict: &VerdictDocument) -> String {
+    let mut letters = verdict.severity.chars();
+    match letters.next() {
+        Some(first) if verdict.severity != "healthy" => {
+            format!("{}{}", first.to_ascii_uppercase(), letters.as_str())
+        }
+        _ => "Cluster".to_owned(),
+    }
+}
+
+/// What the state means for those who use the registry, and what else was found.
+fn lede(status: &StatusDocument, verdict: &VerdictDocument) -> Markup {
+    let service = match (status.quorum, status.restoring) {
+        (false, _) => "Images are still served from what this node knows.",
+        (true, true) => "Pushes are refused meanwhile.",
+        (true, false) if verdict.severity == "healthy" => "Any node answers any pull or push.",
+        (true, false) => "Pulls and pushes go on.",
+    };
+    html! {
+        @for finding in &verdict.findings { (markup::sentence(finding)) " " }
+        (service)
+        @if let Some(ms) = verdict.settled_in_ms { " The copies take about " (human_duration(ms)) " more." }
+    }
+}
+
+fn todo(verdict: &VerdictDocument) -> Markup {
+    // The headline has said so.
+    let steps: Vec<_> = verdict.todo.iter().filter(|step| !step.text.starts_with("nothing")).collect();
+    html! {
+        @if !steps.is_empty() {
+            h2 { "What to do" }
+            ol.todo { @for step in steps { li.wrap { (markup::sentence(&step.text)) } } }
+        }
+    }
+}

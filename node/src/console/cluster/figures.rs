@@ -1,0 +1,80 @@
+//! The cluster in figures.
+
+use std::collections::BTreeMap;
+
+use maud::{Markup, html};
+
+use crate::console::markup::{self, counted, number};
+use crate::server::admin::document::StatusDocument;
+use crate::server::admin::document::cluster::VerdictDocument;
+use crate::text::human_duration;
+
+/// `policy` is the link to that page.
+pub(super) fn all(status: &StatusDocument, verdict: &VerdictDocument, policy: &str) -> Markup {
+    let blobs = &status.blobs;
+    let each = u64::from(status.rf).min(status.members.len() as u64);
+    let some = |count: u64| if count == 0 { "none".to_owned() } else { number(count) };
+    html! {
+        h2 { "In figures" }
+        dl.facts {
+            div {
+                dt { "May fail now" }
+                dd { @if verdict.spare == 0 { "no node" } @else { (counted(verdict.spare, "node", "nodes")) } }
+            }
+            div {
+                dt { "Blobs, for " (counted(each, "node", "nodes")) " each" }
+                dd { (some(blobs.durable)) @if blobs.durable > 0 { " of " (markup::size(blobs.bytes)) } }
+            }
+            div {
+                dt { "With fewer copies" }
+                dd {
+                    @match (blobs.under_replicated, blobs.counted) {
+                        (count, true) => { (some(count)) }
+                        (0, false) => { (markup::counting()) }
+                        (count, false) => { "at least " (number(count)) }
+                    }
+                }
+            }
+            div { dt { "Lost" } dd { (some(blobs.lost)) } }
+            div { dt { "Agreed" } dd { (agreed(status)) } }
+            div {
+                dt { "Policy" }
+                dd {
+                    @match status.policy_revision {
+                        Some(revision) => { a href=(policy) { "revision " (number(revision)) } }
+                        None => { a href=(policy) { "none" } ": every image may run" }
+                    }
+                }
+            }
+            div { dt { "Version" } dd.wrap { (versions(status)) } }
+            div {
+                dt { "Feature level" }
+                dd {
+                    (status.level)
+                    @if let Some(rise) = status.level_rise { ", and " (rise.level) " in " (human_duration(rise.in_ms)) }
+                }
+            }
+        }
+    }
+}
+
+fn agreed(status: &StatusDocument) -> String {
+    let has_it = status.members.iter().filter(|member| member.applied >= Some(status.applied)).count();
+    match status.members.len() {
+        all if has_it == all => format!("entry {} on all nodes", number(status.applied)),
+        all => format!("entry {} on {has_it} of {all} nodes", number(status.applied)),
+    }
+}
+
+/// The versions of the nodes that answer.
+fn versions(status: &StatusDocument) -> String {
+    let mut nodes: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for member in status.members.iter().filter(|member| !member.is_down()) {
+        nodes.entry(member.version.as_deref().unwrap_or("an earlier one")).or_default().push(&member.name);
+    }
+    let said = nodes.iter().map(|(version, names)| match names.len() == status.members.len() {
+        true => format!("{version} on all nodes"),
+        false => format!("{version} on {}", markup::list(names)),
+    });
+    said.collect::<Vec<_>>().join("; ")
+}

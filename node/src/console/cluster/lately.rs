@@ -1,0 +1,74 @@
+//! The last changes of members, from the audit trail.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::Method;
+use maud::{Markup, html};
+use serde_json::Value;
+
+use crate::audit::line::kind;
+use crate::console::Visit;
+use crate::console::markup::{self, State};
+
+const ROUTE: &str = "audit?type=member.changed&since=7d";
+/// So many are shown.
+const SHOWN: usize = 8;
+/// The trail waits a while for a silent node, and the page must end.
+const WAIT: Duration = Duration::from_secs(3);
+
+pub(super) async fn events(visit: Visit) -> Markup {
+    let lines = tokio::time::timeout(WAIT, visit.administer(Method::GET, ROUTE, Bytes::new())).await;
+    html! {
+        h2 { "Lately" }
+        @match lines {
+            Ok(Ok(lines)) => { (table(&lines)) }
+            Ok(Err(error)) => { p { (markup::state(State::Warn, markup::sentence(&error.message))) } }
+            Err(_) => {
+                p {
+                    (markup::state(State::Warn, "Not all nodes answered in time.")) " "
+                    a href=(visit.link("", &[])) { "Ask again" }
+                }
+            }
+        }
+    }
+}
+
+fn table(lines: &[u8]) -> Markup {
+    let events =
+        lines.rsplit(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice::<Value>(line).ok());
+    let (gaps, changes): (Vec<Value>, Vec<Value>) = events.partition(|event| event["type"] == kind::GAP);
+    html! {
+        @if changes.is_empty() {
+            p.soft { "The audit trail has no node that joined or left in the last 7 days." }
+        } @else {
+            table.log {
+                tbody {
+                    @for event in changes.iter().take(SHOWN) {
+                        tr { td { (markup::time_of(text(&event["time"]))) } td.wrap { (what(event)) } }
+                    }
+                }
+            }
+        }
+        @if let Some(gap) = gaps.first() {
+            p.soft.wrap { "Some may be missing. " (markup::sentence(text(&gap["data"]["reason"]))) }
+        }
+    }
+}
+
+fn what(event: &Value) -> Markup {
+    let (action, who) = (text(&event["data"]["action"]), text(&event["data"]["who"]));
+    let did = match action {
+        "draining" => "began to leave",
+        "removed" => "was removed",
+        other => other,
+    };
+    html! {
+        (text(&event["subject"])) " " (did)
+        @if who != trow_raft::command::SYSTEM { " " span.soft { "by " (who) } }
+    }
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}

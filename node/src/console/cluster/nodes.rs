@@ -1,0 +1,79 @@
+//! A row for each node: how it is, and which copies it has.
+
+use maud::{Markup, html};
+
+use super::picture::{self, count};
+use crate::console::markup::{self, State};
+use crate::server::admin::document::cluster::{COPYING, HAS, MISSING, PlacementDocument};
+use crate::server::admin::document::{MemberDocument, StatusDocument};
+use crate::text::human_duration;
+
+/// With more nodes than these a row is a bar.
+const BLOCKS_UP_TO: usize = 12;
+
+pub(super) fn all(status: &StatusDocument, placement: &PlacementDocument) -> Markup {
+    let has_blocks = status.members.len() <= BLOCKS_UP_TO;
+    let state_of = |member: &MemberDocument| {
+        placement.nodes.iter().find(|node| node.id == member.id).map_or("", |node| node.state.as_str())
+    };
+    html! {
+        h2 { "Nodes " @if has_blocks { small { "each block is a " (placement.total) "th of what was pushed" } } }
+        @for member in &status.members { (row(status, member, state_of(member), has_blocks)) }
+        (picture::key(placement))
+    }
+}
+
+fn row(status: &StatusDocument, member: &MemberDocument, state: &str, has_blocks: bool) -> Markup {
+    let (has, own) = (count(state, HAS), count(state, HAS) + count(state, COPYING) + count(state, MISSING));
+    let label = format!("{} has {has} of its {own} parts", member.name);
+    let leads = status.quorum && status.leader.as_ref() == Some(&member.name);
+    let to_come = member.missing.filter(|missing| missing.blobs > 0);
+    html! {
+        article.node {
+            div {
+                h3.wrap {
+                    (member.name)
+                    @if leads { " " small { "leads" } }
+                    @if !member.zone.is_empty() { " " small { (member.zone) } }
+                }
+                p { (condition(status, member, has < own || to_come.is_some())) }
+            }
+            @if has_blocks { (picture::blocks(state, &label)) } @else { (picture::bar(state, &label)) }
+            div.room {
+                @if member.is_down() {
+                    p { (markup::counted(own, "part", "parts")) " out of reach" }
+                    @if let Some(peer) = &member.peer { p.soft.wrap { "last at " (peer) } }
+                } @else {
+                    p {
+                        @if has < own { (has) " of " (own) " parts" }
+                        @else if let Some(missing) = to_come { "lacks " (markup::counted(missing.blobs, "blob", "blobs")) }
+                        @else if member.missing.is_none() { "counting its copies" }
+                        @else if own == 0 { "no parts" }
+                        @else if own == state.len() as u64 { "all copies" }
+                        @else { "all of its " (own) " parts" }
+                    }
+                    @if let Some(missing) = to_come { p.soft { (markup::size(missing.bytes)) " to come" } }
+                    @if let Some(disk) = member.disk {
+                        p.soft { (markup::size(disk.free)) " free of " (markup::size(disk.total)) }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// How a node is, as a shape and a word.
+pub(super) fn condition(status: &StatusDocument, member: &MemberDocument, is_copying: bool) -> Markup {
+    if member.is_down() {
+        let silent = member.last_seen_ms.map(|ms| format!("silent for {}", human_duration(ms)));
+        return markup::state(State::Bad, silent.as_deref().unwrap_or("silent"));
+    }
+    let (state, words) = match member.state.as_str() {
+        _ if !status.quorum => (State::Warn, "up, without a majority"),
+        "joining" => (State::Working, "joining"),
+        "draining" => (State::Working, "leaving"),
+        _ if is_copying => (State::Working, "up, copying"),
+        _ => (State::Up, "up"),
+    };
+    markup::state(state, words)
+}

@@ -1,0 +1,132 @@
+//! The drawings of copies: a block for each partition of a node, and the lines at the top of every page.
+
+use std::fmt::Write as _;
+
+use maud::{Markup, html};
+
+use crate::console::markup;
+use crate::server::admin::document::cluster::{COPYING, HAS, MISSING, PlacementDocument};
+
+/// Blocks are drawn in columns of so many.
+const ROWS: usize = 8;
+/// From one block to the next.
+const STEP: usize = 7;
+/// More lines than these do not fit at the top.
+const LINES_MAX: usize = 5;
+
+/// The letters that are drawn, with their classes and their words in the key.
+const KINDS: [(u8, &str, &str); 3] = [
+    (HAS, "held", "complete"),
+    (COPYING, "coming", "being copied"),
+    (MISSING, "absent", "missing while its node is silent"),
+];
+
+/// How many partitions of `state` have this letter.
+pub(super) fn count(state: &str, letter: u8) -> u64 {
+    state.bytes().filter(|other| *other == letter).count() as u64
+}
+
+/// What [`blocks`] are filled with.
+pub(super) fn patterns() -> Markup {
+    html! {
+        svg.off aria-hidden="true" {
+            defs {
+                @for (letter, class, _) in KINDS {
+                    pattern id=(class) width=(STEP) height=(STEP) patternUnits="userSpaceOnUse" { (block(letter, class, 5.5)) }
+                }
+            }
+        }
+    }
+}
+
+fn block(letter: u8, class: &str, side: f32) -> Markup {
+    // A hollow one has its line inside.
+    let inset = if letter == MISSING { 0.5 } else { 0.0 };
+    html! { rect class=(class) x=(inset) y=(inset) width=(side - 2.0 * inset) height=(side - 2.0 * inset) rx="0.8" {} }
+}
+
+/// The partitions of one node.
+pub(super) fn blocks(state: &str, label: &str) -> Markup {
+    let size = format!("0 0 {} {}", (state.len().div_ceil(ROWS) * STEP).saturating_sub(1), ROWS * STEP - 1);
+    html! {
+        svg.blocks viewBox=(size) role="img" aria-label=(label) {
+            @for (letter, class, _) in KINDS {
+                @if count(state, letter) > 0 { path fill={ "url(#" (class) ")" } d=(outline(state.as_bytes(), letter)) {} }
+            }
+        }
+    }
+}
+
+/// The same as a bar, where blocks for all nodes would be too many.
+pub(super) fn bar(state: &str, label: &str) -> Markup {
+    let parts =
+        [("b", count(state, HAS)), ("coming", count(state, COPYING)), ("rest", count(state, MISSING))];
+    markup::bar(label, &parts, state.len() as u64)
+}
+
+/// What the kinds of blocks mean, for those that are drawn.
+pub(super) fn key(placement: &PlacementDocument) -> Markup {
+    html! {
+        p.key {
+            @for (letter, class, words) in KINDS {
+                @if placement.nodes.iter().any(|node| count(&node.state, letter) > 0) {
+                    span { svg viewBox="0 0 9 9" aria-hidden="true" { (block(letter, class, 9.0)) } (words) }
+                }
+            }
+        }
+    }
+}
+
+/// A path over all blocks with this letter. Equal columns side by side share their rectangles.
+fn outline(state: &[u8], letter: u8) -> String {
+    let columns: Vec<Vec<bool>> =
+        state.chunks(ROWS).map(|column| column.iter().map(|other| *other == letter).collect()).collect();
+    let (mut path, mut x) = (String::new(), 0);
+    for same in columns.chunk_by(|a, b| a == b) {
+        let (width, mut y) = (same.len() * STEP, 0);
+        for run in same[0].chunk_by(|a, b| a == b) {
+            let height = run.len() * STEP;
+            if run[0] {
+                let _ = write!(path, "M{x} {y}h{width}v{height}h-{width}z");
+            }
+            y += height;
+        }
+        x += width;
+    }
+    path
+}
+
+/// A line for each copy that is wanted, as long as the share of partitions that have so many. Without the right to see
+/// that, there is a plain line that claims nothing.
+pub(in crate::console) fn copies(placement: Option<&PlacementDocument>) -> Markup {
+    let Some(placement) = placement.filter(|placement| placement.total > 0) else {
+        return html! { div.copies.unknown {} };
+    };
+    let has =
+        |at: usize| placement.nodes.iter().filter(|node| node.state.as_bytes().get(at) == Some(&HAS)).count();
+    let copies: Vec<usize> = (0..placement.total).map(has).collect();
+    let (total, wanted) = (placement.total, placement.rf as usize);
+    // If lines are left out, it is the first ones, which are the last to get a gap.
+    let lines = wanted.saturating_sub(LINES_MAX)..wanted;
+    html! {
+        svg.copies #copies data-live viewBox={ "0 0 " (total) " " (lines.len().max(3) * 3 - 1) } preserveAspectRatio="none"
+            aria-hidden="true" {
+            @for (row, line) in lines.enumerate() {
+                path d={ "M0 " (row * 3) "h" (total) "v2H0z" } {}
+                rect y=(row * 3) width=(copies.iter().filter(|count| **count > line).count()) height="2" {}
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_whole_node_is_one_rectangle_and_a_gap_is_left_out() {
+        assert_eq!(outline(&[HAS; 1024], HAS), "M0 0h896v56h-896z");
+        assert_eq!(outline(b"hhhhhhhhhhcchhhh", HAS), "M0 0h7v56h-7zM7 0h7v14h-7zM7 28h7v28h-7z");
+        assert_eq!(outline(b"hhhhhhhhhhcchhhh", COPYING), "M7 14h7v14h-7z");
+    }
+}

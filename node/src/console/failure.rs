@@ -1,0 +1,93 @@
+//! Why a page cannot be shown, and the page that says so.
+
+use http::StatusCode;
+use maud::html;
+use trow_api::access::ClusterRight;
+
+use super::api::ApiError;
+use super::{Page, Visit, login, markup};
+
+/// Why a page cannot be shown.
+#[derive(Debug)]
+pub(super) enum Failure {
+    /// The visitor must log in first.
+    LogIn,
+    /// The visitor lacks this right.
+    Lacks(ClusterRight),
+    /// Anything else, with a sentence that says why.
+    Other(StatusCode, String),
+}
+
+impl Failure {
+    pub(super) fn not_found(what: impl Into<String>) -> Failure {
+        Failure::Other(StatusCode::NOT_FOUND, what.into())
+    }
+
+    pub(super) fn bad_request(why: impl Into<String>) -> Failure {
+        Failure::Other(StatusCode::BAD_REQUEST, why.into())
+    }
+
+    pub(super) fn no_such_page() -> Failure {
+        Failure::not_found("There is no such page")
+    }
+
+    /// The page for it. Whoever might be let in by a login gets the form, at the same address.
+    pub(super) fn page(self, visit: &Visit) -> Page {
+        match self {
+            Failure::LogIn => login::in_place(visit),
+            Failure::Lacks(_) | Failure::Other(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, _)
+                if !visit.is_logged_in() && !visit.is_post() =>
+            {
+                login::in_place(visit)
+            }
+            Failure::Lacks(right) => lacks(visit, right),
+            // With 401 a browser would ask for a password itself.
+            Failure::Other(StatusCode::UNAUTHORIZED, why) => other(visit, StatusCode::FORBIDDEN, &why),
+            Failure::Other(status, why) => other(visit, status, &why),
+        }
+    }
+}
+
+impl From<ApiError> for Failure {
+    fn from(error: ApiError) -> Failure {
+        Failure::Other(error.status, error.message)
+    }
+}
+
+impl From<trow_api::Error> for Failure {
+    fn from(error: trow_api::Error) -> Failure {
+        Failure::Other(error.problem().status(), error.message().to_owned())
+    }
+}
+
+fn lacks(visit: &Visit, right: ClusterRight) -> Page {
+    let what = match right {
+        ClusterRight::View => "look at the cluster",
+        ClusterRight::Audit => "see the activity",
+        ClusterRight::Admin => "change the cluster",
+    };
+    let main = html! {
+        h1 { (visit.rights().caller().name()) " may not " (what) "." }
+        p.lede { "Ask for a rule with " code { "cluster: [" (right) "]" } "." }
+        p { a href=(visit.link("you", &[])) { "What you may do" } }
+    };
+    Page::new("Not allowed", main).status(StatusCode::FORBIDDEN)
+}
+
+fn other(visit: &Visit, status: StatusCode, why: &str) -> Page {
+    let (title, headline) = match status {
+        StatusCode::NOT_FOUND => ("Not found", "This is not here."),
+        StatusCode::FORBIDDEN => ("Not allowed", "This is not allowed."),
+        StatusCode::SERVICE_UNAVAILABLE => ("Not now", "This cannot be answered now."),
+        _ if status.is_server_error() => ("Failed", "This node failed to answer."),
+        _ if visit.is_post() => ("Not done", "This was not done."),
+        _ => ("Not understood", "This cannot be shown."),
+    };
+    let main = html! {
+        h1 { (headline) }
+        p.lede.wrap { (markup::sentence(why)) }
+        p { a href=(visit.link("", &[])) { "To the first page" } }
+    };
+    let page = Page::new(title, main).status(status);
+    if status == StatusCode::SERVICE_UNAVAILABLE { page.waiting() } else { page }
+}

@@ -1,0 +1,80 @@
+//! Links between pages, and routes of the API.
+//!
+//! All links are relative, so the console works behind any path prefix. They begin with `./` or `../`, since `app:1` alone reads
+//! as a URL with a scheme. Slashes in names stay slashes: encoded ones do not survive proxies.
+
+use std::fmt::Write as _;
+
+use super::Visit;
+
+/// What the paths of the console begin with at this node.
+pub(super) const BASE: &str = "/ui/";
+
+impl Visit {
+    /// The link to a path below `/ui/`. Pairs with an empty value are left out.
+    pub(super) fn link(&self, path: &str, query: &[(&str, &str)]) -> String {
+        format!("{}{}", self.root(), route(path, query))
+    }
+
+    /// The link to this page, with the `changed` pairs in place of those in its query. An empty value removes a pair.
+    pub(super) fn link_here(&self, changed: &[(&str, &str)]) -> String {
+        let kept =
+            self.query_fields().pairs().filter(|(name, _)| changed.iter().all(|(other, _)| other != name));
+        self.link(self.path(), &kept.chain(changed.iter().copied()).collect::<Vec<_>>())
+    }
+
+    /// The link to a path beside `/ui/`, such as `v2/`.
+    pub(super) fn link_outside(&self, path: &str) -> String {
+        format!("../{}{}", self.root().trim_start_matches("./"), route(path, &[]))
+    }
+
+    /// This page below `/ui/`, with its query, as the browser wrote it.
+    pub(super) fn address(&self) -> &str {
+        self.head().uri.path_and_query().and_then(|all| all.as_str().strip_prefix(BASE)).unwrap_or_default()
+    }
+
+    /// The way from this page to `/ui/`.
+    pub(super) fn root(&self) -> String {
+        match self.head().uri.path().strip_prefix(BASE).unwrap_or_default().matches('/').count() {
+            0 => "./".to_owned(),
+            depth => "../".repeat(depth),
+        }
+    }
+}
+
+/// A path with its query, encoded. Pairs with an empty value are left out.
+pub(super) fn route(path: &str, query: &[(&str, &str)]) -> String {
+    let mut text = String::new();
+    encode(&mut text, path);
+    for (at, (name, value)) in query.iter().filter(|(_, value)| !value.is_empty()).enumerate() {
+        text.push(if at == 0 { '?' } else { '&' });
+        encode(&mut text, name);
+        text.push('=');
+        encode(&mut text, value);
+    }
+    text
+}
+
+fn encode(into: &mut String, text: &str) {
+    for byte in text.bytes() {
+        if byte.is_ascii_alphanumeric() || b"-._~/:@*".contains(&byte) {
+            into.push(char::from(byte));
+        } else {
+            let _ = write!(into, "%{byte:02X}");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_keep_their_slashes_and_nothing_ends_a_value_early() {
+        assert_eq!(
+            route("images/a/b:1", &[("do", ""), ("q", "a&b=c +ü#")]),
+            "images/a/b:1?q=a%26b%3Dc%20%2B%C3%BC%23"
+        );
+        assert_eq!(route("a?b", &[("x", "1"), ("y", "2")]), "a%3Fb?x=1&y=2");
+    }
+}

@@ -1,0 +1,222 @@
+//! The bits that several pages are made of.
+
+use std::time::SystemTime;
+
+use maud::{Markup, Render, html};
+use time::OffsetDateTime;
+
+use super::Visit;
+use crate::audit::line::millis;
+use crate::text::{human_bytes, listed};
+
+/// How something is. It is shown as a shape and a word; colour comes third.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    Up,
+    Working,
+    Warn,
+    Bad,
+}
+
+impl State {
+    pub(super) fn class(self) -> &'static str {
+        match self {
+            State::Up => "up",
+            State::Working => "working",
+            State::Warn => "warn",
+            State::Bad => "bad",
+        }
+    }
+}
+
+/// The shape of a state. It takes its colour from the class of an element around it.
+pub(super) fn icon(state: State) -> Markup {
+    html! {
+        svg.icon viewBox="0 0 16 16" aria-hidden="true" {
+            @match state {
+                State::Up => { circle.full cx="8" cy="8" r="5" {} }
+                State::Working => { circle cx="8" cy="8" r="5.5" {} path.full d="M8 2.5a5.5 5.5 0 0 1 0 11z" {} }
+                State::Warn => { path d="M8 2.2 14.6 13.6H1.4zM8 6.4v3.4M8 11v1.2" {} }
+                State::Bad => { path d="M3.2 3.2l9.6 9.6M12.8 3.2 3.2 12.8" {} }
+            }
+        }
+    }
+}
+
+pub(super) fn state(state: State, words: impl Render) -> Markup {
+    html! { span class={ "state " (state.class()) } { (icon(state)) span { (words) } } }
+}
+
+/// A size that is not broken at the end of a line.
+pub(super) fn size(bytes: u64) -> Markup {
+    html! { (human_bytes(bytes).replace(' ', "\u{a0}")) }
+}
+
+/// `14,212`.
+pub(super) fn number(count: u64) -> String {
+    match count / 1000 {
+        0 => count.to_string(),
+        thousands => format!("{},{:03}", number(thousands), count % 1000),
+    }
+}
+
+/// `1 image` or `1,200 images`.
+pub(super) fn counted(count: u64, one: &str, many: &str) -> String {
+    format!("{} {}", number(count), if count == 1 { one } else { many })
+}
+
+/// In place of a figure that is not known yet.
+pub(super) fn counting() -> Markup {
+    html! { span.soft title="counting" { span aria-hidden="true" { "…" } span.off { "counting" } } }
+}
+
+/// `a, b and c`.
+pub(super) fn list(words: &[impl AsRef<str>]) -> String {
+    listed(&words.iter().map(AsRef::as_ref).collect::<Vec<_>>())
+}
+
+/// A message of the API as a sentence, with what it has between backticks as code.
+pub(super) fn sentence(text: &str) -> Markup {
+    let first = text.split([' ', ':']).next().unwrap_or_default();
+    // Names keep their case. They cannot be told from words, so only words that messages begin with are changed.
+    let words = "a an ask check copying give if it leave make no nobody nothing only see start that the there this too until";
+    let text = match words.split(' ').any(|word| word == first) {
+        true => text[..1].to_uppercase() + &text[1..],
+        false => text.to_owned(),
+    };
+    html! {
+        @for (at, part) in text.split('`').enumerate() {
+            @if at % 2 == 1 { code { (part) } } @else { (part) }
+        }
+        @if !text.ends_with(['.', '?']) { "." }
+    }
+}
+
+/// Milliseconds since 1970.
+pub(super) fn now_ms() -> u64 {
+    millis(SystemTime::now())
+}
+
+/// A time to the minute, with its day unless that is today. It is in UTC, and the script makes it local.
+pub(super) fn time(ms: u64) -> Markup {
+    moment(ms, false)
+}
+
+/// The same to the second.
+pub(super) fn exact_time(ms: u64) -> Markup {
+    moment(ms, true)
+}
+
+/// [`time`] of a document's text. What is no time is shown as it is.
+pub(super) fn time_of(rfc3339: &str) -> Markup {
+    let parsed = OffsetDateTime::parse(rfc3339, &time::format_description::well_known::Rfc3339).ok();
+    match parsed.and_then(|at| u64::try_from(at.unix_timestamp()).ok()) {
+        Some(seconds) => time(seconds * 1000),
+        None => html! { (rfc3339) },
+    }
+}
+
+fn moment(ms: u64, with_seconds: bool) -> Markup {
+    let Ok(at) = OffsetDateTime::from_unix_timestamp((ms / 1000) as i64) else {
+        return html! { "an unknown time" };
+    };
+    let today = OffsetDateTime::now_utc().date();
+    let (hour, minute, second) = at.to_hms();
+    html! {
+        time datetime=(format!("{}T{hour:02}:{minute:02}:{second:02}Z", at.date())) data-seconds[with_seconds] {
+            @if at.date() != today { (format!("{} {:.3} ", at.day(), at.month().to_string())) }
+            @if at.year() != today.year() { (at.year()) " " }
+            (format!("{hour:02}:{minute:02}"))
+            @if with_seconds { (format!(":{second:02}")) }
+            " UTC"
+        }
+    }
+}
+
+/// A text with a button that copies it. The script shows the button. `label` may be empty.
+pub(super) fn copy(label: &str, text: &str) -> Markup {
+    html! {
+        div.copy.plain[label.is_empty()] {
+            @if !label.is_empty() { span { (label) } }
+            code { (text) }
+            button type="button" aria-label={ "Copy " (if label.is_empty() { text } else { label }) } hidden { "Copy" }
+        }
+    }
+}
+
+/// The first 12 digits of a digest.
+pub(super) fn short_digest(digest: &str) -> &str {
+    let digits = digest.split_once(':').map_or(digest, |(_, digits)| digits);
+    digits.get(..12).unwrap_or(digits)
+}
+
+/// A repository's name, with all but its last segment quiet.
+pub(super) fn repo_name(name: &str) -> Markup {
+    let (path, last) = name.split_at(name.rfind('/').map_or(0, |at| at + 1));
+    html! { @if !path.is_empty() { span.path { (path) } } (last) }
+}
+
+/// A bar of `parts`, each with its class and its share of `total`.
+pub(super) fn bar(label: &str, parts: &[(&str, u64)], total: u64) -> Markup {
+    let mut end = 0.0;
+    let drawn = parts.iter().filter(|(_, share)| *share > 0).map(|(class, share)| {
+        let (x, width) = (end, *share as f64 * 1000.0 / total.max(1) as f64);
+        end += width;
+        // A gap tells the parts apart, and the smallest is still seen.
+        (class, x, (width - 2.0).max(1.0))
+    });
+    html! {
+        svg.bar viewBox="0 0 1000 12" preserveAspectRatio="none" role="img" aria-label=(label) {
+            @for (class, x, width) in drawn {
+                rect class=(class) x=(format!("{x:.1}")) width=(format!("{width:.1}")) height="12" {}
+            }
+        }
+    }
+}
+
+/// The line below a list. `next` is the value of `after` for the page that `word` leads to.
+pub(super) fn pager(
+    visit: &Visit,
+    shown: usize,
+    total: Option<u64>,
+    next: Option<&str>,
+    word: &str,
+) -> Markup {
+    let is_first = visit.field("after").is_none();
+    html! {
+        @if next.is_some() || !is_first {
+            p.pages {
+                @if let Some(total) = total { span { (number(shown as u64)) " of " (number(total)) } }
+                @if !is_first { a href=(visit.link_here(&[("after", "")])) { "First page" } }
+                @if let Some(next) = next { a rel="next" href=(visit.link_here(&[("after", next)])) { (word) } }
+            }
+        }
+    }
+}
+
+/// Where the script says that a list has changed, which it sees by another `mark`. Rows never move by themselves.
+pub(super) fn newer(mark: &str) -> Markup {
+    html! { p #newer data-mark=(mark) hidden {} }
+}
+
+/// The same for a list of `total` things, so that it can say how many are new.
+pub(super) fn newer_counted(total: u64, one: &str, many: &str) -> Markup {
+    html! { p #newer data-mark=(total) data-one=(one) data-many=(many) hidden {} }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn figures_and_messages_are_written_for_people() {
+        assert_eq!([number(0), number(999), number(1_002_030)], ["0", "999", "1,002,030"]);
+        assert_eq!(sentence("start n3: `a <b>`").0, "Start n3: <code>a &lt;b&gt;</code>.");
+        assert_eq!(sentence("alice may not").0, "alice may not.");
+        assert_eq!(
+            time_of("2001-02-03T05:05:06+01:00").0,
+            r#"<time datetime="2001-02-03T04:05:06Z">3 Feb 2001 04:05 UTC</time>"#
+        );
+        assert_eq!(time(u64::MAX).0, "an unknown time");
+    }
+}

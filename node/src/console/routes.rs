@@ -1,0 +1,89 @@
+//! Which page answers a path, and who may see it.
+
+use futures::FutureExt as _;
+use trow_api::access::{ClusterRight, Verb};
+
+use super::{Failure, Reply, Visit, login};
+
+/// An entry of the navigation, with the pages below it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Section {
+    Cluster,
+    Images,
+    Cache,
+    Policy,
+    Activity,
+    Disk,
+}
+
+impl Section {
+    /// All of them in the order of the navigation, with their names and paths.
+    pub(super) const ALL: [(Section, &str, &str); 6] = [
+        (Section::Cluster, "Cluster", ""),
+        (Section::Images, "Images", "images/"),
+        (Section::Cache, "Cache", "cache/"),
+        (Section::Policy, "Policy", "policy/"),
+        (Section::Activity, "Activity", "activity/"),
+        (Section::Disk, "Disk", "disk/"),
+    ];
+
+    /// The section of a path, and the rest of the path.
+    pub(super) fn of(path: &str) -> Option<(Section, &str)> {
+        if matches!(path, "" | "nodes") {
+            return Some((Section::Cluster, path));
+        }
+        Section::ALL[1..].iter().find_map(|(section, _, start)| Some((*section, path.strip_prefix(start)?)))
+    }
+
+    pub(super) fn is_open_to(self, visit: &Visit) -> bool {
+        self.admit(visit).is_ok()
+    }
+
+    fn admit(self, visit: &Visit) -> Result<(), Failure> {
+        let rights = visit.rights();
+        match self {
+            Section::Cluster | Section::Cache | Section::Disk => visit.require(ClusterRight::View),
+            Section::Activity => visit.require(ClusterRight::Audit),
+            Section::Images if rights.may_below(Verb::Pull, "") => Ok(()),
+            Section::Images | Section::Policy => rights.has_name().then_some(()).ok_or(Failure::LogIn),
+        }
+    }
+}
+
+/// Answers a visit whose form, if it has one, did not come from another site.
+pub(super) async fn answer(visit: &Visit) -> Result<Reply, Failure> {
+    let path = visit.path();
+    if visit.cluster().is_none() {
+        return Ok(super::cluster::not_born().into());
+    }
+    match path {
+        "login" => return login::answer(visit).await,
+        "logout" if !visit.is_logged_in() => return Ok(Reply::SeeOther(visit.link("login", &[]))),
+        _ if visit.is_post() => visit.check_form()?,
+        _ => {}
+    }
+    match (path, Section::of(path)) {
+        ("logout", _) => Ok(login::log_out(visit)),
+        ("you", _) => super::you::answer(visit),
+        ("", _) if !Section::Cluster.is_open_to(visit) && Section::Images.is_open_to(visit) => {
+            Ok(Reply::SeeOther(visit.link("images/", &[])))
+        }
+        (_, Some((section, rest))) => {
+            section.admit(visit)?;
+            page(visit, section, rest).await
+        }
+        _ if Section::of(&format!("{path}/")).is_some() => Ok(Reply::SeeOther(
+            visit.link(&format!("{path}/"), &visit.query_fields().pairs().collect::<Vec<_>>()),
+        )),
+        _ => Err(Failure::no_such_page()),
+    }
+}
+
+async fn page(visit: &Visit, section: Section, rest: &str) -> Result<Reply, Failure> {
+    match section {
+        Section::Cluster => super::cluster::answer(visit, rest).boxed().await,
+        Section::Images => Err(Failure::no_such_page()),
+        // (this line keeps the two apart for git; the second to come removes it)
+        Section::Cache | Section::Policy | Section::Activity | Section::Disk => Err(Failure::no_such_page()),
+    }
+}

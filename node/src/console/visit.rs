@@ -1,0 +1,128 @@
+//! One request for a page: who sends it, and what it asks.
+
+use std::fmt::Display;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use http::Method;
+use http::request::Parts;
+use trow_api::Error;
+use trow_api::access::{ClusterRight, Rights};
+use trow_api::auth::{Client, Session};
+use trow_api::http::text::decode;
+use trow_raft::ClusterId;
+
+use super::form::Fields;
+use super::links::BASE;
+use super::{Console, Failure, login};
+
+/// A request whose form is not read yet.
+pub(super) struct Arrival {
+    pub(super) console: Arc<Console>,
+    pub(super) head: Parts,
+    pub(super) session: Option<Session>,
+    pub(super) path: String,
+    rights: Rights,
+    client: Client,
+    cluster: Option<ClusterId>,
+    query: Fields,
+}
+
+/// A request for a page. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct Visit(Arc<(Arrival, Fields)>);
+
+impl Arrival {
+    /// Only the cookie says who sends it: a browser may hold a password for `/v2`, and sends that for any site.
+    pub(super) fn new(console: Arc<Console>, head: Parts) -> Result<Arrival, Error> {
+        let (auth, cluster) = (&console.node.auth, console.node.metadata().local().cluster()?);
+        let tokens = cluster.map(|cluster| login::tokens(&head, cluster)).unwrap_or_default();
+        let ((rights, session), client) = (auth.session(&tokens)?, auth.client(&head));
+        // A path that cannot be decoded is that of no page.
+        let path = head.uri.path().strip_prefix(BASE).and_then(decode).unwrap_or_else(|| "?".to_owned());
+        let query = Fields::parse(head.uri.query().unwrap_or_default().as_bytes());
+        Ok(Arrival { console, head, session, path, rights, client, cluster, query })
+    }
+
+    pub(super) fn with(self, form: Fields) -> Visit {
+        Visit(Arc::new((self, form)))
+    }
+}
+
+impl Visit {
+    pub(super) fn rights(&self) -> &Rights {
+        &self.0.0.rights
+    }
+
+    pub(super) fn may_cluster(&self, right: ClusterRight) -> bool {
+        self.rights().decide_cluster(right).is_some()
+    }
+
+    pub(super) fn require(&self, right: ClusterRight) -> Result<(), Failure> {
+        if self.may_cluster(right) { Ok(()) } else { Err(Failure::Lacks(right)) }
+    }
+
+    pub(super) fn is_logged_in(&self) -> bool {
+        self.session().is_some()
+    }
+
+    pub(super) fn session(&self) -> Option<&Session> {
+        self.0.0.session.as_ref()
+    }
+
+    pub(super) fn is_post(&self) -> bool {
+        self.head().method == Method::POST
+    }
+
+    /// Whether the script asks, to keep an open page up to date.
+    pub(super) fn is_poll(&self) -> bool {
+        self.head().headers.contains_key("trow-poll")
+    }
+
+    /// The path below `/ui/`, decoded.
+    pub(super) fn path(&self) -> &str {
+        &self.0.0.path
+    }
+
+    /// A field of the form, or else of the query. None if it is empty.
+    pub(super) fn field(&self, name: &str) -> Option<&str> {
+        self.form_fields().get(name).or_else(|| self.query_fields().get(name))
+    }
+
+    /// The same, parsed.
+    pub(super) fn parsed<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, Failure> {
+        let parsed = self.field(name).map(|text| text.trim().parse()).transpose();
+        parsed.map_err(|why| Failure::bad_request(format!("`{name}` is wrong: {why}")))
+    }
+
+    pub(super) fn query_fields(&self) -> &Fields {
+        &self.0.0.query
+    }
+
+    pub(super) fn form_fields(&self) -> &Fields {
+        &self.0.1
+    }
+
+    /// The name to pull by.
+    pub(super) fn host(&self) -> &str {
+        let node = &self.console().node;
+        node.hostname.as_deref().or(self.client().host()).unwrap_or(&node.me.client)
+    }
+
+    /// None while this node belongs to no cluster.
+    pub(super) fn cluster(&self) -> Option<ClusterId> {
+        self.0.0.cluster
+    }
+
+    pub(super) fn client(&self) -> &Client {
+        &self.0.0.client
+    }
+
+    pub(super) fn head(&self) -> &Parts {
+        &self.0.0.head
+    }
+
+    pub(super) fn console(&self) -> &Console {
+        &self.0.0.console
+    }
+}

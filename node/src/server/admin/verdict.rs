@@ -1,0 +1,136 @@
+//! The verdict on a cluster: the worst that the checks found, everything that they found, and what to do.
+//!
+//! `trow cluster status` and the console both say this. The command makes it itself, so that it has one for nodes of any version.
+
+mod checks;
+mod disks;
+mod headline;
+mod remedy;
+
+use super::document::StatusDocument;
+use super::document::cluster::{TodoDocument, VerdictDocument};
+
+pub use headline::NOT_BORN;
+
+/// The worst is last.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Severity {
+    #[default]
+    Healthy,
+    TooFew,
+    Counting,
+    Changing,
+    Repairing,
+    Degraded,
+    DataLost,
+    NoQuorum,
+    NoCluster,
+}
+
+impl Severity {
+    fn as_str(self) -> &'static str {
+        match self {
+            Severity::Healthy => "healthy",
+            Severity::TooFew => "too few nodes",
+            Severity::Counting => "counting",
+            Severity::Changing => "changing",
+            Severity::Repairing => "repairing",
+            Severity::Degraded => "DEGRADED",
+            Severity::DataLost => "DATA LOST",
+            Severity::NoQuorum => "NO QUORUM",
+            Severity::NoCluster => "NOT BORN",
+        }
+    }
+}
+
+/// The findings of the checks. By default nothing is wrong.
+#[derive(Default)]
+pub struct Verdict {
+    severity: Severity,
+    findings: Vec<(Severity, String)>,
+    advice: Vec<String>,
+}
+
+impl Verdict {
+    /// Runs all checks.
+    pub fn of(status: &StatusDocument) -> Verdict {
+        let mut verdict = Verdict::default();
+        match status.cluster_id {
+            None => checks::no_cluster(&mut verdict, status),
+            Some(_) => checks::run(&mut verdict, status),
+        }
+        verdict
+    }
+
+    /// Adds a finding.
+    fn find(&mut self, severity: Severity, finding: String) {
+        self.severity = self.severity.max(severity);
+        self.findings.push((severity, finding));
+    }
+
+    /// Adds advice, unless it is there already.
+    fn advise(&mut self, advice: impl Into<String>) {
+        let advice = advice.into();
+        if !self.advice.contains(&advice) {
+            self.advice.push(advice);
+        }
+    }
+
+    /// Whether there is any advice yet.
+    fn has_advice(&self) -> bool {
+        !self.advice.is_empty()
+    }
+
+    /// The worst that was found, and what to do about it, in a sentence or two.
+    pub fn headline(&self, status: &StatusDocument) -> String {
+        let worst = self.findings.iter().find(|(severity, _)| *severity == self.severity);
+        headline::of(self.severity, worst.map_or("", |(_, finding)| finding), status)
+    }
+
+    /// As `GET status` has it. `spare` nodes may fail now.
+    pub(super) fn document(&self, status: &StatusDocument, spare: u64) -> VerdictDocument {
+        let todo = |text: &String| TodoDocument { text: text.clone(), command: command_in(text) };
+        VerdictDocument {
+            severity: self.severity.as_str().to_lowercase(),
+            headline: self.headline(status),
+            findings: self.texts(),
+            todo: self.advice.iter().map(todo).collect(),
+            spare,
+            settled_in_ms: status.members.iter().filter_map(|member| member.missing?.done_in_ms).max(),
+        }
+    }
+
+    fn texts(&self) -> Vec<String> {
+        self.findings.iter().map(|(_, finding)| finding.clone()).collect()
+    }
+
+    /// The severity and all findings in one line.
+    pub fn summary(&self, status: &StatusDocument) -> String {
+        let findings = match self.severity {
+            Severity::Healthy => {
+                let count = status.members.len() as u64;
+                let answer = if count == 1 { "answers" } else { "answer" };
+                format!("{} {answer}, every blob has its copies", nodes(count))
+            }
+            _ => self.texts().join("; "),
+        };
+        format!("{}: {findings}", self.severity.as_str())
+    }
+
+    /// The summary, and the advice in the lines below it.
+    pub fn with_advice(&self, status: &StatusDocument) -> String {
+        let advice: String = self.advice.iter().map(|advice| format!("\n  to do: {advice}")).collect();
+        format!("{}{advice}", self.summary(status))
+    }
+}
+
+/// The first command that a piece of advice has between backticks.
+fn command_in(advice: &str) -> Option<String> {
+    let mut quoted = advice.split('`').skip(1).step_by(2);
+    quoted.find(|text| text.starts_with("trow ") || text.starts_with("kubectl ")).map(str::to_owned)
+}
+
+/// `1 node` or `3 nodes`.
+fn nodes(count: u64) -> String {
+    if count == 1 { "1 node".to_owned() } else { format!("{count} nodes") }
+}
