@@ -10,6 +10,7 @@
 //! - [`front`], [`conformance`]: one address for all nodes, and the official judge of what it answers;
 //! - [`tool`], [`layout`], [`registry`], [`containerd`], [`docker`]: what other people's programs need, and
 //!   those programs;
+//! - [`browser`]: Chromium, for the console;
 //! - [`webhook`]: asking as an API server does;
 //! - [`upstream`], [`way`]: a registry to pull from, which counts what it is asked and can be made to behave badly,
 //!   and what may lie before it;
@@ -41,6 +42,7 @@ pub mod metrics;
 pub mod upload;
 pub mod webhook;
 
+pub mod browser;
 pub mod conformance;
 pub mod containerd;
 pub mod docker;

@@ -1,0 +1,101 @@
+//! What every page must be: without complaints of the browser, accessible, and no wider than a phone.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use serde_json::json;
+
+use super::Browser;
+
+/// The screen that a page is shown on.
+#[derive(Clone, Copy, Debug)]
+pub struct Look {
+    /// In pixels.
+    pub width: u32,
+    /// Whether the system is set to dark.
+    pub dark: bool,
+}
+
+impl Look {
+    /// A desk's screen, light.
+    pub const WIDE: Look = Look { width: 1360, dark: false };
+}
+
+const AXE: &str = "return axe.run(document, { preload: false, resultTypes: ['violations'] }).then(found =>
+    found.violations.flatMap(rule => rule.nodes.map(node => `${rule.id}: ${node.html.slice(0, 200)}: ${node.failureSummary}`)))";
+const TOO_WIDE: &str = "const width = document.documentElement.clientWidth;
+    return document.documentElement.scrollWidth <= width ? [] : ['the page', ...[...document.body.querySelectorAll('*')]
+        .filter(it => it.getBoundingClientRect().right > width).slice(-3).map(it => it.outerHTML.slice(0, 200))]";
+const FROM_ELSEWHERE: &str = "return performance.getEntriesByType('resource').map(it => it.name).filter(url => new URL(url).origin !== location.origin)";
+
+impl Browser {
+    /// Shows the pages of this tab on another screen.
+    pub async fn look(&self, look: Look) -> Result<()> {
+        let screen = json!({ "width": look.width, "height": 800, "deviceScaleFactor": 1, "mobile": false });
+        self.devtools("Emulation.setDeviceMetricsOverride", screen).await?;
+        let scheme =
+            json!({ "name": "prefers-color-scheme", "value": if look.dark { "dark" } else { "light" } });
+        self.devtools("Emulation.setEmulatedMedia", json!({ "features": [scheme] })).await.map(drop)
+    }
+
+    /// Violations of the page's policy and errors of its script since the last call. A reply with an error is neither.
+    pub async fn complaints(&self) -> Result<Vec<String>> {
+        let log = self.0.post("se/log", json!({ "type": "browser" })).await?;
+        let lines =
+            log.as_array().context("the log is a list")?.iter().filter(|line| line["source"] != "network");
+        Ok(lines.map(|line| line["message"].to_string()).collect())
+    }
+
+    /// Keeps a picture of the whole page as `target/console/<name>.png`.
+    pub async fn screenshot(&self, name: &str) -> Result<PathBuf> {
+        let whole = "const { clientWidth, offsetHeight } = document.documentElement;
+            return { x: 0, y: 0, width: clientWidth, height: Math.min(Math.max(offsetHeight, 500), 4000), scale: 1 }";
+        let wanted = json!({ "clip": self.run(whole).await?, "captureBeyondViewport": true });
+        let picture = self.devtools("Page.captureScreenshot", wanted).await?;
+        let file = target().join("console").join(format!("{name}.png"));
+        std::fs::create_dir_all(target().join("console"))?;
+        std::fs::write(&file, BASE64_STANDARD.decode(picture["data"].as_str().context("a picture")?)?)?;
+        Ok(file)
+    }
+
+    /// Checks the page that is open, light and dark, wide and narrow, and keeps a picture of each.
+    pub async fn check_page(&self, name: &str) -> Result<()> {
+        let complaints = self.complaints().await?;
+        ensure!(complaints.is_empty(), "{name}: the browser complains: {complaints:#?}");
+        self.finds_nothing(FROM_ELSEWHERE, &format!("{name} loads from elsewhere")).await?;
+        let has_axe = self.load_axe().await?;
+        for (width, size) in [(1360, "wide"), (390, "narrow")] {
+            for (dark, scheme) in [(false, "light"), (true, "dark")] {
+                self.look(Look { width, dark }).await?;
+                self.screenshot(&format!("{name}-{size}-{scheme}")).await?;
+                if has_axe {
+                    self.finds_nothing(AXE, &format!("{name}, {size} and {scheme}: axe-core finds")).await?;
+                }
+            }
+        }
+        self.look(Look { width: 320, dark: false }).await?;
+        self.finds_nothing(TOO_WIDE, &format!("{name}: wider than 320 pixels is")).await?;
+        self.look(Look::WIDE).await
+    }
+
+    async fn finds_nothing(&self, script: &str, what: &str) -> Result<()> {
+        let found = self.run(script).await?;
+        ensure!(found == json!([]), "{what}: {found:#}");
+        Ok(())
+    }
+
+    async fn load_axe(&self) -> Result<bool> {
+        let Ok(axe) = std::fs::read_to_string(target().join("axe/axe.min.js")) else {
+            crate::require::not_run("axe-core is not in target/axe (.ci/axe puts it there)");
+            return Ok(false);
+        };
+        self.run(&axe).await.map(|_| true)
+    }
+}
+
+fn target() -> PathBuf {
+    let beside = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../target");
+    std::env::var_os("CARGO_TARGET_DIR").map_or_else(beside, PathBuf::from)
+}
