@@ -31,12 +31,20 @@ pub struct Plan {
     pub config: String,
     /// Added to every node's environment.
     pub env: Vec<(String, String)>,
+    /// The directory below which the nodes have their files.
+    pub below: PathBuf,
 }
 
 impl Plan {
     /// `nodes` nodes with the default settings.
     pub fn of(nodes: usize) -> Self {
-        Plan { nodes, program: binary::trow(), config: String::new(), env: Vec::new() }
+        Plan {
+            nodes,
+            program: binary::trow(),
+            config: String::new(),
+            env: Vec::new(),
+            below: std::env::temp_dir(),
+        }
     }
 
     /// With these settings.
@@ -48,6 +56,12 @@ impl Plan {
     /// With another program, such as [`binary::planted`].
     pub fn program(mut self, program: PathBuf) -> Self {
         self.program = program;
+        self
+    }
+
+    /// With the nodes' files below another directory.
+    pub fn below(mut self, dir: PathBuf) -> Self {
+        self.below = dir;
         self
     }
 
@@ -75,7 +89,7 @@ pub struct Cluster {
 impl Cluster {
     /// Makes a cluster directory and as many nodes as the plan says, none of them running.
     pub async fn prepare(plan: Plan) -> Result<Self> {
-        let (root, ports) = (tempdir()?, Ports::take());
+        let (root, ports) = (tempdir(&plan.below)?, Ports::take());
         let cluster_dir = root.path().join("cluster");
         let output = Command::new(&plan.program)
             .args(["cluster", "init", "--out"])
@@ -116,7 +130,7 @@ impl Cluster {
 
     /// A cluster run by `trow dev`; its nodes can be killed and started again one by one.
     pub async fn dev(plan: Plan) -> Result<Self> {
-        let (root, ports) = (tempdir()?, Ports::take());
+        let (root, ports) = (tempdir(&plan.below)?, Ports::take());
         let data_dir = root.path().join("dev");
         let config = root.path().join("trow.toml");
         std::fs::write(&config, &plan.config)?;
@@ -261,8 +275,8 @@ impl Cluster {
     }
 }
 
-fn tempdir() -> Result<TempDir> {
-    tempfile::Builder::new().prefix("trow-chaos-").tempdir().context("make a temporary directory")
+fn tempdir(below: &Path) -> Result<TempDir> {
+    tempfile::Builder::new().prefix("trow-chaos-").tempdir_in(below).context("make a temporary directory")
 }
 
 /// A node that `trow dev` started, from its row.

@@ -13,10 +13,13 @@ hostnames: [trow.internal]   # images pushed here are `trow.internal/app:1`; wit
 
 config: ""                   # further lines of `trow.toml`: upstreams, prefixes, limits; they override the chart's own
 
+console:
+  enabled: true              # serve the pages for browsers, below `/ui/`
+
 auth:
   existingSecret: ""         # Secret with the users, key `htpasswd`; without it nobody has a password but the administrator
   anonymousPull: true        # `false`: whoever pulls must log in, machines too
-  loginLife: ""              # how long a login with another issuer's token lasts; `12h` if empty
+  loginLife: ""              # how long a login to the console, or with another issuer's token, lasts; `12h` if empty
 
 access:
   audience: trow             # for which kubelets may get the tokens of Pods, as in the access document; empty: they get no such right

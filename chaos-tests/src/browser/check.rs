@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::Browser;
 
@@ -52,12 +52,17 @@ impl Browser {
     pub async fn screenshot(&self, name: &str) -> Result<PathBuf> {
         let whole = "const { clientWidth, offsetHeight } = document.documentElement;
             return { x: 0, y: 0, width: clientWidth, height: Math.min(Math.max(offsetHeight, 500), 4000), scale: 1 }";
-        let wanted = json!({ "clip": self.run(whole).await?, "captureBeyondViewport": true });
-        let picture = self.devtools("Page.captureScreenshot", wanted).await?;
         let file = target().join("console").join(format!("{name}.png"));
         std::fs::create_dir_all(target().join("console"))?;
-        std::fs::write(&file, BASE64_STANDARD.decode(picture["data"].as_str().context("a picture")?)?)?;
+        self.picture(self.run(whole).await?, &file).await?;
         Ok(file)
+    }
+
+    /// Writes a picture of a part of the page: its `x`, `y`, `width`, `height` and `scale`.
+    pub async fn picture(&self, clip: Value, file: &Path) -> Result<()> {
+        let wanted = json!({ "clip": clip, "captureBeyondViewport": true });
+        let picture = self.devtools("Page.captureScreenshot", wanted).await?;
+        Ok(std::fs::write(file, BASE64_STANDARD.decode(picture["data"].as_str().context("a picture")?)?)?)
     }
 
     /// Checks the page that is open, light and dark, wide and narrow, and keeps a picture of each.

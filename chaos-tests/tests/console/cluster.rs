@@ -1,1 +1,159 @@
+//! The page Cluster says how the cluster is, as the command does, without being loaded again.
 
+use std::path::Path;
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+use chaos_tests::browser::Browser;
+use chaos_tests::report::scenario;
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use crate::site::{PASSWORD, STEP, STORY, Site};
+
+const WELL: &str = "All is well: 3 nodes answer, and every image has its 3 copies.";
+const REPAIRING: &str = "n3 is getting its copies back. There is nothing to do.";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_headline_follows_a_node_that_dies_and_comes_back_empty() {
+    scenario("console-repair", STORY, repair()).await;
+}
+
+async fn repair() -> Result<()> {
+    let Some(browser) = Browser::start().await? else { return Ok(()) };
+    // Slowly enough for two polls to see it.
+    let settings = "server.hostnames = [\"trow.example.com\"]\nrepair.rate = \"2MiB/s\"";
+    let mut site = Site::start(3, settings).await?;
+    for image in 0..20 {
+        site.push("shop/checkout", &format!("2.{image}"), &[200_000; 10]).await?;
+    }
+    site.cluster.settled(STEP).await?;
+    browser.log_in(&site.url(0), "alice", PASSWORD).await?;
+    headline(&browser, WELL).await?;
+    same_as_the_command(&site, WELL).await?;
+    browser.wait_for("#figures", "May fail now\n1 node", STEP).await?;
+    browser.run("window.isTheSamePage = true").await?;
+
+    site.cluster.nodes[2].kill();
+    let silent = headline(&browser, "n3 does not answer: start it again.").await?;
+    same_as_the_command(&site, &silent).await?;
+    ensure!(browser.title().await? == "Degraded · trow.example.com");
+    ensure!(browser.text("#todo").await?.contains("Start n3 again"));
+    ensure!(browser.text("#figures").await?.contains("May fail now\nno node"));
+    ensure!(browser.attributes("#copies rect", "width").await? == ["1024", "1024", "0"]);
+    ensure!(letters(&site).await? == ["h", "h", "m"].map(|letter| letter.repeat(1024)));
+    browser.screenshot("cluster-silent").await?;
+
+    std::fs::remove_dir_all(&site.cluster.nodes[2].data_dir)?;
+    site.cluster.nodes[2].start()?;
+    headline(&browser, REPAIRING).await?;
+    browser.wait_for("#nodes", "being copied", STEP).await?;
+    picture_of_the_readme(&browser).await?;
+    site.cluster.settled(STEP * 2).await?;
+    headline(&browser, WELL).await?;
+    ensure!(browser.run("return window.isTheSamePage").await? == true, "the page was loaded again");
+
+    browser.reload().await?;
+    ensure!(browser.text("table.log").await?.contains("n3 joined"));
+    browser.check_page("cluster").await?;
+
+    site.cluster.nodes[1].kill();
+    site.cluster.nodes[2].kill();
+    headline(&browser, "Nothing can be pushed: n2 and n3 do not answer.").await?;
+    ensure!(browser.text("#stale").await?.starts_with("There is no quorum since"));
+    // A login needs no quorum.
+    browser.log_in(&site.url(0), "vera", PASSWORD).await?;
+    ensure!(browser.text("#answered").await?.ends_with("from memory"));
+    browser.check_page("no-quorum").await?;
+    site.cluster.done();
+    Ok(())
+}
+
+async fn headline(browser: &Browser, words: &str) -> Result<String> {
+    let began = Instant::now();
+    let said = browser.wait_for("h1", words, STEP).await?;
+    eprintln!("after {:.1?}: {said}", began.elapsed());
+    Ok(said)
+}
+
+async fn same_as_the_command(site: &Site, headline: &str) -> Result<()> {
+    let said = site.trow(&["cluster", "status"]).await?;
+    ensure!(said.lines().next() == Some(headline), "the page says {headline:?}, and the command\n{said}");
+    let status: Value = serde_json::from_str(&site.trow(&["cluster", "status", "--output", "json"]).await?)?;
+    ensure!(status["verdict"]["headline"] == headline, "{status}");
+    Ok(())
+}
+
+async fn letters(site: &Site) -> Result<Vec<String>> {
+    let admin = site.admin()?;
+    let answer = admin.send("partitions", admin.request(Method::GET, "/-/trow/v1/partitions")).await?;
+    let partitions: Value = serde_json::from_slice(&answer.body)?;
+    let nodes = partitions["nodes"].as_array().into_iter().flatten();
+    Ok(nodes.map(|node| node["state"].as_str().unwrap_or_default().to_owned()).collect())
+}
+
+/// The README shows this page, and has its headline for those who cannot see it.
+async fn picture_of_the_readme(browser: &Browser) -> Result<()> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    browser.screenshot("cluster-repairing").await?;
+    if std::env::var_os("TROW_WRITE_DOCS").is_some() {
+        let height = browser.run("return figures.getBoundingClientRect().bottom + 28").await?;
+        let clip = json!({ "x": 0, "y": 0, "width": 1360, "height": height, "scale": 1 });
+        browser.picture(clip, &root.join("docs/console.png")).await?;
+    }
+    ensure!(
+        std::fs::read_to_string(root.join("README.md"))?.contains(&format!("{REPAIRING}](docs/console.png)"))
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_says_that_it_waits_for_its_cluster_and_later_one_leaves_by_a_button() {
+    scenario("console-members", STORY, members()).await;
+}
+
+async fn members() -> Result<()> {
+    let Some(browser) = Browser::start().await? else { return Ok(()) };
+    let mut site = Site::prepare(3, "").await?;
+    site.cluster.nodes[0].start()?;
+    let began = Instant::now();
+    while site.ask(Method::GET, "/ui/", &[], "").await.is_err() {
+        ensure!(began.elapsed() < STEP, "n1 does not listen");
+        tokio::time::sleep(STEP / 600).await;
+    }
+    browser.open(&site.url(0)).await?;
+    ensure!(browser.text("h1").await?.starts_with("This node belongs to no cluster yet"));
+    browser.check_page("not-born").await?;
+
+    site.cluster.start_all().await?;
+    browser.wait_for("header", "Log in", STEP).await?;
+    browser.log_in(&site.url(0), "admin", &site.admin_token()?).await?;
+    browser.press("Let a node leave, or remove one").await?;
+    browser.check_page("nodes").await?;
+    browser.press("Remove n3").await?;
+    ensure!(browser.text("main").await?.contains("n3 answers, so it can hand its copies over first"));
+    browser.press("let it leave").await?;
+    ensure!(browser.text("main").await?.contains("Too few nodes stay for 3 copies"));
+    browser.check_page("leave").await?;
+    browser.press("Let n3 leave").await?;
+    headline(&browser, "Each image is on 2 disks alone: add 1 node.").await?;
+
+    browser.press("Let a node leave, or remove one").await?;
+    browser.press("Remove n2").await?;
+    browser.press("Remove n2").await?;
+    headline(&browser, "Each image is on one disk alone: add 2 nodes.").await?;
+    browser.reload().await?;
+    let lately = browser.text("table.log").await?;
+    ensure!(
+        lately.contains("n3 began to leave by admin") && lately.contains("n2 was removed by admin"),
+        "{lately}"
+    );
+    let trail =
+        site.trow(&["audit", "--type", "member.changed", "--who", "admin", "--output", "json"]).await?;
+    ensure!(
+        trail.contains("Chrome") && trail.contains(r#""from":"127.0.0.1""#),
+        "the browser is not named: {trail}"
+    );
+    site.cluster.done();
+    Ok(())
+}

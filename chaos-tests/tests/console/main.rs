@@ -1,3 +1,8 @@
 //! The console in a real browser, before real nodes. Pictures of the pages are kept in `target/console`.
 
 mod cluster;
+mod every_page;
+mod failover;
+mod login;
+mod serving;
+mod site;

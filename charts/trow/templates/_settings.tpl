@@ -14,6 +14,7 @@ node, and not all of them at their next start.
 {{- /* A volume may be a directory of the machine's disk, and at 85 % the machine removes images and Pods. */ -}}
 {{- $cache := dict "high" "75%" "low" "65%" -}}
 {{- $settings := dict "server" $server "ops" (dict "listen" "0.0.0.0:5002") "cluster" $cluster "auth" $auth "cache" $cache -}}
+{{- if eq (toString (.console).enabled) "false" }}{{ $_ := set $server "console" false }}{{ end -}}
 {{- if .tls.existingSecret }}{{ $_ := set $server "tls" (dict "cert" "/tls/tls.crt" "key" "/tls/tls.key") }}{{ end -}}
 {{- if .auth.existingSecret }}{{ $_ := set $auth "htpasswd" "/users/htpasswd" }}{{ end -}}
 {{- with .auth.loginLife }}{{ $_ := set $auth "login_life" . }}{{ end -}}

@@ -123,8 +123,9 @@ impl Dev {
                 print_line(&table.to_string())?;
                 let client = plan.nodes.first().map(|node| node.client.to_string()).unwrap_or_default();
                 print_line(&format!(
-                    "\nPush and pull through any of them, as {client}/NAME:TAG; the logs are {}/n*.log. Ctrl-C stops all.",
-                    plan.data_dir.display()
+                    "\nThe console is at http://{client}/ui/: log in as admin, with the token in {dir}/cluster/admin.token.\n\
+                     Push and pull through any node, as {client}/NAME:TAG; the logs are {dir}/n*.log. Ctrl-C stops all.",
+                    dir = plan.data_dir.display()
                 ))
             }
         }

@@ -1,6 +1,9 @@
 //! How a page asks this node's API in the name of its visitor.
 
+use std::net::SocketAddr;
+
 use axum::body::Body;
+use axum::extract::ConnectInfo;
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use serde::de::DeserializeOwned;
@@ -74,7 +77,9 @@ impl Visit {
 
     fn as_visitor(&self, request: Request<Bytes>) -> Request<Body> {
         let (mut head, body) = request.into_parts();
-        head.extensions = self.head().extensions.clone();
+        if let Some(from) = self.head().extensions.get::<ConnectInfo<SocketAddr>>() {
+            head.extensions.insert(*from);
+        }
         for name in PASSED_ON {
             for value in self.head().headers.get_all(name) {
                 head.headers.append(name, value.clone());

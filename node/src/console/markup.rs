@@ -79,7 +79,7 @@ pub(super) fn list(words: &[impl AsRef<str>]) -> String {
 pub(super) fn sentence(text: &str) -> Markup {
     let first = text.split([' ', ':']).next().unwrap_or_default();
     // Names keep their case. They cannot be told from words, so only words that messages begin with are changed.
-    let words = "a an ask check copying give if it leave make no nobody nothing only see start that the there this too until";
+    let words = "a an ask check copying each give if it leave make no nobody nothing only see start that the there this too until";
     let text = match words.split(' ').any(|word| word == first) {
         true => text[..1].to_uppercase() + &text[1..],
         false => text.to_owned(),

@@ -73,12 +73,12 @@ async fn logged(log: &Path, expected: (usize, usize)) -> Result<()> {
     }
 }
 
-/// Waits until the status begins with the first of `parts`, has the others, and ends with `code`.
+/// Waits until the status, below its headline, begins with the first of `parts`, has the others, and ends with `code`.
 async fn until(admin: &Admin, asked: &str, code: i32, parts: &[&str]) -> Result<()> {
     let until = Instant::now() + LIMIT;
     loop {
         let (ended, out, err) = admin.run(asked, &["cluster", "status"]).await?;
-        let out = but_for_the_disk(&out);
+        let out = but_for_the_disk(out.split_once('\n').unwrap_or_default().1);
         if ended == code && out.starts_with(parts[0]) && parts.iter().all(|part| out.contains(part)) {
             return Ok(());
         }

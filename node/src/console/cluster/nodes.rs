@@ -19,7 +19,7 @@ pub(super) fn all(status: &StatusDocument, placement: &PlacementDocument) -> Mar
     html! {
         h2 { "Nodes " @if has_blocks { small { "each block is a " (placement.total) "th of what was pushed" } } }
         @for member in &status.members { (row(status, member, state_of(member), has_blocks)) }
-        (picture::key(placement))
+        (picture::key(placement, status.asked_at.as_deref().unwrap_or_default()))
     }
 }
 

@@ -64,8 +64,8 @@ pub(super) fn bar(state: &str, label: &str) -> Markup {
     markup::bar(label, &parts, state.len() as u64)
 }
 
-/// What the kinds of blocks mean, for those that are drawn.
-pub(super) fn key(placement: &PlacementDocument) -> Markup {
+/// What the kinds of blocks mean, for those that are drawn, and when the nodes were asked.
+pub(super) fn key(placement: &PlacementDocument, asked_at: &str) -> Markup {
     html! {
         p.key {
             @for (letter, class, words) in KINDS {
@@ -73,6 +73,7 @@ pub(super) fn key(placement: &PlacementDocument) -> Markup {
                     span { svg viewBox="0 0 9 9" aria-hidden="true" { (block(letter, class, 9.0)) } (words) }
                 }
             }
+            span data-asked=(asked_at) { "the nodes were asked at " (markup::time_of(asked_at)) }
         }
     }
 }
