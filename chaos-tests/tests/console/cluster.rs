@@ -60,7 +60,7 @@ async fn repair() -> Result<()> {
     site.cluster.nodes[1].kill();
     site.cluster.nodes[2].kill();
     headline(&browser, "Nothing can be pushed: n2 and n3 do not answer.").await?;
-    ensure!(browser.text("#stale").await?.starts_with("There is no quorum since"));
+    ensure!(browser.text("#stale").await?.starts_with("There has been no quorum since"));
     // A login needs no quorum.
     browser.log_in(&site.url(0), "vera", PASSWORD).await?;
     ensure!(browser.text("#answered").await?.ends_with("from memory"));
@@ -97,7 +97,9 @@ async fn picture_of_the_readme(browser: &Browser) -> Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     browser.screenshot("cluster-repairing").await?;
     if std::env::var_os("TROW_WRITE_DOCS").is_some() {
-        let height = browser.run("return figures.getBoundingClientRect().bottom + 28").await?;
+        // The font of a machine without a desktop is not what people will see. Debian has this one as fonts-inter.
+        browser.run("document.body.style.fontFamily = 'Inter, var(--sans)'").await?;
+        let height = browser.run("return figures.getBoundingClientRect().bottom + 16").await?;
         let clip = json!({ "x": 0, "y": 0, "width": 1360, "height": height, "scale": 1 });
         browser.picture(clip, &root.join("docs/console.png")).await?;
     }

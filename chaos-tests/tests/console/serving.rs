@@ -10,6 +10,7 @@ use chaos_tests::metrics;
 use chaos_tests::report::scenario;
 use futures::future::try_join_all;
 use reqwest::Method;
+use serde_json::Value;
 
 use crate::site::{PASSWORD, STEP, STORY, Site};
 
@@ -32,12 +33,16 @@ async fn the_cookie_counts_for_pages_alone_and_bad_requests_are_refused() {
 }
 
 async fn serving() -> Result<()> {
-    let mut site = Site::start(1, "").await?;
+    let mut site = Site::start(1, "prefixes.ui = \"other.test\"").await?;
     site.push("shop/app", "1", &[100]).await?;
     let get = async |path: &str, headers: &[(&str, &str)]| site.ask(Method::GET, path, headers, "").await;
     ensure!(get("/", &[("accept", "text/html")]).await?.header("location") == Some("./ui/"));
     ensure!(get("/", &[]).await?.status == 404);
     ensure!(get("/ui/disk?a=1", &[]).await?.header("location") == Some("./disk/?a=1"));
+    ensure!(
+        get("/ui/v2/", &[]).await?.header("docker-distribution-api-version").is_some(),
+        "the prefix ui is hidden"
+    );
     let refused = get("/ui/you", &[("authorization", &format!("Bearer {}", site.admin_token()?))]).await?;
     ensure!(refused.status == 403 && refused.header("www-authenticate").is_none(), "{refused}");
 
@@ -61,6 +66,7 @@ async fn serving() -> Result<()> {
         ensure!(get(path, &[("cookie", &cookie)]).await?.status == 404, "{path}");
     }
     forms(&site, &cookie, after(&text(&page), "name=\"form_key\" value=\"")?).await?;
+    a_login_ends_with_its_credentials(&site).await?;
 
     site.cluster.nodes[0].kill();
     site.cluster.nodes[0].env.push(("TROW_SERVER_CONSOLE".to_owned(), "false".to_owned()));
@@ -69,6 +75,18 @@ async fn serving() -> Result<()> {
         ensure!(site.ask(Method::GET, path, &[("accept", "text/html")], "").await?.status == 404, "{path}");
     }
     site.cluster.done();
+    Ok(())
+}
+
+async fn a_login_ends_with_its_credentials(site: &Site) -> Result<()> {
+    let robot: Value = serde_json::from_str(
+        &site.trow(&["robot", "create", "ci", "--expires", "1d", "--output", "json"]).await?,
+    )?;
+    let cookie = site.cookie_for("robot%2Bci", robot["secret"].as_str().context("a secret")?).await?;
+    let you = async || site.ask(Method::GET, "/ui/you", &[("cookie", &cookie)], "").await;
+    ensure!(text(&you().await?).contains("You are robot+ci"));
+    site.trow(&["robot", "delete", "ci"]).await?;
+    ensure!(you().await?.status == 403);
     Ok(())
 }
 

@@ -100,8 +100,13 @@ impl Site {
 
     /// The cookie of a user, as `name=value`.
     pub async fn cookie(&self, name: &str) -> Result<String> {
+        self.cookie_for(name, PASSWORD).await
+    }
+
+    /// The same for anybody. Both are given as a form has them.
+    pub async fn cookie_for(&self, name: &str, password: &str) -> Result<String> {
         let answer =
-            self.ask(Method::POST, "/ui/login", &[], &format!("name={name}&password={PASSWORD}")).await?;
+            self.ask(Method::POST, "/ui/login", &[], &format!("name={name}&password={password}")).await?;
         let cookie =
             answer.header("set-cookie").with_context(|| format!("{name} gets no cookie: {answer}"))?;
         Ok(cookie.split(';').next().unwrap_or_default().to_owned())

@@ -73,7 +73,7 @@ fn title(verdict: &VerdictDocument) -> String {
 /// What the state means for those who use the registry, and what else was found.
 fn lede(status: &StatusDocument, verdict: &VerdictDocument) -> Markup {
     let service = match (status.quorum, status.restoring) {
-        (false, _) => "Images are still served from what this node knows.",
+        (false, _) => "Images can still be pulled, at least by digest.",
         (true, true) => "Pushes are refused meanwhile.",
         (true, false) if verdict.severity == "healthy" => "Any node answers any pull or push.",
         (true, false) => "Pulls and pushes go on.",
@@ -81,7 +81,7 @@ fn lede(status: &StatusDocument, verdict: &VerdictDocument) -> Markup {
     html! {
         @for finding in &verdict.findings { (markup::sentence(finding)) " " }
         (service)
-        @if let Some(ms) = verdict.settled_in_ms { " The copies take about " (human_duration(ms)) " more." }
+        @if let Some(ms) = verdict.settled_in_ms { " The copies take about " (human_duration(ms).replace(' ', "\u{a0}")) " more." }
     }
 }
 

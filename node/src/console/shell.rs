@@ -136,7 +136,7 @@ fn stale_notice(visit: &Visit) -> Markup {
             @if leadership.quorum {
                 "No quorum confirmed this in time. It is what this node knows, and may be out of date."
             } @else {
-                "There is no quorum since " (markup::exact_time(millis(leadership.since)))
+                "There has been no quorum since " (markup::exact_time(millis(leadership.since)))
                 ". This is what the node knew then, and may be out of date."
             }
         }

@@ -23,7 +23,7 @@ pub(super) fn all(status: &StatusDocument, verdict: &VerdictDocument, policy: &s
             }
             div {
                 dt { "Blobs, for " (counted(each, "node", "nodes")) " each" }
-                dd { (some(blobs.durable)) @if blobs.durable > 0 { " of " (markup::size(blobs.bytes)) } }
+                dd { (some(blobs.durable)) @if blobs.durable > 0 { ", with " (markup::size(blobs.bytes)) } }
             }
             div {
                 dt { "With fewer copies" }

@@ -41,7 +41,7 @@ fn row(status: &StatusDocument, member: &MemberDocument, state: &str, has_blocks
             @if has_blocks { (picture::blocks(state, &label)) } @else { (picture::bar(state, &label)) }
             div.room {
                 @if member.is_down() {
-                    p { (markup::counted(own, "part", "parts")) " out of reach" }
+                    p { (own) " parts out of reach" }
                     @if let Some(peer) = &member.peer { p.soft.wrap { "last at " (peer) } }
                 } @else {
                     p {
@@ -53,7 +53,7 @@ fn row(status: &StatusDocument, member: &MemberDocument, state: &str, has_blocks
                         @else { "all of its " (own) " parts" }
                     }
                     @if let Some(missing) = to_come { p.soft { (markup::size(missing.bytes)) " to come" } }
-                    @if let Some(disk) = member.disk {
+                    @else if let Some(disk) = member.disk {
                         p.soft { (markup::size(disk.free)) " free of " (markup::size(disk.total)) }
                     }
                 }
