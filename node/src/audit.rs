@@ -15,6 +15,7 @@ pub mod filter;
 pub mod line;
 mod meter;
 pub mod nodes;
+pub mod pull_tally;
 pub mod query;
 mod repeats;
 mod request_files;
@@ -42,6 +43,7 @@ use change_queue::ChangeQueue;
 use files::Files;
 use line::Line;
 use meter::Meter;
+use pull_tally::PullTally;
 use request_files::RequestFiles;
 use request_queue::RequestQueue;
 use stdout::Stdout;
@@ -77,6 +79,7 @@ pub struct Audit {
     /// Wakes the writer early when much is queued.
     filling: Notify,
     meter: Meter,
+    pull_tally: PullTally,
 }
 
 impl Audit {
@@ -99,6 +102,7 @@ impl Audit {
             requests: Mutex::new(requests),
             filling: Notify::new(),
             meter,
+            pull_tally: PullTally::new(),
         }))
     }
 
@@ -179,6 +183,7 @@ impl Journal for Audit {
 
 impl Trail for Audit {
     fn record(&self, event: &RequestEvent<'_>) {
+        self.pull_tally.note(event);
         if event.kind == RequestKind::Pulled && !self.settings.pulls {
             return;
         }

@@ -150,6 +150,31 @@ impl Auth {
         Err(if has_any { Error::new(Problem::Denied, why) } else { unauthorized(why) })
     }
 
+    /// The rights of the sender of a request, who may be anonymous.
+    ///
+    /// # Errors
+    /// 401 if the credentials are wrong; 503 if they cannot be checked now.
+    pub async fn identify(&self, head: &Parts, client: &Client) -> Result<Rights, Error> {
+        let agreed = self.agreed()?;
+        let caller = self.log_in(&agreed, Credentials::of(&head.headers), client).await?.caller;
+        Ok(agreed.rules.rights(caller))
+    }
+
+    /// Records that a request is refused, and returns the answer: 401 for an anonymous caller, 403 for others.
+    pub fn refuse(&self, rights: &Rights, head: &Parts, client: &Client, why: String) -> Error {
+        let reason = format!("{} {}: {why}", head.method, head.uri.path());
+        self.parts().trail.record(&RequestEvent {
+            who: Some(rights.caller().name()),
+            reason: Some(&reason),
+            ..client.event(RequestKind::Denied)
+        });
+        if *rights.caller() == Caller::Anonymous {
+            unauthorized(why)
+        } else {
+            Error::new(Problem::Denied, why)
+        }
+    }
+
     /// The holder of an issuer's token, and when the token ends.
     ///
     /// # Errors

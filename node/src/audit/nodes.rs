@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use trow_raft::{ClusterId, Metadata, NodeId, StateError};
 
 use super::filter::Filter;
+use super::pull_tally::TalliedPulls;
 use super::request_files::{Cursor, RequestPage};
 use super::{Audit, ChangePage, Missing};
 use crate::blobs::peers::answer::only_peers;
@@ -36,6 +37,8 @@ pub enum Question {
     Changes { cluster: ClusterId, after: u64, filter: Filter },
     /// For the requests after a place.
     Requests { from: Cursor, filter: Filter },
+    /// How often it was pulled from.
+    Pulls,
 }
 
 /// The answer to the [`Question`] of the same name.
@@ -48,6 +51,8 @@ pub enum TrailAnswer {
     Changes(ChangePage),
     /// A page.
     Requests(RequestPage),
+    /// Its tally.
+    Pulls(TalliedPulls),
 }
 
 /// Why there is no answer.
@@ -175,6 +180,7 @@ impl Audit {
     pub(super) fn read(&self, question: Question) -> io::Result<TrailAnswer> {
         let node = self.request_queue.node();
         Ok(match question {
+            Question::Pulls => TrailAnswer::Pulls(self.pull_tally.read()),
             Question::Ends { cluster } => {
                 let changes = self.written_changes().end(cluster);
                 let requests = self.written_requests();

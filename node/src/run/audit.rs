@@ -39,5 +39,5 @@ pub(super) fn start(
     events.register(&mut registry);
     tasks.spawn(audit.clone().write());
     tasks.spawn(events.run());
-    Ok(AuditQueries { trails, closing: closing.clone() })
+    Ok(AuditQueries { trails, closing: closing.clone(), records_pulls: config.audit.pulls })
 }

@@ -62,6 +62,7 @@ pub(super) fn router(
             content.reclaim,
             content.reclaim_meter.clone(),
         ),
+        browse: admin::browse::Browse::new(cluster.metadata.clone(), content.reclaim.may_delete),
         explainer: content.explainer.clone(),
         policy_origin: kubernetes::policy_origin(kubernetes),
         stateful_set: kubernetes::stateful_set(kubernetes),

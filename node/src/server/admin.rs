@@ -1,12 +1,13 @@
 //! Administration over HTTP: the paths below `/-/trow/v1/` on the client listener.
 //!
-//! All of them need the admin token or a right to the cluster. Without any, every path is 401, whether it exists or not. What is
-//! said about other nodes was asked at that moment, or is at most two seconds old.
+//! But for those of [`browse`], all of them need the admin token or a right to the cluster. Without any, every path is 401,
+//! whether it exists or not. What is said about other nodes was asked at that moment, or is at most two seconds old.
 
 mod access;
 pub mod audit;
 pub mod backup;
 mod blob;
+pub mod browse;
 mod cache;
 pub mod distinct;
 pub mod document;
@@ -94,6 +95,8 @@ pub struct Admin {
     pub trust: Trust,
     /// Deleting, undo, retention and reclaiming.
     pub images: images::Images,
+    /// Lists repositories and images.
+    pub browse: browse::Browse,
     /// Recovers from the loss of a majority.
     pub survivors: Survivors,
     /// Restores a backup.
@@ -129,6 +132,9 @@ async fn serve(
     let (head, body) = request.into_parts();
     // A path that cannot be decoded does not exist. Only a caller who is let in is told so.
     let path = path.map_or_else(|_| "?".to_owned(), |Path(path)| path);
+    if head.method == Method::GET && browse::PATHS.contains(&path.as_str()) {
+        return Box::pin(browse::serve(&admin, &path, &head)).await;
+    }
     let (auth, client) = (admin.auth.clone(), admin.auth.client(&head));
     let rights = match auth.require(required_right(&head.method, &path), &head, &client).await {
         Ok(rights) => rights,
@@ -142,7 +148,7 @@ async fn serve(
 
 fn required_right(method: &Method, path: &str) -> ClusterRight {
     match (method, path.split('/').collect::<Vec<_>>().as_slice()) {
-        (_, ["audit", ..]) => ClusterRight::Audit,
+        (_, ["audit", ..] | ["image", "pulls"]) => ClusterRight::Audit,
         // The content of every repository, and what is kept of secrets.
         (_, ["robots" | "backups" | "restore", ..] | ["blobs", _, _, ..]) => ClusterRight::Admin,
         // The last three change nothing.
@@ -178,6 +184,9 @@ async fn answer(
         }
         (method, ["robots", rest @ ..]) => robots::answer(&admin.auth, actor, (method, rest), body).await,
         (&Method::GET, ["audit"]) => admin.audit.get(&admin.auth, head),
+        (&Method::GET, ["image", "pulls"]) => {
+            Box::pin(browse::pullers::get(&admin, rights, uri)).await.map(json)
+        }
         (&Method::GET, ["blobs", digest]) => blob::locate(metadata, blobs, digest).await.map(json),
         (&Method::GET, ["blobs", digest, "bytes"]) => {
             backup::bytes(metadata, blobs, request::parsed(digest)?, request::query(uri)?).await
@@ -218,6 +227,8 @@ async fn answer(
         (
             _,
             ["status" | "health" | "cache" | "policy" | "audit"]
+            | ["repos" | "image" | "search"]
+            | ["image", "pulls"]
             | ["cache", "pins" | "warm"]
             | ["policy", "explain"]
             | ["scrub" | "backups" | "restore" | "recovery"]

@@ -210,6 +210,11 @@ pub(super) fn digest(digest: &Digest) -> Vec<u8> {
     key
 }
 
+/// What the keys of digests that begin with `bytes` begin with, for each algorithm.
+pub(super) fn digest_prefixes(bytes: &[u8]) -> [Vec<u8>; 2] {
+    [1, 2].map(|algorithm| [&[algorithm], bytes].concat())
+}
+
 pub(super) fn node(node: NodeId) -> [u8; 8] {
     node.0.to_be_bytes()
 }

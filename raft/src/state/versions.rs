@@ -24,6 +24,7 @@ const SLOTS: usize = 1 << 14;
 /// The slots of one state.
 #[derive(Debug)]
 pub(super) struct Versions {
+    /// Those of rows, then those of whole repositories.
     slots: Box<[AtomicU64]>,
     hasher: RandomState,
     retired: AtomicBool,
@@ -32,7 +33,7 @@ pub(super) struct Versions {
 impl Default for Versions {
     fn default() -> Self {
         Versions {
-            slots: (0..SLOTS).map(|_| AtomicU64::new(0)).collect(),
+            slots: (0..2 * SLOTS).map(|_| AtomicU64::new(0)).collect(),
             hasher: RandomState::new(),
             retired: AtomicBool::new(false),
         }
@@ -45,6 +46,8 @@ impl Versions {
     pub(super) fn changes(&self, table: Table, key: &[u8], index: u64) {
         if matches!(table, Table::Tag | Table::Manifest) {
             self.slots[self.slot(table, key)].fetch_max(index, Ordering::AcqRel);
+            let repo = key.split(|byte| *byte == 0).next().unwrap_or_default();
+            self.slots[self.slot_of_repo(repo)].fetch_max(index, Ordering::AcqRel);
         }
     }
 
@@ -55,6 +58,10 @@ impl Versions {
 
     fn slot(&self, table: Table, key: &[u8]) -> usize {
         self.hasher.hash_one((table as u8, key)) as usize % SLOTS
+    }
+
+    fn slot_of_repo(&self, name: &[u8]) -> usize {
+        SLOTS + self.hasher.hash_one(name) as usize % SLOTS
     }
 }
 
@@ -71,6 +78,11 @@ impl Stamp {
     pub(super) fn new(versions: &Arc<Versions>, at: u64, rows: [(Table, &[u8]); 2]) -> Self {
         let slots = rows.map(|(table, key)| versions.slot(table, key));
         Stamp { versions: versions.clone(), at, slots }
+    }
+
+    /// For all tags and manifests of a repository.
+    pub(super) fn of_repo(versions: &Arc<Versions>, at: u64, name: &str) -> Self {
+        Stamp { versions: versions.clone(), at, slots: [versions.slot_of_repo(name.as_bytes()); 2] }
     }
 
     /// Whether the rows are as they were.

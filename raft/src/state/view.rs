@@ -5,6 +5,7 @@
 //! so it must not live much longer than a request.
 
 mod access;
+mod browse;
 mod cached;
 mod origin;
 mod page;

@@ -34,6 +34,8 @@ pub struct AuditQueries {
     pub trails: Trails,
     /// Ends the answers that follow the trail, which would keep the node from stopping.
     pub closing: CancellationToken,
+    /// `audit.pulls`.
+    pub records_pulls: bool,
 }
 
 impl AuditQueries {

@@ -4,6 +4,7 @@
 //! ever added, since the two sides may be of different versions.
 
 pub mod access;
+pub mod browse;
 pub mod cache;
 pub mod cluster;
 pub mod images;

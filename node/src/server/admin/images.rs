@@ -23,6 +23,7 @@ use super::request::query;
 use crate::reclaim::steps::Steps;
 use crate::reclaim::untagged::{self, Untagged};
 use crate::reclaim::{Meter, Settings};
+pub(super) use delete::first_immutable;
 pub use target::Target;
 
 /// Answers the paths below `gc`, `images` and `retention`. Cheap to clone.

@@ -113,6 +113,7 @@ impl Node {
         );
         let admin = Admin {
             images: super::images::Images::new(metadata.clone(), Default::default(), Default::default()),
+            browse: super::browse::Browse::new(metadata.clone(), true),
             metadata: metadata.clone(),
             blobs,
             explainer,
@@ -137,6 +138,7 @@ impl Node {
             audit: super::audit::AuditQueries {
                 trails: crate::audit::tests::trails(&[]),
                 closing: Default::default(),
+                records_pulls: true,
             },
             warmer: Warmer::new(upstreams),
             auth: Auth::new(trow_api::auth::AuthParts {

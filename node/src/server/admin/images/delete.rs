@@ -91,7 +91,7 @@ pub(super) fn first_that_runs<'m>(
 }
 
 /// The same, if the manifest, or an index that lists it, has one of the `immutable` tags.
-pub(super) fn first_immutable(
+pub(in crate::server::admin) fn first_immutable(
     view: &View,
     immutable: &TagPatterns,
     repo: &RepoName,

@@ -41,7 +41,7 @@ impl Target {
         }
     }
 
-    pub(super) fn unknown(&self) -> AdminError {
+    pub(in crate::server::admin) fn unknown(&self) -> AdminError {
         AdminError::NotFound(format!(
             "there is no {self} in this registry; name it without the registry's host"
         ))

@@ -1,0 +1,111 @@
+//! Counts the tags and bytes of all repositories when somebody asks, one count at a time.
+//!
+//! A small registry is counted whenever it has changed. In a large one, tags are counted again only in the repositories
+//! that have changed, bytes at most every five minutes, and counting takes at most a tenth of the time.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, timeout};
+use trow_raft::{Metadata, RepoName, Stamp, StateError, View};
+
+use super::listing::{Listing, ROWS_MAX, Which};
+use super::sizes::Shares;
+use crate::blobs::store::blocking;
+use crate::server::admin::document::browse::NewestDocument;
+
+/// How long a caller waits for a count.
+const WAIT: Duration = Duration::from_secs(1);
+/// A count that reads at most so many rows needs no rest.
+const FEW_ROWS: usize = 20_000;
+/// How long the bytes of more links than that are not counted again.
+const BYTES_LAST: Duration = Duration::from_secs(5 * 60);
+
+/// The figures of all repositories.
+pub(super) struct Count {
+    applied: u64,
+    pub(super) repos: BTreeMap<RepoName, Tags>,
+    pub(super) shares: Arc<Shares>,
+}
+
+/// The tags of one repository.
+#[derive(Clone)]
+pub(super) struct Tags {
+    stamp: Stamp,
+    /// How many tags, and of how many images; none if there are too many.
+    pub(super) counts: Option<(u64, u64)>,
+    /// With its time in milliseconds since 1970.
+    pub(super) newest: Option<(NewestDocument, u64)>,
+}
+
+/// Cheap to clone.
+#[derive(Clone, Default)]
+pub(super) struct Counter {
+    last: watch::Sender<Option<Arc<Count>>>,
+    /// When the next count may begin. Locked while one runs.
+    turn: Arc<Mutex<Option<Instant>>>,
+}
+
+impl Counter {
+    /// The figures as they are now, or else the last ones. With `again`, bytes are counted however recent they are.
+    pub(super) async fn get(&self, metadata: &Metadata, again: bool) -> Option<Arc<Count>> {
+        let asked = metadata.local().applied().ok()?;
+        let counted = async {
+            let mut turn = self.turn.clone().lock_owned().await;
+            let last = self.last.borrow().clone();
+            let is_current =
+                last.as_ref().is_some_and(|last| last.applied >= asked && !last.shares.are_due(asked));
+            if !again && (is_current || turn.is_some_and(|rested| rested > Instant::now())) {
+                return;
+            }
+            let (view, tell, began) = (metadata.local(), self.last.clone(), Instant::now());
+            blocking(move || {
+                // A state that cannot be read ends the process elsewhere.
+                let Ok((count, rows)) = count(&view, last.as_deref(), again) else { return };
+                *turn = (rows > FEW_ROWS).then(|| Instant::now() + began.elapsed() * 9);
+                tell.send_replace(Some(Arc::new(count)));
+            })
+            .await;
+        };
+        let _ = timeout(WAIT, counted).await;
+        self.last.borrow().clone()
+    }
+}
+
+impl Shares {
+    fn are_due(&self, applied: u64) -> bool {
+        self.applied < applied && (self.links <= FEW_ROWS || self.age() >= BYTES_LAST)
+    }
+}
+
+/// Returns also about how many rows it has read.
+fn count(view: &View, last: Option<&Count>, again: bool) -> Result<(Count, usize), StateError> {
+    let (applied, names) = (view.applied()?, view.repos(None, usize::MAX)?);
+    let mut rows = names.len();
+    let shares = match last.filter(|last| !again && !last.shares.are_due(applied)) {
+        Some(last) => last.shares.clone(),
+        None => {
+            let shares = Shares::count(view, &names)?;
+            rows += shares.links;
+            Arc::new(shares)
+        }
+    };
+    let mut repos = BTreeMap::new();
+    for name in names {
+        if let Some(tags) = last.and_then(|last| last.repos.get(&name)).filter(|tags| tags.stamp.holds()) {
+            repos.insert(name, tags.clone());
+            continue;
+        }
+        let listing = Listing::read(view, &name, Which::Tagged, ROWS_MAX)?;
+        rows += listing.as_ref().map_or(ROWS_MAX, Listing::rows);
+        let tags = Tags {
+            stamp: view.stamp_of_repo(&name)?,
+            counts: listing.as_ref().map(|listing| (listing.tags.len() as u64, listing.images.len() as u64)),
+            newest: listing.unwrap_or_default().newest(view, &name)?,
+        };
+        repos.insert(name, tags);
+    }
+    Ok((Count { applied, repos, shares }, rows))
+}

@@ -1,0 +1,45 @@
+//! What is attached to an image: as a referrer, under one of cosign's tags, or in the index as BuildKit does it.
+
+use trow_raft::{Digest, StateError};
+
+use crate::server::admin::blob::rfc3339;
+use crate::server::admin::browse::manifests::{Manifest, Manifests, cut, total};
+use crate::server::admin::document::browse::{AttachedDocument, IMAGE};
+
+const ATTACHED_MAX: usize = 50;
+
+pub(super) fn read(
+    manifests: &mut Manifests<'_>,
+    digest: &Digest,
+    image: &Manifest,
+) -> Result<Vec<AttachedDocument>, StateError> {
+    let (view, repo, mut found) = (manifests.view, manifests.repo, Vec::new());
+    let prefix = digest.to_string().replacen(':', "-", 1);
+    // The bare prefix is an index of the referrers, for registries that cannot list them.
+    for tag in
+        view.tags(repo, Some(&prefix), ATTACHED_MAX)?.iter().filter(|tag| tag.as_str().starts_with(&prefix))
+    {
+        found.extend(view.tag(repo, tag)?.map(|row| row.digest));
+    }
+    found.extend(
+        image.listed().into_iter().flatten().filter(|one| one.is_attestation()).map(|one| one.digest),
+    );
+    view.referrers(repo, digest, None, &mut |referrer, _| {
+        found.push(referrer);
+        Ok(found.len() < ATTACHED_MAX)
+    })?;
+    let mut attached: Vec<AttachedDocument> = Vec::new();
+    for digest in found.into_iter().take(ATTACHED_MAX) {
+        let is_new = attached.iter().all(|other| other.digest != digest);
+        let Some(manifest) = manifests.read(&digest)?.filter(|_| is_new) else { continue };
+        let of_layer = manifest.layers().first().and_then(|layer| layer.media_type.as_deref()).map(cut);
+        attached.push(AttachedDocument {
+            digest,
+            kind: of_layer.filter(|_| manifest.kind() == IMAGE).unwrap_or_else(|| manifest.kind()),
+            bytes: total(manifest.layers().iter()),
+            at: rfc3339(manifest.row.pushed_at),
+            by: manifest.row.by,
+        });
+    }
+    Ok(attached)
+}

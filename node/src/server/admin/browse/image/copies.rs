@@ -1,0 +1,72 @@
+//! Which nodes should have the blobs of an image, and whether they do.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use trow_raft::{Digest, NodeId, StateError};
+
+use crate::server::admin::browse::manifests::{Manifest, Manifests};
+use crate::server::admin::document::browse::HoldingDocument;
+use crate::server::admin::survey::{ASK, Holds};
+
+/// Of an image with more manifests or blobs than this, nobody is asked.
+const MANIFESTS_MAX: usize = 256;
+const BLOBS_MAX: usize = 4096;
+
+/// The blobs of an image, and who owns them.
+#[derive(Default)]
+pub(super) struct Owners {
+    blobs: Vec<Digest>,
+    /// By name, each with its blobs as places in `blobs`.
+    nodes: BTreeMap<(String, NodeId), Vec<usize>>,
+    /// How many manifests and blobs the repository lacks, or has lost.
+    pub(super) missing: u64,
+}
+
+impl Owners {
+    pub(super) fn read(manifests: &Manifests<'_>, image: &Manifest) -> Result<Owners, StateError> {
+        let (view, repo, mut owners) = (manifests.view, manifests.repo, Owners::default());
+        let mut blobs: BTreeSet<Digest> = image.row.blobs.iter().copied().collect();
+        for child in image.row.children.iter().take(MANIFESTS_MAX) {
+            match view.manifest(repo, child)? {
+                Some(row) => blobs.extend(row.blobs),
+                None => owners.missing += 1,
+            }
+            if blobs.len() > BLOBS_MAX {
+                break;
+            }
+        }
+        if blobs.len() > BLOBS_MAX || image.row.children.len() > MANIFESTS_MAX {
+            return Ok(owners);
+        }
+        let members = view.members()?;
+        for blob in blobs {
+            if view.link(repo, &blob)?.is_none() || view.blob(&blob)?.is_none_or(|row| row.lost) {
+                owners.missing += 1;
+                continue;
+            }
+            let partition = view.partition(blob.partition())?;
+            for member in
+                members.iter().filter(|member| partition.owners.iter().any(|it| it.node == member.id))
+            {
+                owners.nodes.entry((member.name.clone(), member.id)).or_default().push(owners.blobs.len());
+            }
+            owners.blobs.push(blob);
+        }
+        Ok(owners)
+    }
+
+    pub(super) async fn ask(self, holds: &Holds) -> Vec<HoldingDocument> {
+        if self.blobs.is_empty() {
+            return Vec::new();
+        }
+        let answers = tokio::time::timeout(ASK, holds(self.blobs)).await.unwrap_or_default();
+        let document = |((node, id), owned): ((String, NodeId), Vec<usize>)| {
+            let has = answers.iter().find(|(other, _)| *other == id).map(|(_, has)| has);
+            HoldingDocument {
+                node,
+                complete: has.map(|has| owned.iter().all(|at| has.get(*at) == Some(&true))),
+            }
+        };
+        self.nodes.into_iter().map(document).collect()
+    }
+}

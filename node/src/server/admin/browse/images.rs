@@ -1,0 +1,162 @@
+//! `GET images`: a page of the images of one repository, in an order over all of them.
+
+use std::cmp::Ordering;
+
+use serde::Deserialize;
+use trow_raft::request::within;
+use trow_raft::{Digest, RepoName, StateError, Tag, View};
+
+use super::listing::{Listed, Listing, Which};
+use super::manifests::Manifests;
+use super::platforms::{self, Part};
+use super::{Refused, Viewer, check_length, first_of, kept, natural, page_size, unknown_cursor};
+use crate::server::admin::Admin;
+use crate::server::admin::blob::rfc3339;
+use crate::server::admin::document::browse::ImagesDocument;
+use crate::server::admin::error::AdminError;
+use crate::server::admin::images::Target;
+
+/// Most tags that are given with an image.
+pub(super) const TAGS_MAX: usize = 100;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ImagesQuery {
+    repo: Target,
+    /// A tag, in which `*` stands for any part.
+    tag: Option<String>,
+    #[serde(default)]
+    untagged: bool,
+    #[serde(default)]
+    order: Order,
+    n: Option<usize>,
+    after: Option<String>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Order {
+    #[default]
+    Newest,
+    Name,
+}
+
+/// Where a page ended. It means the same when that image is gone.
+enum Cursor {
+    Newest(u64, Digest),
+    Name(Tag),
+}
+
+/// An image, with the first of its tags that matches.
+type Row<'l> = (&'l Listed, &'l str);
+
+pub(super) async fn list(
+    admin: &Admin,
+    viewer: &Viewer,
+    query: ImagesQuery,
+) -> Result<ImagesDocument, Refused> {
+    let (browse, target) = (&admin.browse, query.repo.clone());
+    viewer.check(&target.repo)?;
+    let after = query.check()?;
+    let stale = browse.is_stale().await;
+    if !browse.metadata.local().repo_exists(&target.repo)? {
+        return Err(target.unknown().into());
+    }
+    let which = if query.untagged { Which::Untagged } else { Which::Tagged };
+    let listing = kept::listing(browse, &target.repo, which).await?;
+    let (mut page, parts) = browse.read(move |view| query.page(view, &listing, after.as_ref())).await?;
+    let wanted = parts.iter().flatten().filter_map(Part::config_for_platform).collect();
+    let configs = platforms::configs(&admin.blobs, wanted, 0).await;
+    for (image, parts) in page.images.iter_mut().zip(parts) {
+        image.platforms = parts.iter().map(|part| part.document(&configs)).collect();
+    }
+    Ok(ImagesDocument { stale, ..page })
+}
+
+impl ImagesQuery {
+    /// Returns the cursor.
+    fn check(&self) -> Result<Option<Cursor>, AdminError> {
+        check_length("tag", self.tag.as_deref().unwrap_or_default())?;
+        if self.repo.reference.is_some() {
+            return Err(AdminError::BadRequest(
+                "repo: name a repository without a tag or a digest".to_owned(),
+            ));
+        }
+        if self.untagged && (self.tag.is_some() || self.order == Order::Name) {
+            return Err(AdminError::BadRequest(
+                "untagged images have no name to match or to order by".to_owned(),
+            ));
+        }
+        let cursor = |text: &str| match self.order {
+            Order::Name => text.parse().ok().map(Cursor::Name),
+            Order::Newest => {
+                let (revision, digest) = text.split_once(':')?;
+                Some(Cursor::Newest(revision.parse().ok()?, digest.parse().ok()?))
+            }
+        };
+        self.after.as_deref().map(|text| cursor(text).ok_or_else(unknown_cursor)).transpose()
+    }
+
+    fn matches(&self, tag: &Tag) -> bool {
+        self.tag.as_ref().is_none_or(|pattern| within(pattern, tag.as_str()))
+    }
+
+    /// The page without platforms, and the parts of each of its images.
+    fn page(
+        &self,
+        view: &View,
+        listing: &Listing,
+        after: Option<&Cursor>,
+    ) -> Result<(ImagesDocument, Vec<Vec<Part>>), StateError> {
+        let (repo, mut rows): (&RepoName, Vec<Row<'_>>) = (&self.repo.repo, Vec::new());
+        let (mut total, mut tags) = (0, 0);
+        for image in &listing.images {
+            let mut matching = listing.tags_of(image).iter().filter(|tag| self.matches(tag));
+            let Some(first) = matching.next().map(Tag::as_str).or(self.untagged.then_some("")) else {
+                continue;
+            };
+            (total, tags) = (total + 1, tags + u64::from(!self.untagged) + matching.count() as u64);
+            rows.extend(Some((image, first)).filter(|row| after.is_none_or(|after| after.is_before(row))));
+        }
+        let (rows, has_more) = first_of(rows, page_size(self.n), &|a, b| self.compare(a, b));
+        let next = rows.last().filter(|_| has_more).map(|(image, tag)| match self.order {
+            Order::Newest => format!("{}:{}", image.revision, image.digest),
+            Order::Name => (*tag).to_owned(),
+        });
+        let (mut manifests, mut images, mut all_parts) = (Manifests::new(view, repo), Vec::new(), Vec::new());
+        for (listed, _) in rows {
+            // It may have been deleted since the listing was read.
+            let Some((mut image, parts)) = platforms::read(&mut manifests, listed.digest)? else { continue };
+            let tags = listing.tags_of(listed);
+            let (first, rest) =
+                (tags.iter().filter(|tag| self.matches(tag)), tags.iter().filter(|tag| !self.matches(tag)));
+            (image.tags, image.tag_count) =
+                (first.chain(rest).take(TAGS_MAX).cloned().collect(), tags.len() as u64);
+            if let Some(row) =
+                listing.newest_tag_of(listed).map(|tag| view.tag(repo, tag)).transpose()?.flatten()
+            {
+                (image.pushed_at, image.by) = (rfc3339(row.at), row.by);
+            }
+            images.push(image);
+            all_parts.push(parts);
+        }
+        let newest = listing.newest(view, repo)?.map(|(newest, _)| newest);
+        Ok((ImagesDocument { images, total, tags, newest, next, stale: false }, all_parts))
+    }
+
+    fn compare(&self, a: &Row<'_>, b: &Row<'_>) -> Ordering {
+        match self.order {
+            Order::Newest => (b.0.revision, &b.0.digest).cmp(&(a.0.revision, &a.0.digest)),
+            Order::Name => natural::compare(a.1, b.1),
+        }
+    }
+}
+
+impl Cursor {
+    fn is_before(&self, (image, tag): &Row<'_>) -> bool {
+        match self {
+            Cursor::Newest(revision, digest) => (image.revision, &image.digest) < (*revision, digest),
+            Cursor::Name(last) => natural::compare(last.as_str(), tag).is_lt(),
+        }
+    }
+}

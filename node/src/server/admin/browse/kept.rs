@@ -1,0 +1,116 @@
+//! Keeps the listings of large repositories until a tag or a manifest in them changes, or nobody looks any more.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, sleep_until};
+use trow_raft::{RepoName, Stamp};
+
+use super::Browse;
+use super::listing::{Listing, ROWS_MAX, Which};
+use crate::blobs::store::blocking;
+use crate::server::admin::error::AdminError;
+
+/// A repository with at most so many rows is read for each request.
+pub(super) const SMALL: usize = 2_000;
+/// How long a listing that nobody asks for is kept at least, and at most twice as long.
+const IDLE: Duration = Duration::from_secs(120);
+/// After a listing was read, the next one waits so many times as long as that took, up to a limit. A repository that
+/// changes all the time then takes a part of one processor, however many people look at it.
+const REST: (u32, Duration) = (3, Duration::from_secs(3));
+
+/// The listings. Cheap to clone.
+#[derive(Clone, Default)]
+pub(super) struct KeptListings {
+    /// The one that was asked for last comes last.
+    kept: Arc<Mutex<Vec<Kept>>>,
+    /// When the next one may be read. Locked while one is.
+    turn: Arc<tokio::sync::Mutex<Option<Instant>>>,
+}
+
+struct Kept {
+    of: (RepoName, Which),
+    stamp: Stamp,
+    listing: Arc<Listing>,
+    asked_at: Instant,
+}
+
+/// The listing of a repository, with all that this node has applied.
+pub(super) async fn listing(
+    browse: &Browse,
+    repo: &RepoName,
+    which: Which,
+) -> Result<Arc<Listing>, AdminError> {
+    let (listings, of, asked) =
+        (browse.listings.clone(), (repo.clone(), which), browse.metadata.local().applied()?);
+    if let Some(listing) = listings.find(&of, asked) {
+        return Ok(listing);
+    }
+    let name = repo.clone();
+    if let Some(listing) = browse.read(move |view| Listing::read(view, &name, which, SMALL)).await? {
+        return Ok(Arc::new(listing));
+    }
+    let mut turn = listings.turn.clone().lock_owned().await;
+    if let Some(listing) = listings.find(&of, asked) {
+        return Ok(listing);
+    }
+    if let Some(rested) = *turn {
+        sleep_until(rested).await;
+    }
+    let view = browse.metadata.local();
+    // It is kept even if the caller goes away.
+    let read = blocking(move || {
+        let (began, stamp) = (Instant::now(), view.stamp_of_repo(&of.0)?);
+        let listing = Listing::read(&view, &of.0, which, ROWS_MAX)?.map(Arc::new);
+        *turn = Some(Instant::now() + (began.elapsed() * REST.0).min(REST.1));
+        Ok::<_, AdminError>(listing.inspect(|listing| {
+            listings.keep(Kept { of, stamp, listing: listing.clone(), asked_at: Instant::now() });
+        }))
+    });
+    read.await?.ok_or_else(|| {
+        AdminError::Conflict(format!(
+            "{repo} has more than {ROWS_MAX} tags or manifests, too many to put in order: list them with /v2/{repo}/tags/list"
+        ))
+    })
+}
+
+impl KeptListings {
+    /// A listing that is right as of the log index `asked`, or a later one.
+    fn find(&self, of: &(RepoName, Which), asked: u64) -> Option<Arc<Listing>> {
+        let mut kept = self.lock();
+        let at =
+            kept.iter().position(|one| one.of == *of && (one.stamp.holds() || one.stamp.at() >= asked))?;
+        let found = Kept { asked_at: Instant::now(), ..kept.remove(at) };
+        let listing = found.listing.clone();
+        kept.push(found);
+        Some(listing)
+    }
+
+    fn keep(&self, new: Kept) {
+        let mut kept = self.lock();
+        if kept.is_empty() {
+            tokio::spawn(self.clone().forget_idle());
+        }
+        kept.retain(|one| one.of != new.of);
+        kept.push(new);
+        // Each counts as a large one, which bounds their number too.
+        while kept.iter().map(|one| one.listing.rows().max(SMALL)).sum::<usize>() > ROWS_MAX {
+            kept.remove(0);
+        }
+    }
+
+    async fn forget_idle(self) {
+        loop {
+            sleep(IDLE).await;
+            let mut kept = self.lock();
+            kept.retain(|one| one.asked_at.elapsed() < IDLE);
+            if kept.is_empty() {
+                return;
+            }
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<Kept>> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,77 @@
+//! The layers of an image: what made them, which are new, and how many repositories have them.
+
+use std::collections::{HashMap, HashSet};
+
+use trow_raft::{Digest, StateError};
+
+use super::Viewer;
+use super::manifests::{Descriptor, Manifest, Manifests, cut, total};
+use super::platforms::{Configs, Part};
+use crate::server::admin::document::browse::{InsideDocument, LayerDocument};
+
+/// Most layers that are given for one platform. Runtimes take about half as many.
+pub(super) const LAYERS_MAX: usize = 256;
+/// What looking at one link takes from the budget of a request.
+const LINK_COST: u64 = 128;
+
+/// How many repositories have each layer.
+pub(super) type RepoCounts = HashMap<Digest, u64>;
+
+/// Counts among the repositories that the caller sees, as far as the budget of the request goes.
+pub(super) fn count_repos(
+    manifests: &mut Manifests<'_>,
+    viewer: &Viewer,
+    parts: &[Part],
+) -> Result<RepoCounts, StateError> {
+    let mut counts = RepoCounts::new();
+    for layer in
+        parts.iter().flat_map(|part| &part.manifest).flat_map(|one| one.layers().iter().take(LAYERS_MAX))
+    {
+        if counts.contains_key(&layer.digest) || manifests.is_spent() {
+            continue;
+        }
+        let seen =
+            manifests.view.repos_of(&layer.digest)?.iter().filter(|repo| viewer.sees(repo)).count() as u64;
+        manifests.spend(seen * LINK_COST);
+        counts.insert(layer.digest, seen);
+    }
+    Ok(counts)
+}
+
+/// What `part` consists of, compared with the same platform among the `earlier` parts. None if its manifest is not here.
+pub(super) fn inside(
+    part: &Part,
+    earlier: &[Part],
+    configs: &Configs,
+    repos: &RepoCounts,
+) -> Option<InsideDocument> {
+    let (manifest, config, platform) =
+        (part.manifest.as_ref()?, part.config(configs), part.platform(configs));
+    let earlier = earlier.iter().find(|other| other.platform(configs) == platform);
+    let earlier = earlier.and_then(|other| other.manifest.as_ref()).filter(|other| other.config().is_some());
+    let had: Option<HashSet<Digest>> = earlier.map(|other| blobs(other).map(|blob| blob.digest).collect());
+    // A history that does not fit the layers would name the wrong steps.
+    let steps = config
+        .map(|config| &config.steps)
+        .filter(|steps| steps.len() == manifest.layers().len().min(LAYERS_MAX));
+    let layer = |(at, layer): (usize, &Descriptor)| LayerDocument {
+        digest: layer.digest,
+        bytes: layer.size,
+        made_by: steps
+            .and_then(|steps| steps.get(at)?.clone())
+            .or_else(|| layer.annotation("org.opencontainers.image.title").map(cut)),
+        repos: repos.get(&layer.digest).copied(),
+        new: had.as_ref().map(|had| !had.contains(&layer.digest)),
+    };
+    Some(InsideDocument {
+        image_id: manifest.image_config().map(|config| config.digest),
+        built_at: config.and_then(|config| config.created.clone()),
+        new_bytes: had.as_ref().map(|had| total(blobs(manifest).filter(|blob| !had.contains(&blob.digest)))),
+        layers: manifest.layers().iter().take(LAYERS_MAX).enumerate().map(layer).collect(),
+        layer_count: manifest.layers().len() as u64,
+    })
+}
+
+fn blobs(manifest: &Manifest) -> impl Iterator<Item = &Descriptor> {
+    manifest.layers().iter().chain(manifest.config())
+}

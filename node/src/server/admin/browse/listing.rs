@@ -1,0 +1,145 @@
+//! All images of one repository with their tags, from which pages are taken in any order.
+
+use std::collections::HashSet;
+use std::ops::Range;
+
+use trow_api::retention::plan::subject_of;
+use trow_raft::state::Page;
+use trow_raft::{Digest, RepoName, StateError, Tag, View};
+
+use super::natural;
+use crate::server::admin::blob::rfc3339;
+use crate::server::admin::document::browse::NewestDocument;
+
+/// Most tags or manifests of a repository that is listed. A million take some 150 MiB.
+pub(super) const ROWS_MAX: usize = 1_000_000;
+
+/// Which images of a repository.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Which {
+    /// Those with a tag, but for signatures and the like that cosign keeps under a tag.
+    Tagged,
+    /// Those that no tag names, no index lists, and that are attached to nothing.
+    Untagged,
+}
+
+/// The images, in no order.
+#[derive(Default)]
+pub(super) struct Listing {
+    pub(super) images: Vec<Listed>,
+    pub(super) tags: Vec<Tag>,
+}
+
+/// One image.
+pub(super) struct Listed {
+    pub(super) digest: Digest,
+    /// The log index at which its newest tag was set, or at which it was pushed.
+    pub(super) revision: u64,
+    tags: Range<u32>,
+    newest: u32,
+}
+
+impl Listing {
+    /// None if there are more than `limit` rows to read.
+    pub(super) fn read(
+        view: &View,
+        repo: &RepoName,
+        which: Which,
+        limit: usize,
+    ) -> Result<Option<Listing>, StateError> {
+        match which {
+            Which::Tagged => tagged(view, repo, limit),
+            Which::Untagged => untagged(view, repo, limit),
+        }
+    }
+
+    /// In natural order.
+    pub(super) fn tags_of(&self, image: &Listed) -> &[Tag] {
+        &self.tags[image.tags.start as usize..image.tags.end as usize]
+    }
+
+    pub(super) fn newest_tag_of(&self, image: &Listed) -> Option<&Tag> {
+        self.tags.get(image.newest as usize)
+    }
+
+    /// The tag that was set last, and when, in milliseconds since 1970.
+    pub(super) fn newest(
+        &self,
+        view: &View,
+        repo: &RepoName,
+    ) -> Result<Option<(NewestDocument, u64)>, StateError> {
+        let image = self.images.iter().max_by_key(|image| image.revision);
+        let Some(tag) = image.and_then(|image| self.newest_tag_of(image)) else { return Ok(None) };
+        let row = view.tag(repo, tag)?;
+        Ok(row.map(|row| (NewestDocument { tag: tag.clone(), at: rfc3339(row.at), by: row.by }, row.at)))
+    }
+
+    pub(super) fn rows(&self) -> usize {
+        self.tags.len().max(self.images.len())
+    }
+}
+
+fn tagged(view: &View, repo: &RepoName, limit: usize) -> Result<Option<Listing>, StateError> {
+    let mut rows = Vec::new();
+    for (read, found) in Page::all(|from| view.tag_rows(repo, from)).enumerate() {
+        let (tag, row) = found?;
+        if read == limit {
+            return Ok(None);
+        }
+        if !is_attachment(view, repo, &tag)? {
+            rows.push((row.digest, tag, row.revision));
+        }
+    }
+    // Small keys, which are quicker to sort than the rows.
+    let mut order: Vec<(u64, u32)> = rows.iter().zip(0..).map(|(row, at)| (row.0.number(), at)).collect();
+    order.sort_unstable_by(|a, b| {
+        let (one, other) = (&rows[a.1 as usize], &rows[b.1 as usize]);
+        a.0.cmp(&b.0).then_with(|| {
+            one.0.cmp(&other.0).then_with(|| natural::compare(one.1.as_str(), other.1.as_str()))
+        })
+    });
+    let mut listing = Listing { images: Vec::new(), tags: Vec::with_capacity(rows.len()) };
+    for ((digest, tag, revision), at) in order.iter().map(|(_, row)| &rows[*row as usize]).zip(0..) {
+        listing.tags.push(tag.clone());
+        match listing.images.last_mut().filter(|image| image.digest == *digest) {
+            Some(image) => {
+                image.tags.end = at + 1;
+                if *revision > image.revision {
+                    (image.revision, image.newest) = (*revision, at);
+                }
+            }
+            None => listing.images.push(Listed {
+                digest: *digest,
+                revision: *revision,
+                tags: at..at + 1,
+                newest: at,
+            }),
+        }
+    }
+    Ok(Some(listing))
+}
+
+fn untagged(view: &View, repo: &RepoName, limit: usize) -> Result<Option<Listing>, StateError> {
+    let (mut images, mut listed) = (Vec::new(), HashSet::new());
+    for (read, found) in Page::all(|from| view.manifests_of(repo, from)).enumerate() {
+        let (digest, row) = found?;
+        listed.extend(row.children.iter().map(Digest::number));
+        if read == limit || listed.len() > limit {
+            return Ok(None);
+        }
+        let subject = row.subject.map(|subject| view.manifest(repo, &subject)).transpose()?.flatten();
+        if subject.is_none() && view.tag_count(repo, &digest)? == 0 {
+            images.push(Listed { digest, revision: row.index, tags: 0..0, newest: 0 });
+        }
+    }
+    images.retain(|image| !listed.contains(&image.digest.number()));
+    Ok(Some(Listing { images, tags: Vec::new() }))
+}
+
+/// Whether the tag only attaches something to an image of the repository.
+pub(super) fn is_attachment(view: &View, repo: &RepoName, tag: &Tag) -> Result<bool, StateError> {
+    match tag.as_str().starts_with("sha").then(|| subject_of(tag)).flatten() {
+        Some(subject) => Ok(view.manifest(repo, &subject)?.is_some()),
+        None => Ok(false),
+    }
+}

@@ -1,0 +1,128 @@
+//! `GET repos`: the repositories that the caller sees, with their figures.
+
+use std::cmp::Ordering;
+
+use serde::Deserialize;
+use trow_api::access::Verb;
+use trow_raft::RepoName;
+use trow_raft::request::within;
+
+use super::count::Count;
+use super::pulls::Pulls;
+use super::{Viewer, check_length, first_of, natural, page_size, unknown_cursor};
+use crate::server::admin::Admin;
+use crate::server::admin::document::browse::{RepoDocument, ReposDocument};
+use crate::server::admin::error::AdminError;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ReposQuery {
+    /// A name, in which `*` stands for any part.
+    #[serde(rename = "match")]
+    pattern: Option<String>,
+    #[serde(default)]
+    order: Order,
+    n: Option<usize>,
+    after: Option<String>,
+}
+
+/// But for names, the largest comes first.
+#[derive(Clone, Copy, Default, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Order {
+    #[default]
+    Pushed,
+    Name,
+    Size,
+    Tags,
+    Pulls,
+}
+
+/// The place of a repository in an order: its figure, and its name.
+type Place = (u64, RepoName);
+
+pub(super) async fn list(
+    admin: &Admin,
+    viewer: &Viewer,
+    query: ReposQuery,
+) -> Result<ReposDocument, AdminError> {
+    check_length("match", query.pattern.as_deref().unwrap_or_default())?;
+    let after = query.after.as_deref().map(|text| place_of(text).ok_or_else(unknown_cursor)).transpose()?;
+    let (browse, viewer) = (&admin.browse, viewer.clone());
+    let counted = async { (browse.is_stale().await, browse.counter.get(&browse.metadata, false).await) };
+    let ((stale, count), pulls) = tokio::join!(counted, browse.pulls.get(&admin.audit.trails));
+    let (pulls, may_delete) = (pulls?, browse.may_delete);
+    let read = browse.read(move |view| {
+        let figures = Figures { viewer: &viewer, count: count.as_deref(), pulls: &pulls, may_delete };
+        Ok(ReposDocument { stale, ..figures.page(viewer.repos(view)?, &query, after.as_ref()) })
+    });
+    Ok(read.await?)
+}
+
+struct Figures<'f> {
+    viewer: &'f Viewer,
+    count: Option<&'f Count>,
+    pulls: &'f Pulls,
+    may_delete: bool,
+}
+
+impl Figures<'_> {
+    fn page(&self, mut names: Vec<RepoName>, query: &ReposQuery, after: Option<&Place>) -> ReposDocument {
+        let is_wanted =
+            |name: &RepoName| query.pattern.as_ref().is_none_or(|pattern| within(pattern, name.as_str()));
+        let sizes = self.count.map(|count| count.shares.among(&|name| self.viewer.sees(name), &is_wanted));
+        let bytes = |name: &RepoName| sizes.as_ref()?.of(name);
+        let tags = |name: &RepoName| self.count?.repos.get(name);
+        let pulls = |name: &RepoName| self.pulls.repos.get(name.as_str()).copied().unwrap_or(0);
+        let figure = |name: &RepoName| match query.order {
+            // One that is newer than the count was pushed to last.
+            Order::Pushed => {
+                tags(name).map_or(Some(u64::MAX), |tags| tags.newest.as_ref().map(|(_, at)| *at))
+            }
+            Order::Name => None,
+            Order::Size => bytes(name),
+            Order::Tags => tags(name).and_then(|tags| tags.counts).map(|(tags, _)| tags),
+            Order::Pulls => Some(pulls(name)),
+        };
+        names.retain(is_wanted);
+        let total = names.len() as u64;
+        let places = names.into_iter().map(|name| (figure(&name).unwrap_or(0), name));
+        let places = places.filter(|place| after.is_none_or(|after| compare(place, after).is_gt()));
+        let (page, has_more) = first_of(places.collect(), page_size(query.n), &compare);
+        let document = |(_, name): &Place| RepoDocument {
+            name: name.clone(),
+            tags: tags(name).and_then(|tags| tags.counts).map(|(tags, _)| tags),
+            images: tags(name).and_then(|tags| tags.counts).map(|(_, images)| images),
+            newest: tags(name).and_then(|tags| tags.newest.clone()).map(|(newest, _)| newest),
+            bytes: bytes(name),
+            pulls_7d: pulls(name),
+            may: self.verbs(name),
+        };
+        ReposDocument {
+            repos: page.iter().map(document).collect(),
+            total,
+            bytes: sizes.as_ref().map(|sizes| sizes.all),
+            shared_bytes: sizes.as_ref().map(|sizes| sizes.shared),
+            counted_at: self.count.and_then(|count| count.shares.counted_at.clone()),
+            pulls_since: self.pulls.since.clone(),
+            pulls_missing: self.pulls.missing.clone(),
+            next: page.last().filter(|_| has_more).map(|(figure, name)| format!("{figure}:{name}")),
+            stale: false,
+        }
+    }
+
+    fn verbs(&self, repo: &RepoName) -> Vec<Verb> {
+        let verbs =
+            Verb::ALL.iter().map(|(_, verb)| *verb).filter(|verb| *verb != Verb::Delete || self.may_delete);
+        verbs.filter(|verb| self.viewer.rights.may(*verb, repo)).collect()
+    }
+}
+
+fn compare(a: &Place, b: &Place) -> Ordering {
+    b.0.cmp(&a.0).then_with(|| natural::compare(a.1.as_str(), b.1.as_str()))
+}
+
+fn place_of(cursor: &str) -> Option<Place> {
+    let (figure, name) = cursor.split_once(':')?;
+    Some((figure.parse().ok()?, name.parse().ok()?))
+}

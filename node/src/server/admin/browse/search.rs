@@ -1,0 +1,182 @@
+//! `GET search`: repositories and tags that have a text in their name, and digests that begin with it.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use serde::Deserialize;
+use trow_raft::{Digest, RepoName, StateError, View};
+
+use super::listing::is_attachment;
+use super::manifests::Manifests;
+use super::{Browse, PAGE, Viewer, check_length, natural};
+use crate::server::admin::document::browse::{DigestKind, FoundDigest, SearchDocument};
+use crate::server::admin::error::AdminError;
+
+/// How long tags are searched, and how many are read between two looks at the clock.
+const TIME: Duration = Duration::from_secs(1);
+const TAGS_AT_ONCE: usize = 1000;
+/// A digest is found by at least so many of its first digits.
+const DIGITS_MIN: usize = 6;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SearchQuery {
+    q: String,
+}
+
+/// What a text may stand for. People paste whole names, with the host of the registry.
+#[derive(Debug, Default, PartialEq)]
+struct Wanted {
+    /// Parts of a repository's name: as written, and without what may be a host. Empty for no repository.
+    names: Vec<String>,
+    /// Whether the text has a tag after a colon. Only the repositories with one of `names` are searched for it then.
+    is_image: bool,
+    /// A part of a tag.
+    tag: Option<String>,
+    /// The first digits of a digest.
+    digits: Option<String>,
+}
+
+pub(super) async fn search(
+    browse: &Browse,
+    viewer: &Viewer,
+    query: SearchQuery,
+) -> Result<SearchDocument, AdminError> {
+    check_length("q", &query.q)?;
+    if query.q.trim().is_empty() {
+        return Err(AdminError::BadRequest("q: name a part of a name or of a tag, or a digest".to_owned()));
+    }
+    let (wanted, viewer, stale) = (Wanted::of(&query.q), viewer.clone(), browse.is_stale().await);
+    let read = browse.read(move |view| {
+        let mut found = SearchDocument { complete: true, stale, ..SearchDocument::default() };
+        if let Some(digits) = &wanted.digits {
+            digests(view, &viewer, digits, &mut found)?;
+        }
+        if !wanted.names.is_empty() {
+            names(view, &viewer, &wanted, &mut found)?;
+        }
+        Ok(found)
+    });
+    Ok(read.await?)
+}
+
+impl Wanted {
+    fn of(text: &str) -> Wanted {
+        let text = text.trim().to_ascii_lowercase();
+        let digits = |text: &str| {
+            (text.len() >= DIGITS_MIN && text.bytes().all(|byte| byte.is_ascii_hexdigit()))
+                .then(|| text.to_owned())
+        };
+        let digest = ["sha256:", "sha512:"]
+            .iter()
+            .find_map(|algorithm| text.rsplit('@').next()?.strip_prefix(algorithm));
+        if let Some(digest) = digest {
+            return Wanted { digits: digits(digest), ..Wanted::default() };
+        }
+        let image = text.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
+        let (name, tag) = image.unwrap_or((&text, &text));
+        let without_host =
+            name.split_once('/').filter(|(host, _)| host.contains(['.', ':']) || *host == "localhost");
+        Wanted {
+            names: [name].into_iter().chain(without_host.map(|(_, rest)| rest)).map(str::to_owned).collect(),
+            is_image: image.is_some(),
+            tag: (!tag.contains('/')).then(|| tag.to_owned()),
+            digits: digits(&text),
+        }
+    }
+}
+
+fn names(
+    view: &View,
+    viewer: &Viewer,
+    wanted: &Wanted,
+    found: &mut SearchDocument,
+) -> Result<(), StateError> {
+    let (repos, began) = (viewer.repos(view)?, Instant::now());
+    let is_named = |repo: &&RepoName| wanted.names.iter().any(|name| repo.as_str().contains(name));
+    if !wanted.is_image {
+        found.repos = repos.iter().filter(is_named).take(PAGE + 1).cloned().collect();
+        found.complete &= found.repos.len() <= PAGE;
+        found.repos.truncate(PAGE);
+    }
+    let Some(part) = wanted.tag.as_deref() else { return Ok(()) };
+    let has_part = |tag: &str| {
+        part.is_empty()
+            || tag.as_bytes().windows(part.len()).any(|some| some.eq_ignore_ascii_case(part.as_bytes()))
+    };
+    'repos: for repo in repos.iter().filter(|repo| !wanted.is_image || is_named(repo)) {
+        let mut tags = view.tags(repo, None, TAGS_AT_ONCE)?;
+        while let Some(last) = tags.last() {
+            for tag in tags.iter().filter(|tag| has_part(tag.as_str())) {
+                if found.tags.len() <= PAGE && !is_attachment(view, repo, tag)? {
+                    found.tags.push(format!("{repo}:{tag}"));
+                }
+            }
+            if found.tags.len() > PAGE || began.elapsed() > TIME {
+                found.complete = false;
+                break 'repos;
+            }
+            tags = view.tags(repo, Some(last.as_str()), TAGS_AT_ONCE)?;
+        }
+    }
+    found.tags.truncate(PAGE);
+    found.tags.sort_by(|a, b| natural::compare(a, b));
+    Ok(())
+}
+
+fn digests(view: &View, viewer: &Viewer, digits: &str, found: &mut SearchDocument) -> Result<(), StateError> {
+    let bytes = hex::decode(&digits[..digits.len() & !1]).unwrap_or_default();
+    for is_manifest in [true, false] {
+        let (mut places, mut count): (BTreeMap<Digest, Vec<RepoName>>, _) = (BTreeMap::new(), 0);
+        let mut see = |digest: Digest, repo: &str| {
+            if let Some(repo) =
+                repo.parse().ok().filter(|repo| viewer.sees(repo) && digest.hex().starts_with(digits))
+            {
+                count += 1;
+                if count <= PAGE {
+                    places.entry(digest).or_default().push(repo);
+                }
+            }
+            Ok(count <= PAGE)
+        };
+        if is_manifest {
+            view.manifests_beginning(&bytes, &mut see)
+        } else {
+            view.links_beginning(&bytes, &mut see)
+        }?;
+        found.complete &= count <= PAGE;
+        for (digest, repos) in places {
+            found.digests.push(describe(view, digest, repos, is_manifest)?);
+        }
+    }
+    Ok(())
+}
+
+fn describe(
+    view: &View,
+    digest: Digest,
+    repos: Vec<RepoName>,
+    is_manifest: bool,
+) -> Result<FoundDigest, StateError> {
+    let (mut kind, mut images) =
+        (if is_manifest { DigestKind::Manifest } else { DigestKind::Layer }, Vec::new());
+    for repo in &repos {
+        let Some(manifest) = (if is_manifest { Some(digest) } else { view.lists(repo, &digest)? }) else {
+            continue;
+        };
+        let mut manifests = Manifests::new(view, repo);
+        // A blob is the same thing everywhere, so one manifest is enough to ask.
+        if !is_manifest && images.is_empty() {
+            let config = manifests.read(&manifest)?.and_then(|one| Some(one.image_config()?.digest));
+            kind = if config == Some(digest) { DigestKind::ImageId } else { kind };
+        }
+        let mut tag = None;
+        for named in [manifest].into_iter().chain(view.parents(repo, &manifest)?.into_iter().take(10)) {
+            if tag.is_none() {
+                tag = manifests.named(named)?.tags.into_iter().next();
+            }
+        }
+        images.push(tag.map_or_else(|| format!("{repo}@{manifest}"), |tag| format!("{repo}:{tag}")));
+    }
+    Ok(FoundDigest { digest, kind, repos, images })
+}
