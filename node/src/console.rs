@@ -10,6 +10,7 @@ mod assets;
 mod cluster;
 mod failure;
 mod form;
+mod images;
 mod links;
 mod login;
 mod markup;

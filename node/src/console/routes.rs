@@ -82,7 +82,7 @@ pub(super) async fn answer(visit: &Visit) -> Result<Reply, Failure> {
 async fn page(visit: &Visit, section: Section, rest: &str) -> Result<Reply, Failure> {
     match section {
         Section::Cluster => super::cluster::answer(visit, rest).boxed().await,
-        Section::Images => Err(Failure::no_such_page()),
+        Section::Images => super::images::answer(visit, rest).boxed().await,
         // (this line keeps the two apart for git; the second to come removes it)
         Section::Cache | Section::Policy | Section::Activity | Section::Disk => Err(Failure::no_such_page()),
     }

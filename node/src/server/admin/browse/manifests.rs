@@ -32,8 +32,7 @@ pub(super) struct Manifest {
     pub(super) body: Option<Body>,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
+#[derive(Deserialize)]
 pub(super) struct Body {
     pub(super) config: Option<Descriptor>,
     layers: Option<Vec<Descriptor>>,
@@ -111,10 +110,12 @@ impl Manifest {
 
     /// [`IMAGE`], or the type of the artifact.
     pub(super) fn kind(&self) -> String {
-        match self.row.artifact_type.as_deref() {
-            Some(kind) if !IMAGE_CONFIGS.contains(&kind) => cut(kind),
-            _ => IMAGE.to_owned(),
-        }
+        let stated = self.row.artifact_type.as_deref().filter(|kind| !IMAGE_CONFIGS.contains(kind));
+        // cosign and BuildKit give their artifacts the configuration of an image.
+        let of_layer = self.layers().first().and_then(|layer| layer.media_type.as_deref());
+        let of_layer =
+            of_layer.filter(|kind| !kind.contains(".image.layer.") && !kind.contains(".image.rootfs."));
+        cut(stated.or(of_layer).unwrap_or(IMAGE))
     }
 
     /// Its configuration and its layers together.

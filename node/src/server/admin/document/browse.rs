@@ -189,7 +189,7 @@ pub struct NamedDocument {
 pub struct AttachedDocument {
     /// The manifest.
     pub digest: Digest,
-    /// The type of the artifact, or else of its first layer.
+    /// The type of the artifact.
     #[serde(rename = "type")]
     pub kind: String,
     /// Its layers together.

@@ -3,8 +3,8 @@
 use trow_raft::{Digest, StateError};
 
 use crate::server::admin::blob::rfc3339;
-use crate::server::admin::browse::manifests::{Manifest, Manifests, cut, total};
-use crate::server::admin::document::browse::{AttachedDocument, IMAGE};
+use crate::server::admin::browse::manifests::{Manifest, Manifests, total};
+use crate::server::admin::document::browse::AttachedDocument;
 
 const ATTACHED_MAX: usize = 50;
 
@@ -32,10 +32,9 @@ pub(super) fn read(
     for digest in found.into_iter().take(ATTACHED_MAX) {
         let is_new = attached.iter().all(|other| other.digest != digest);
         let Some(manifest) = manifests.read(&digest)?.filter(|_| is_new) else { continue };
-        let of_layer = manifest.layers().first().and_then(|layer| layer.media_type.as_deref()).map(cut);
         attached.push(AttachedDocument {
             digest,
-            kind: of_layer.filter(|_| manifest.kind() == IMAGE).unwrap_or_else(|| manifest.kind()),
+            kind: manifest.kind(),
             bytes: total(manifest.layers().iter()),
             at: rfc3339(manifest.row.pushed_at),
             by: manifest.row.by,

@@ -1,0 +1,221 @@
+//! Deleting a tag or an image, and pointing a tag back: a page that says what would follow, and then the change.
+//!
+//! The change is a request to `/v2` with the visitor's rights. A tag is changed only if it is still where the page said.
+
+use bytes::Bytes;
+use http::request::Builder;
+use http::{Request, Response, StatusCode, header};
+use maud::{Markup, html};
+use trow_api::access::ClusterRight;
+use trow_raft::{Digest, Reference};
+
+use super::{ImageName, called, pullers, pushed, repo_link, short, trail};
+use crate::console::markup::{self, counted, number};
+use crate::console::{Failure, Page, Reply, Visit, route};
+use crate::server::admin::document::browse::DetailDocument;
+
+#[derive(Clone, Copy)]
+enum Change {
+    DeleteTag,
+    DeleteImage,
+    PointBack(Digest),
+}
+
+/// What the page before a change says.
+struct Question {
+    headline: String,
+    follows: Markup,
+    button: String,
+}
+
+pub(super) async fn answer(visit: &Visit, name: &ImageName, action: &str) -> Result<Reply, Failure> {
+    let change = match (action, &name.reference, visit.parsed("to")?) {
+        ("delete-tag", Reference::Tag(_), _) => Change::DeleteTag,
+        ("delete-image", Reference::Digest(_), _) => Change::DeleteImage,
+        ("point-back", Reference::Tag(_), Some(to)) => Change::PointBack(to),
+        _ => return Err(Failure::no_such_page()),
+    };
+    if !visit.is_logged_in() {
+        return Err(Failure::LogIn);
+    }
+    if visit.is_post() {
+        carry_out(visit, name, change).await
+    } else {
+        ask(visit, name, change).await.map(Reply::from)
+    }
+}
+
+async fn ask(visit: &Visit, name: &ImageName, change: Change) -> Result<Page, Failure> {
+    let pulled = async {
+        let is_wanted = visit.may_cluster(ClusterRight::Audit) && !visit.is_poll();
+        if is_wanted { Some(pullers::ask(visit, name).await) } else { None }
+    };
+    let route = route("image", &[("name", &name.full())]);
+    let (detail, pulled) = tokio::join!(visit.get::<DetailDocument>(&route), pulled);
+    let detail = detail?;
+    let (is_allowed, question) = match change {
+        Change::DeleteTag => (detail.may.delete_tag, before_deleting_tag(name, &detail)),
+        Change::DeleteImage => (detail.may.delete_image, before_deleting_image(visit, name, &detail)),
+        Change::PointBack(to) => (detail.may.move_tag, before_pointing_back(visit, name, &detail, to)?),
+    };
+    if !is_allowed {
+        let why = detail.may.why_not.filter(|_| !matches!(change, Change::PointBack(_)));
+        let why = why.unwrap_or_else(|| {
+            format!("{} may not do this to {}", visit.rights().caller().name(), name.full())
+        });
+        return Err(Failure::Other(StatusCode::FORBIDDEN, why));
+    }
+    let (class, back) =
+        if matches!(change, Change::PointBack(_)) { ("main", "Leave it") } else { ("danger", "Keep it") };
+    let fields = html! {
+        input type="hidden" name="seen" value=(detail.image.digest);
+        (visit.change_button(&question.button, class))
+        a.button href=(name.link(visit, &[])) { (back) }
+    };
+    let main = html! {
+        (trail(visit, Some(&name.repo)))
+        h1 { (question.headline) }
+        (question.follows)
+        @if let Some(pulled) = &pulled { (pullers::sentence(pulled, !matches!(change, Change::DeleteImage))) }
+        (markup::newer(&format!("{} {}", detail.image.digest, detail.image.tag_count)))
+        (visit.form(&visit.link_here(&[]), "acts", fields))
+    };
+    Ok(super::page(question.headline, main).stale(detail.stale))
+}
+
+/// The tags of the image but the one in `name`, and how many they are.
+fn other_tags(name: &ImageName, detail: &DetailDocument) -> (String, u64) {
+    let others = detail.image.tags.iter().filter(|tag| name.reference != Reference::Tag((*tag).clone()));
+    let mut others: Vec<String> = others.take(10).map(ToString::to_string).collect();
+    let count = detail.image.tag_count.saturating_sub(u64::from(matches!(name.reference, Reference::Tag(_))));
+    if count > others.len() as u64 {
+        others.push(format!("{} more", number(count - others.len() as u64)));
+    }
+    (markup::list(&others), count)
+}
+
+/// What becomes of the image when the tag leaves it.
+fn what_stays(name: &ImageName, detail: &DetailDocument) -> String {
+    match other_tags(name, detail) {
+        (_, 0) => "stays without a tag, and can be pulled by its digest".to_owned(),
+        (tag, 1) => format!("stays, with its tag {tag}"),
+        (tags, _) => format!("stays, with its tags {tags}"),
+    }
+}
+
+fn before_deleting_tag(name: &ImageName, detail: &DetailDocument) -> Question {
+    let tag = &name.reference;
+    Question {
+        headline: format!("Delete the tag {tag} of {}?", name.repo),
+        follows: html! { p.lede { "The image " (what_stays(name, detail)) ". Who pulls " (tag) " gets an error from then on." } },
+        button: format!("Delete the tag {tag}"),
+    }
+}
+
+fn before_deleting_image(visit: &Visit, name: &ImageName, detail: &DetailDocument) -> Question {
+    let (image, (tags, count)) = (&detail.image, other_tags(name, detail));
+    let is_index = image.platforms.iter().any(|platform| platform.digest != image.digest);
+    let follows = html! {
+        p.lede {
+            @if count == 1 { "Its tag " (tags) " goes with it. " } @else if count > 1 { "Its tags " (tags) " go with it. " }
+            "Who pulls it gets an error from then on, by its digest too."
+        }
+        @if !detail.listed_by.is_empty() {
+            p {
+                "It is a part of "
+                @for (at, parent) in detail.listed_by.iter().enumerate() { @if at > 0 { ", " } (name.other(visit, parent)) }
+                ", which can then no longer be pulled for this platform."
+            }
+        }
+        p {
+            @if is_index { "The images of its platforms stay, without a tag. " }
+            @if !detail.attached.is_empty() { "What is attached to it stays. " }
+            "Layers that nothing else uses leave the disks later, by themselves."
+        }
+    };
+    let with_tags =
+        if count > 0 { format!(" with its {}", counted(count, "tag", "tags")) } else { String::new() };
+    Question {
+        headline: format!("Delete the image {} of {}?", short(&image.digest), name.repo),
+        follows,
+        button: format!("Delete the image{with_tags}"),
+    }
+}
+
+fn before_pointing_back(
+    visit: &Visit,
+    name: &ImageName,
+    detail: &DetailDocument,
+    to: Digest,
+) -> Result<Question, Failure> {
+    let tag = &name.reference;
+    let Some(place) = detail.moves.iter().find(|one| one.exists && one.place.digest == to) else {
+        return Err(Failure::not_found(format!(
+            "{} did not point to {to} lately, or that image is deleted",
+            name.full()
+        )));
+    };
+    Ok(Question {
+        headline: format!("Point {tag} of {} to {} again?", name.repo, called(&place.place)),
+        follows: html! {
+            p.lede {
+                "Who pulls " (tag) " then gets " (name.other(visit, &place.place)) ", where it was put at "
+                (pushed(place.at.as_deref(), &place.by)) ". "
+                "The image that it points to now " (what_stays(name, detail)) "."
+            }
+        },
+        button: format!("Point {tag} there"),
+    })
+}
+
+async fn carry_out(visit: &Visit, name: &ImageName, change: Change) -> Result<Reply, Failure> {
+    let seen: Digest = visit.parsed("seen")?.ok_or_else(|| Failure::bad_request("The form lacks `seen`"))?;
+    let path = |reference: &dyn std::fmt::Display| format!("/v2/{}/manifests/{reference}", name.repo);
+    let if_unmoved = |request: Builder| request.header(header::IF_MATCH, format!("\"{seen}\""));
+    let (delete, nothing) = (Request::delete(path(&name.reference)), Bytes::new());
+    match change {
+        Change::DeleteTag => send(visit, name, if_unmoved(delete), nothing).await?,
+        Change::DeleteImage => send(visit, name, delete, nothing).await?,
+        Change::PointBack(to) => {
+            let (head, manifest) = send(visit, name, Request::get(path(&to)), nothing).await?.into_parts();
+            // By its digest, which a push by tag would make anew with SHA-256.
+            let mut put = if_unmoved(Request::put(format!("{}?tag={}", path(&to), name.reference)));
+            if let Some(kind) = head.headers.get(header::CONTENT_TYPE) {
+                put = put.header(header::CONTENT_TYPE, kind);
+            }
+            send(visit, name, put, manifest).await?;
+            return Ok(Reply::SeeOther(name.link(visit, &[])));
+        }
+    };
+    let headline = match &name.reference {
+        Reference::Tag(tag) => format!("The tag {tag} of {} is deleted.", name.repo),
+        Reference::Digest(digest) => format!("The image {} of {} is deleted.", short(digest), name.repo),
+    };
+    let main = html! {
+        (trail(visit, Some(&name.repo)))
+        h1 { (headline) }
+        p.lede { "An administrator can put it back, for as long as " code { "gc.grace" } " says:" }
+        (markup::copy("", &format!("trow undelete {}", name.full())))
+        p.acts {
+            a href=(repo_link(visit, &name.repo)) { "To the repository" }
+            @if matches!(change, Change::DeleteTag) { a href=(name.with(Reference::Digest(seen)).link(visit, &[])) { "To the image" } }
+        }
+    };
+    Ok(super::page(headline, main).into())
+}
+
+async fn send(
+    visit: &Visit,
+    name: &ImageName,
+    request: Builder,
+    body: Bytes,
+) -> Result<Response<Bytes>, Failure> {
+    let request = request.body(body).map_err(|error| Failure::bad_request(error.to_string()))?;
+    visit.call(request).await.map_err(|error| match error.status {
+        StatusCode::PRECONDITION_FAILED => Failure::Other(
+            StatusCode::CONFLICT,
+            format!("Somebody moved or deleted {} meanwhile: look at it again", name.full()),
+        ),
+        _ => error.into(),
+    })
+}

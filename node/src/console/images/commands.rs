@@ -1,0 +1,68 @@
+//! Names and commands to copy. They must run as they stand.
+
+use maud::{Markup, html};
+use trow_api::access::Verb;
+use trow_raft::{Digest, Reference, RepoName};
+
+use super::ImageName;
+use crate::console::{Visit, markup};
+use crate::server::admin::document::browse::IMAGE;
+
+/// How to pull an image or an artifact of this `kind`.
+pub(super) fn pull(visit: &Visit, name: &ImageName, digest: &Digest, kind: &str) -> Markup {
+    let (host, full) = (visit.host(), format!("{}/{}", visit.host(), name.full()));
+    let plain = |flag: &'static str| if is_plain_http(visit) { flag } else { "" };
+    let chart_version = match &name.reference {
+        Reference::Tag(tag) if kind.contains("cncf.helm") => Some(tag),
+        _ => None,
+    };
+    html! {
+        (markup::copy("Name", &full))
+        @if matches!(name.reference, Reference::Tag(_)) { (markup::copy("Exactly this image", &format!("{full}@{digest}"))) }
+        @if kind == IMAGE {
+            (markup::copy("Docker", &format!("docker pull {full}")))
+            (markup::copy("Podman", &format!("podman pull {}{full}", plain("--tls-verify=false "))))
+            (docker_needs_tls(visit))
+        } @else if let Some(tag) = chart_version {
+            // A tag cannot have a plus, so Helm writes an underscore for it.
+            @let version = tag.as_str().replace('_', "+");
+            (markup::copy("Helm", &format!("helm pull {}oci://{host}/{} --version {version}", plain("--plain-http "), name.repo)))
+        } @else {
+            (markup::copy("ORAS", &format!("oras pull {}{full}", plain("--plain-http "))))
+        }
+    }
+}
+
+/// How to push the first image. None if the visitor has no obvious place for it.
+pub(super) fn first_push(visit: &Visit) -> Option<Markup> {
+    let rights = visit.rights();
+    let mut places = rights
+        .pull_prefixes()
+        .into_iter()
+        .filter_map(|prefix| format!("{prefix}alpine").parse::<RepoName>().ok());
+    let repo = places.find(|repo| rights.may(Verb::Create, repo))?;
+    let (host, full) = (visit.host(), format!("{}/{repo}:3", visit.host()));
+    Some(html! {
+        @if visit.is_logged_in() { (markup::copy("Log in", &format!("docker login {host}"))) }
+        (markup::copy("Get an image", "docker pull alpine:3"))
+        (markup::copy("Name it", &format!("docker tag alpine:3 {full}")))
+        (markup::copy("Push it", &format!("docker push {full}")))
+        (docker_needs_tls(visit))
+    })
+}
+
+/// Whether the name to pull by is known to be served without TLS: the browser came to it that way, and not by a proxy.
+fn is_plain_http(visit: &Visit) -> bool {
+    let is_proxied =
+        ["x-forwarded-for", "x-forwarded-proto"].iter().any(|name| visit.head().headers.contains_key(*name));
+    !is_proxied && !visit.client().is_https() && visit.client().host() == Some(visit.host())
+}
+
+fn docker_needs_tls(visit: &Visit) -> Markup {
+    let is_loopback = ["localhost:", "127.", "[::1]"].iter().any(|start| visit.host().starts_with(start));
+    html! {
+        @if is_plain_http(visit) && !is_loopback {
+            p.soft { "This is plain HTTP, so Docker needs the host among its " code { "insecure-registries" } "." }
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! The line below the name of an image: whether it is signed, may run, and is on its nodes.
+
+use std::time::Duration;
+
+use http::Method;
+use maud::{Markup, html};
+
+use crate::console::Visit;
+use crate::console::images::ImageName;
+use crate::console::markup::{self, State, counted, state};
+use crate::server::admin::document::browse::DetailDocument;
+use crate::server::admin::document::policy::ExplainDocument;
+
+/// How long the page waits for the policy, which may have to look for signatures.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+pub(super) fn signed(detail: &DetailDocument) -> Markup {
+    html! {
+        @if let Some(keys) = &detail.image.signed_by { (state(State::Up, format!("signed by {}", markup::list(keys)))) }
+    }
+}
+
+/// What the policy says. None if there is no policy, or the visitor may not ask.
+pub(super) async fn may_run(visit: &Visit, name: &ImageName) -> Option<Markup> {
+    if visit.is_poll() || !visit.rights().has_name() {
+        return None;
+    }
+    let full = format!("{}/{}", visit.host(), name.full());
+    let (question, link) =
+        (serde_json::json!({ "images": [&full] }).to_string(), visit.link("policy/", &[("q", &full)]));
+    let answer = visit.send::<ExplainDocument>(Method::POST, "policy/explain", question);
+    let Ok(Ok(answer)) = tokio::time::timeout(PATIENCE, answer).await else {
+        return Some(html! { a href=(link) { "Would it run?" } });
+    };
+    let decision = answer.decisions.first().filter(|_| answer.revision.is_some())?;
+    let (how, words) = match (decision.verdict.as_str(), decision.mode.as_str()) {
+        ("allow", _) => (State::Up, "may run"),
+        (_, "enforce") => (State::Bad, "may not run"),
+        _ => (State::Warn, "runs against the policy"),
+    };
+    let rule = decision.rule.split(" \"").next().unwrap_or_default();
+    Some(state(
+        how,
+        html! { (words) " in the namespace " (answer.namespace) ", by " a href=(link) { (rule) } },
+    ))
+}
+
+pub(super) fn copies(detail: &DetailDocument) -> Markup {
+    let nodes = |complete: Option<bool>| -> Vec<&str> {
+        detail.nodes.iter().filter(|node| node.complete == complete).map(|node| node.node.as_str()).collect()
+    };
+    let (have, lack, silent) = (nodes(Some(true)), nodes(Some(false)), nodes(None));
+    let said = |nodes: &[&str], one: &str, many: &str| {
+        (!nodes.is_empty())
+            .then(|| format!("{} {}", markup::list(nodes), if nodes.len() == 1 { one } else { many }))
+    };
+    let parts = [
+        (!have.is_empty()).then(|| format!("on {}", markup::list(&have))),
+        said(&lack, "does not have all of it yet", "do not have all of it yet"),
+        said(&silent, "did not answer", "did not answer"),
+    ];
+    let words = parts.into_iter().flatten().collect::<Vec<_>>().join("; ");
+    html! {
+        span #copies data-live {
+            @if detail.missing > 0 {
+                (state(State::Bad, format!("{} of it not here: push it again", counted(detail.missing, "part", "parts"))))
+            } @else if have.is_empty() && lack.is_empty() && !silent.is_empty() {
+                (state(State::Warn, "not all nodes said in time whether they have it"))
+            } @else if !silent.is_empty() {
+                (state(State::Warn, words))
+            } @else if !lack.is_empty() {
+                (state(State::Working, words))
+            } @else if !have.is_empty() {
+                (state(State::Up, words))
+            }
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Who pulled an image lately. Only who may read the audit trail is told.
+
+use maud::{Markup, html};
+
+use super::ImageName;
+use crate::console::markup::{self, State, counted, number};
+use crate::console::{Visit, route};
+use crate::server::admin::document::browse::PullersDocument;
+
+/// The document, or why there is none.
+pub(super) type Pullers = Result<PullersDocument, String>;
+
+pub(super) async fn ask(visit: &Visit, name: &ImageName) -> Pullers {
+    match visit.get::<PullersDocument>(&route("image/pulls", &[("name", &name.full())])).await {
+        Ok(pulls) if pulls.hours == 0 => Err("the audit trail could not be read in time".to_owned()),
+        answer => answer.map_err(|error| error.message),
+    }
+}
+
+pub(super) fn section(pullers: &Pullers) -> Markup {
+    html! {
+        section #pullers {
+            h2 { "Who pulled it " @if let Ok(pulls) = pullers { small { (period(pulls)) } } }
+            @match pullers {
+                Ok(pulls) if pulls.count == 0 => { p.soft { "No pull is recorded." } }
+                Ok(pulls) => { (table(pulls)) }
+                Err(_) => {}
+            }
+            (gaps(pullers))
+        }
+    }
+}
+
+/// One sentence, for the page before a change. With `of_tag` it says how many pulls were by the tag.
+pub(super) fn sentence(pullers: &Pullers, of_tag: bool) -> Markup {
+    html! {
+        @if let Ok(pulls) = pullers {
+            p #pulled {
+                @if pulls.count == 0 {
+                    "No pull of the image is recorded " (period(pulls)) "."
+                } @else {
+                    "The image was pulled " (counted(pulls.count, "time", "times")) " " (period(pulls))
+                    @if of_tag { ", " (number(pulls.by_tag)) " of them fetched by this tag" }
+                    ": most by " (markup::list(&pulls.pullers.iter().take(3).map(|one| &one.who).collect::<Vec<_>>())) "."
+                }
+            }
+        }
+        (gaps(pullers))
+    }
+}
+
+fn period(pulls: &PullersDocument) -> String {
+    match pulls.hours {
+        1 => "in the last hour".to_owned(),
+        hours @ ..=48 => format!("in the last {hours} hours"),
+        hours => format!("in the last {} days", hours / 24),
+    }
+}
+
+fn table(pulls: &PullersDocument) -> Markup {
+    html! {
+        table {
+            thead { tr {
+                th scope="col" { "Who" } th.n scope="col" { "Times" } th scope="col" { "Last" } th.wide-only scope="col" { "From" }
+            } }
+            tbody { @for one in &pulls.pullers {
+                tr {
+                    th.wrap scope="row" { (one.who) }
+                    td.n { (number(one.count)) }
+                    td { (markup::time_of(&one.last)) }
+                    td.wide-only.soft {
+                        (one.from.as_deref().unwrap_or("not recorded"))
+                        @if one.addresses > 1 { " and " (counted(one.addresses - 1, "other address", "other addresses")) }
+                    }
+                }
+            } }
+        }
+    }
+}
+
+fn gaps(pullers: &Pullers) -> Markup {
+    let gaps = pullers.as_ref().map_or_else(std::slice::from_ref, |pulls| pulls.gaps.as_slice());
+    html! { @for why in gaps { p.wrap { (markup::state(State::Warn, format!("Pulls may be missing: {why}."))) } } }
+}

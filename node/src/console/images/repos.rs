@@ -1,0 +1,147 @@
+//! Images: which repositories are there, and how big?
+
+use maud::{Markup, html};
+use trow_api::access::{ClusterRight, Verb};
+use trow_raft::Digest;
+
+use super::{commands, pushed, repo_link};
+use crate::console::markup::{self, State, counted, number};
+use crate::console::{Failure, Page, Visit, route};
+use crate::server::admin::document::browse::{RepoDocument, ReposDocument};
+
+const WEEK_MS: u64 = 7 * 24 * 3_600_000;
+
+pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
+    let asked = ["order", "after"].map(|name| (name, visit.field(name).unwrap_or_default()));
+    let route = route("repos", &asked);
+    let repos: ReposDocument = visit.get(&route).await?;
+    let main = if repos.total == 0 { empty(visit) } else { list(visit, &repos) };
+    Ok(super::page("Images", main).json("GET", &route).stale(repos.stale))
+}
+
+fn empty(visit: &Visit) -> Markup {
+    let sees_all = visit.may_cluster(ClusterRight::View) || visit.rights().rules().revision().is_none();
+    html! {
+        h1 { @if sees_all { "There are no images yet." } @else { "There are no images that you may pull." } }
+        (markup::newer("none"))
+        @if let Some(commands) = commands::first_push(visit) {
+            p.lede { "This pushes the first one:" }
+            div.lead { (commands) }
+        } @else if visit.is_logged_in() {
+            p.lede { "See " a href=(visit.link("you", &[])) { "what you may do" } "." }
+        } @else {
+            p.lede { a href=(visit.link("login", &[("next", visit.address())])) { "Log in" } " to see more, or to push." }
+        }
+    }
+}
+
+fn list(visit: &Visit, repos: &ReposDocument) -> Markup {
+    let rows = repos.repos.iter().map(|repo| (&repo.name, repo.newest.as_ref().map(|it| (&it.tag, &it.at))));
+    let mark = Digest::sha256(format!("{:?}", rows.collect::<Vec<_>>()).as_bytes()).hex();
+    html! {
+        h1 #headline data-live {
+            (counted(repos.total, "repository", "repositories"))
+            @if let Some(bytes) = repos.bytes { " with " (markup::size(bytes)) }
+            "."
+        }
+        p.lede {
+            (rights(visit, repos))
+            @if visit.may_cluster(ClusterRight::View) {
+                " What comes from other registries is in the " a href=(visit.link("cache/", &[])) { "cache" } "."
+            }
+        }
+        (markup::newer(&mark))
+        h2.off { "Repositories" }
+        table.first {
+            thead { tr {
+                (column(visit, "Repository", "name", ""))
+                th.wide-only scope="col" { "Newest tag" }
+                (column(visit, "Pushed", "pushed", "wide-only"))
+                (column(visit, "Tags", "tags", "n wide-only"))
+                (column(visit, "Size", "size", "n"))
+                (column(visit, "Pulls in 7 days", "pulls", "n wide-only"))
+            } }
+            tbody { @for repo in &repos.repos { (row(visit, repo)) } }
+        }
+        (markup::pager(visit, repos.repos.len(), Some(repos.total), repos.next.as_deref(), "Next"))
+        (notes(repos))
+    }
+}
+
+fn rights(visit: &Visit, repos: &ReposDocument) -> Markup {
+    let pushed = repos.repos.iter().filter(|repo| repo.may.contains(&Verb::Create)).count();
+    let is_all = repos.repos.len() as u64 == repos.total;
+    let which = if is_all { "them" } else { "those on this page" };
+    html! {
+        @if !visit.is_logged_in() {
+            "Anybody may pull " @if repos.total == 1 { "it." } @else { "these." }
+            @if visit.rights().rules().revision().is_some() { " Log in to see those that you may." }
+        } @else if pushed == 0 {
+            "You may push to none of " (which) "."
+        } @else if pushed == repos.repos.len() {
+            "You may push to all of " (which) "."
+        } @else {
+            "You may push to " (pushed) " of " (which) "."
+        }
+    }
+}
+
+/// The head of a column by which the list can be ordered.
+fn column(visit: &Visit, label: &str, order: &str, class: &str) -> Markup {
+    let is_current = visit.field("order").unwrap_or("pushed") == order;
+    let (direction, arrow) = if order == "name" { ("ascending", " ↑") } else { ("descending", " ↓") };
+    html! {
+        th scope="col" class=(class) aria-sort=[is_current.then_some(direction)] {
+            a href=(visit.link("images/", &[("order", order)])) { (label) @if is_current { (arrow) } }
+        }
+    }
+}
+
+fn row(visit: &Visit, repo: &RepoDocument) -> Markup {
+    let when = repo.newest.as_ref().map(|newest| pushed(newest.at.as_deref(), &newest.by));
+    html! {
+        tr {
+            th.wrap scope="row" {
+                a.name href=(repo_link(visit, &repo.name)) { (markup::repo_name(repo.name.as_str())) }
+                @if let Some(when) = &when { span.small { (when) } }
+            }
+            td.wide-only.wrap {
+                @match (&repo.newest, repo.tags) {
+                    (Some(newest), _) => { a.mono href=(visit.link(&format!("images/{}:{}", repo.name, newest.tag), &[])) { (newest.tag) } }
+                    (None, Some(_)) => { span.soft { "none" } }
+                    (None, None) => { (markup::counting()) }
+                }
+            }
+            td.wide-only { @if let Some(when) = &when { (when) } }
+            td.n.wide-only { @if let Some(tags) = repo.tags { (number(tags)) } @else { (markup::counting()) } }
+            td.n { (repo.bytes.map_or_else(markup::counting, markup::size)) }
+            td.n.wide-only { (number(repo.pulls_7d)) }
+        }
+    }
+}
+
+fn notes(repos: &ReposDocument) -> Markup {
+    html! {
+        p.soft {
+            @if let (Some(shared), Some(at)) = (repos.shared_bytes, &repos.counted_at) {
+                "Size is what no other of these repositories has; " (markup::size(shared)) " are shared by several. "
+                "Counted at " (markup::time_of(at)) "."
+            } @else {
+                "Tags and sizes are being counted."
+            }
+            @if let Some(since) = recent_start(repos) {
+                " A node forgets its pulls when it stops: they are complete since " (markup::time_of(since)) "."
+            }
+        }
+        @if !repos.pulls_missing.is_empty() {
+            p { (markup::state(State::Warn, format!("Pulls through {} are missing here.", markup::list(&repos.pulls_missing)))) }
+        }
+    }
+}
+
+/// Since when all pulls are counted, if that is less than a week.
+pub(super) fn recent_start(repos: &ReposDocument) -> Option<&str> {
+    let since = repos.pulls_since.as_deref()?;
+    let ago = humantime::parse_rfc3339(since).ok()?.elapsed().unwrap_or_default();
+    (ago.as_millis() < u128::from(WEEK_MS)).then_some(since)
+}

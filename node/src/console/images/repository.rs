@@ -1,0 +1,224 @@
+//! Repository: a row for each image, with all its tags.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use maud::{Markup, html};
+use trow_raft::{Reference, RepoName};
+
+use super::{ImageName, artifact, pushed, repos, short, trail};
+use crate::console::markup::{self, State, counted, number};
+use crate::console::{Failure, Page, Visit, route};
+use crate::server::admin::document::browse::{
+    IMAGE, ImageDocument, ImagesDocument, PlatformDocument, ReposDocument,
+};
+
+/// Most platforms that get a column, and most tags in a row.
+const COLUMNS_MAX: usize = 3;
+const TAGS_MAX: usize = 12;
+
+/// Which columns the images of a page need.
+struct Columns<'i> {
+    /// The most frequent first. Empty if there is one column for all sizes.
+    platforms: Vec<&'i str>,
+    has_others: bool,
+    has_signers: bool,
+}
+
+pub(super) async fn page(visit: &Visit, repo: &RepoName) -> Result<Page, Failure> {
+    let field = |name| visit.field(name).unwrap_or_default();
+    let text = field("tag").trim();
+    let pattern = if text.is_empty() || text.contains('*') { text.to_owned() } else { format!("*{text}*") };
+    let asked = |n| {
+        let given = ["order", "untagged", "after"].map(|name| (name, field(name)));
+        route("images", &[&[("repo", repo.as_str()), ("tag", &*pattern), ("n", n)], &given[..]].concat())
+    };
+    // A poll needs only the totals.
+    let images: ImagesDocument = visit.get(&asked(if visit.is_poll() { "1" } else { "" })).await?;
+    let page =
+        super::page(repo.as_str(), main(visit, repo, &images)).json("GET", &asked("")).stale(images.stale);
+    Ok(page.later(figures(visit.clone(), repo.clone())))
+}
+
+fn main(visit: &Visit, repo: &RepoName, images: &ImagesDocument) -> Markup {
+    let (is_untagged, filter) = (visit.field("untagged") == Some("true"), visit.field("tag"));
+    let here = |query: &[(&str, &str)]| visit.link(&format!("images/{repo}"), query);
+    let by_name = visit.field("order") == Some("name");
+    html! {
+        (trail(visit, None))
+        h1 { (markup::repo_name(repo.as_str())) }
+        p.lede #totals data-live {
+            @if is_untagged {
+                (counted(images.total, "image has", "images have")) " no tag."
+            } @else if images.total == 0 {
+                @if filter.is_some() { "No tag matches." } @else { "It has no tags." }
+            } @else {
+                (counted(images.tags, "tag", "tags")) " of " (counted(images.total, "image", "images"))
+                @if filter.is_some() { @if images.tags == 1 { " matches" } @else { " match" } }
+                "."
+            }
+        }
+        div.lead {
+            @match &images.newest {
+                Some(newest) => { (markup::copy("Newest tag", &format!("{}/{repo}:{}", visit.host(), newest.tag))) }
+                None => { (markup::copy("Name", &format!("{}/{repo}", visit.host()))) }
+            }
+        }
+        @if !is_untagged && (images.total > 0 || filter.is_some()) {
+            form.row action=(here(&[])) {
+                label { "Tag contains " input name="tag" size="26" value=[filter]; }
+                label {
+                    "Order "
+                    select name="order" {
+                        option value="newest" { "newest first" }
+                        option value="name" selected[by_name] { "by name" }
+                    }
+                }
+                button { "Show" }
+            }
+        }
+        @if !images.images.is_empty() {
+            h2 { "Images " small { @if is_untagged { "that only their digest names" } @else { "one line each, with all tags that mean it" } } }
+        }
+        (markup::newer_counted(images.total, "image", "images"))
+        @if !images.images.is_empty() { (table(visit, repo, &images.images)) }
+        (markup::pager(visit, images.images.len(), Some(images.total), images.next.as_deref(), if by_name { "Next" } else { "Older" }))
+        p.acts {
+            @if is_untagged { a href=(here(&[])) { "Images with tags" } }
+            @else { a href=(here(&[("untagged", "true")])) { "Images without a tag" } }
+        }
+    }
+}
+
+fn table(visit: &Visit, repo: &RepoName, images: &[ImageDocument]) -> Markup {
+    let columns = Columns::of(images);
+    html! {
+        table {
+            thead { tr {
+                th scope="col" { @if images.iter().all(|image| image.tags.is_empty()) { "Image" } @else { "Tags" } }
+                @if columns.platforms.is_empty() { th.n scope="col" { "Size" } }
+                @for (at, platform) in columns.platforms.iter().enumerate() {
+                    th.n.wide-only[at > 0] scope="col" { (label(platform)) }
+                }
+                @if columns.has_others { th.wide-only scope="col" { "Besides" } }
+                @if columns.has_signers { th.wide-only scope="col" { "Signed by" } }
+                th.wide-only scope="col" { "Pushed" }
+                th.wide-only scope="col" { "Digest" }
+            } }
+            tbody { @for image in images { (row(visit, repo, image, &columns)) } }
+        }
+    }
+}
+
+fn row(visit: &Visit, repo: &RepoName, image: &ImageDocument, columns: &Columns<'_>) -> Markup {
+    let link = |reference| ImageName { repo: repo.clone(), reference }.link(visit, &[]);
+    let (when, by_digest) =
+        (pushed(image.pushed_at.as_deref(), &image.by), link(Reference::Digest(image.digest)));
+    let more = image.tag_count.saturating_sub(TAGS_MAX as u64);
+    html! {
+        tr {
+            th scope="row" {
+                span.tags {
+                    @for tag in image.tags.iter().take(TAGS_MAX) { a.mono.name href=(link(Reference::Tag(tag.clone()))) { (tag) } }
+                    @if more > 0 { a href=(by_digest) { "and " (number(more)) " more" } }
+                    @if image.tags.is_empty() { a.mono.name href=(by_digest) { (short(&image.digest)) } }
+                }
+                @if image.kind != IMAGE { span.soft { (artifact(&image.kind)) } }
+                span.small { (when) }
+            }
+            @if columns.platforms.is_empty() { td.n { (size(image.platforms.first())) } }
+            @for (at, platform) in columns.platforms.iter().enumerate() {
+                td.n.wide-only[at > 0] { (size(image.platforms.iter().find(|it| it.platform.as_deref() == Some(*platform)))) }
+            }
+            @if columns.has_others { td.wide-only.soft { (columns.others(image)) } }
+            @if columns.has_signers {
+                td.wide-only {
+                    @match &image.signed_by {
+                        Some(keys) => { (markup::state(State::Up, markup::list(keys))) }
+                        None => { span.soft { "not known" } }
+                    }
+                }
+            }
+            td.wide-only { (when) }
+            td.wide-only.mono.soft { (short(&image.digest)) }
+        }
+    }
+}
+
+fn size(platform: Option<&PlatformDocument>) -> Markup {
+    html! {
+        @match platform.map(|platform| platform.bytes) {
+            Some(Some(bytes)) => { (markup::size(bytes)) }
+            Some(None) => { span.soft { "not known" } }
+            None => { span.soft { "not there" } }
+        }
+    }
+}
+
+/// Short enough for the head of a column.
+fn label(platform: &str) -> String {
+    platform.strip_prefix("linux/").unwrap_or(platform).chars().take(20).collect()
+}
+
+impl<'i> Columns<'i> {
+    fn of(images: &'i [ImageDocument]) -> Columns<'i> {
+        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+        for platform in
+            images.iter().flat_map(|image| &image.platforms).filter_map(|it| it.platform.as_deref())
+        {
+            *counts.entry(platform).or_default() += 1;
+        }
+        let mut platforms: Vec<&str> = counts.keys().copied().collect();
+        platforms.sort_by_key(|platform| Reverse(counts[platform]));
+        platforms.truncate(COLUMNS_MAX);
+        let has_signers = images.iter().any(|image| image.signed_by.is_some());
+        let mut columns = Columns { platforms, has_others: false, has_signers };
+        columns.has_others = images.iter().any(|image| !columns.others(image).0.is_empty());
+        columns
+    }
+
+    /// What the columns of platforms leave out.
+    fn others(&self, image: &ImageDocument) -> Markup {
+        let has_column = |at: usize, one: &PlatformDocument| {
+            (self.platforms.is_empty() && at == 0)
+                || one.platform.as_deref().is_some_and(|name| self.platforms.contains(&name))
+        };
+        let others =
+            image.platforms.iter().enumerate().filter(|(at, one)| !has_column(*at, one)).map(|(_, one)| one);
+        let others: Vec<&PlatformDocument> = others.collect();
+        let count = image.platform_count.saturating_sub((image.platforms.len() - others.len()) as u64);
+        html! {
+            @match others.as_slice() {
+                [only] if count == 1 => { @if let Some(name) = &only.platform { (label(name)) ", " } (size(Some(*only))) }
+                _ if count > 0 => { (counted(count, "platform", "platforms")) }
+                _ => {}
+            }
+        }
+    }
+}
+
+/// Size and pulls, which wait for a count and for the other nodes.
+async fn figures(visit: Visit, repo: RepoName) -> Markup {
+    let Ok(found) = visit.get::<ReposDocument>(&route("repos", &[("match", repo.as_str())])).await else {
+        return html! {};
+    };
+    let Some(this) = found.repos.first() else { return html! {} };
+    html! {
+        p.soft #figures {
+            @if let (Some(own), Some(all)) = (this.bytes, found.bytes) {
+                "It holds " (markup::size(all))
+                @if own < all { ", of which " (markup::size(all - own)) " are in other repositories too" }
+                ". "
+            } @else {
+                "Its size is being counted. "
+            }
+            (counted(this.pulls_7d, "pull", "pulls"))
+            @match repos::recent_start(&found) {
+                Some(since) => { ", complete since " (markup::time_of(since)) }
+                None => { " in 7 days" }
+            }
+            @if !found.pulls_missing.is_empty() { ", without those through " (markup::list(&found.pulls_missing)) }
+            "."
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Saves a file of an artifact, such as an SBOM. The browser cannot get it from `/v2`, where its cookie does not count.
+
+use axum::response::IntoResponse as _;
+use bytes::Bytes;
+use http::{Request, StatusCode, header};
+use maud::{Markup, html};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use trow_api::access::Verb;
+use trow_raft::Digest;
+
+use super::ImageName;
+use crate::console::{Failure, Reply, Visit, route};
+use crate::server::admin::document::browse::{DetailDocument, LayerDocument};
+
+/// The largest file, which is in memory until it is sent.
+const FILE_MAX: u64 = 16 << 20;
+/// How many are at once.
+static AT_ONCE: Semaphore = Semaphore::const_new(4);
+
+/// A file that gives its turn to the next when it is dropped.
+struct Sending {
+    bytes: Bytes,
+    _turn: SemaphorePermit<'static>,
+}
+
+impl AsRef<[u8]> for Sending {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// The link that saves the layer, if that would work.
+pub(super) fn link(visit: &Visit, name: &ImageName, layer: &LayerDocument) -> Markup {
+    html! {
+        @if layer.bytes <= FILE_MAX && visit.rights().may(Verb::Pull, &name.repo) {
+            a download href=(name.link(visit, &[("do", "save"), ("layer", &layer.digest.to_string())])) { "Save" }
+        }
+    }
+}
+
+pub(super) async fn layer(visit: &Visit, name: &ImageName) -> Result<Reply, Failure> {
+    let digest: Digest = visit.parsed("layer")?.ok_or_else(Failure::no_such_page)?;
+    let detail: DetailDocument = visit.get(&route("image", &[("name", &name.full())])).await?;
+    let mut layers =
+        detail.image.platforms.iter().flat_map(|one| &one.inside).flat_map(|inside| &inside.layers);
+    let layer = layers
+        .find(|layer| layer.digest == digest)
+        .ok_or_else(|| Failure::not_found("It has no such layer"))?;
+    if layer.bytes > FILE_MAX {
+        return Err(Failure::bad_request(format!(
+            "A file of more than {FILE_MAX} bytes is not saved here: pull it"
+        )));
+    }
+    let busy = |_| {
+        Failure::Other(StatusCode::TOO_MANY_REQUESTS, "Too many files are being saved: try again".to_owned())
+    };
+    let turn = AT_ONCE.try_acquire().map_err(busy)?;
+    let request = Request::get(format!("/v2/{}/blobs/{digest}", name.repo)).body(Bytes::new());
+    let bytes =
+        visit.call(request.map_err(|error| Failure::bad_request(error.to_string()))?).await?.into_body();
+    let disposition = format!("attachment; filename=\"{}\"", file_name(layer));
+    let headers =
+        [(header::CONTENT_TYPE, "application/octet-stream"), (header::CONTENT_DISPOSITION, &disposition)];
+    Ok(Reply::Raw((headers, Bytes::from_owner(Sending { bytes, _turn: turn })).into_response()))
+}
+
+/// The name that the artifact gives it, if that is harmless in a header.
+fn file_name(layer: &LayerDocument) -> String {
+    let is_plain = |name: &&str| {
+        name.starts_with(|first: char| first.is_ascii_alphanumeric())
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+    };
+    layer.made_by.as_deref().filter(is_plain).map_or_else(|| layer.digest.hex(), str::to_owned)
+}

@@ -1,0 +1,85 @@
+//! What was found for the text in the search box.
+
+use maud::{Markup, html};
+
+use super::{repo_link, short, trail};
+use crate::console::markup::{self, counted};
+use crate::console::{Failure, Page, Visit, route};
+use crate::server::admin::document::browse::{DigestKind, FoundDigest, SearchDocument};
+
+pub(super) async fn page(visit: &Visit, text: &str) -> Result<Page, Failure> {
+    let (route, title) = (route("search", &[("q", text)]), format!("Find {text}"));
+    // Nothing here is live, and a search may read all tags.
+    if visit.is_poll() {
+        return Ok(super::page(title, html! {}).stale(visit.why_no_change().is_some()));
+    }
+    let found: SearchDocument = visit.get(&route).await?;
+    Ok(super::page(title, main(visit, text, &found)).json("GET", &route).stale(found.stale))
+}
+
+fn main(visit: &Visit, text: &str, found: &SearchDocument) -> Markup {
+    let counts = [
+        (found.repos.len(), "repository", "repositories"),
+        (found.tags.len(), "tag", "tags"),
+        (found.digests.len(), "digest", "digests"),
+    ];
+    let counts = counts
+        .iter()
+        .filter(|(count, ..)| *count > 0)
+        .map(|(count, one, many)| counted(*count as u64, one, many));
+    let counts: Vec<String> = counts.collect();
+    html! {
+        (trail(visit, None))
+        h1 {
+            @if counts.is_empty() { "Nothing found" } @else { (markup::list(&counts)) }
+            " for “" (text) "”."
+        }
+        @if !found.complete {
+            p.lede { "There may be more. Type more of it, or a repository and a tag with a colon between them." }
+        } @else if counts.is_empty() {
+            p.lede {
+                "A part of a name or of a tag is enough. A digest or an image id needs its first 6 digits. "
+                "Only what you may pull is searched."
+            }
+        }
+        @if !found.repos.is_empty() {
+            h2 { "Repositories" }
+            table { tbody { @for repo in &found.repos {
+                tr { th.wrap scope="row" { a.name href=(repo_link(visit, repo)) { (markup::repo_name(repo.as_str())) } } }
+            } } }
+        }
+        @if !found.tags.is_empty() {
+            h2 { "Tags" }
+            table { tbody { @for image in &found.tags { tr { th.wrap scope="row" { (image_link(visit, image)) } } } } }
+        }
+        @for digest in &found.digests { (places(visit, digest)) }
+    }
+}
+
+fn places(visit: &Visit, found: &FoundDigest) -> Markup {
+    let (what, remark) = match found.kind {
+        DigestKind::Manifest => ("Digest", ""),
+        DigestKind::ImageId => ("Image id", ""),
+        DigestKind::Layer => ("Layer", "one image that has it in each repository"),
+    };
+    let has_image =
+        |repo: &str| found.images.iter().any(|image| image.split([':', '@']).next() == Some(repo));
+    html! {
+        h2 { (what) " " code { (short(&found.digest)) } " " small { (remark) } }
+        table { tbody {
+            @for image in &found.images { tr { th.wrap scope="row" { (image_link(visit, image)) } } }
+            @for repo in found.repos.iter().filter(|repo| !has_image(repo.as_str())) {
+                tr { th.wrap scope="row" {
+                    a.name href=(repo_link(visit, repo)) { (markup::repo_name(repo.as_str())) }
+                    " " span.soft { "in none of its images" }
+                } }
+            }
+        } }
+    }
+}
+
+fn image_link(visit: &Visit, image: &str) -> Markup {
+    let short =
+        image.split_once('@').map(|(repo, digest)| format!("{repo}@{}", markup::short_digest(digest)));
+    html! { a.name href=(visit.link(&format!("images/{image}"), &[])) { (markup::repo_name(short.as_deref().unwrap_or(image))) } }
+}
