@@ -3,6 +3,7 @@
 mod cluster;
 mod every_page;
 mod failover;
+mod images;
 mod login;
 mod serving;
 mod site;

@@ -66,15 +66,24 @@ pub(super) async fn get(
         .iter()
         .filter_map(|part| part.config)
         .chain(earlier.iter().filter_map(Part::config_for_platform));
-    // The steps of a build are content, and may have secrets in them. `cluster: view` does not give content.
-    let configs = platforms::configs(&admin.blobs, wanted.collect(), if may_pull { LAYERS_MAX } else { 0 });
+    let configs = platforms::configs(&admin.blobs, wanted.collect(), LAYERS_MAX);
     let (configs, nodes) = tokio::join!(configs, owners.ask(&admin.holds));
     let platform = |part: &Part| PlatformDocument {
         inside: layers::inside(part, &earlier, &configs, &repos),
         ..part.document(&configs)
     };
     document.image.platforms = parts.iter().map(platform).collect();
+    if !may_pull {
+        remove_content(&mut document);
+    }
     Ok(DetailDocument { nodes, stale, ..document })
+}
+
+/// `cluster: view` gives names and figures, but no content. The steps of a build may have secrets in them.
+fn remove_content(document: &mut DetailDocument) {
+    document.annotations.clear();
+    let parts = document.image.platforms.iter_mut().flat_map(|platform| &mut platform.inside);
+    parts.flat_map(|inside| &mut inside.layers).for_each(|layer| layer.made_by = None);
 }
 
 fn read(

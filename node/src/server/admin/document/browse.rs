@@ -139,7 +139,7 @@ pub struct LayerDocument {
     pub digest: Digest,
     /// Its size.
     pub bytes: u64,
-    /// The step of the build, or the name of the file. The first is only for who may pull.
+    /// The step of the build, or the name of the file; only for who may pull.
     pub made_by: Option<String>,
     /// How many of the repositories that the caller sees have it.
     pub repos: Option<u64>,
@@ -153,7 +153,7 @@ pub struct DetailDocument {
     /// As in a list.
     #[serde(flatten)]
     pub image: ImageDocument,
-    /// Those of the manifest: at most 32, cut to 512 bytes.
+    /// Those of the manifest: at most 32, cut to 512 bytes; only for who may pull.
     pub annotations: BTreeMap<String, String>,
     /// Where the tag pointed before, or else the image that was tagged before this one.
     pub compared_with: Option<NamedDocument>,

@@ -1,0 +1,8 @@
+//! The pages about images, and the routes that they show.
+
+mod changes;
+mod find;
+mod hostile;
+mod many_tags;
+mod routes;
+mod shop;

@@ -1,0 +1,132 @@
+//! Finding an image and pulling it, without a login and with one.
+
+use anyhow::{Result, ensure};
+use chaos_tests::browser::{Browser, Key};
+use chaos_tests::report::scenario;
+use chaos_tests::require;
+use chaos_tests::tool::Tool;
+
+use super::shop::{self, Pusher, SBOM};
+use crate::site::{PASSWORD, STEP, STORY, Site};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_a_login_only_public_images_are_seen_and_the_copied_name_is_pulled() {
+    if require::tools(&["skopeo"]) {
+        scenario("console-public", STORY, public()).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_user_finds_an_image_in_four_ways_and_sees_no_button_that_would_be_refused() {
+    scenario("console-find", STORY, find()).await;
+}
+
+async fn public() -> Result<()> {
+    let Some(browser) = Browser::start().await? else { return Ok(()) };
+    let site = Site::start(1, "").await?;
+    let (console, host) = (site.url(0), &site.cluster.nodes[0].client);
+    browser.log_in(&console, "bob", PASSWORD).await?;
+    browser.wait_for("main", &format!("docker push {host}/home/bob/alpine:3"), STEP).await?;
+    browser.screenshot("images-empty").await?;
+    browser.press("bob").await?;
+    browser.press("Log out").await?;
+
+    let (index, _) = Pusher::admin(&site, "public/tools")?.index("1.0", &[]).await?;
+    let secret = Pusher::admin(&site, "secret/plans")?.image("amd64", "COPY plans /", &["1.0"]).await?;
+    browser.open(&console).await?;
+    ensure!(browser.texts("tbody a.name").await? == ["public/tools"]);
+    for text in ["secret", &secret.digest.to_string(), secret.image_id()] {
+        search(&browser, text).await?;
+        ensure!(browser.text("h1").await?.starts_with("Nothing found"), "{text} is found");
+    }
+    for name in ["secret/plans", "secret/plans:1.0", "secret/nothing"] {
+        browser.open(&format!("{console}images/{name}")).await?;
+        ensure!(browser.count(".login").await? == 1, "{name} does not ask for a login");
+    }
+
+    browser.open(&console).await?;
+    browser.press("1.0").await?;
+    ensure!(browser.count("a[href*='do='], form[method=post], #pullers").await? == 0);
+    browser.click("[aria-label='Copy Name']").await?;
+    browser.wait_for(".copy button", "Copied", STEP).await?;
+    let (name, copy) = (browser.clipboard().await?, site.cluster.root().join("pulled"));
+    let (from, to) = (format!("docker://{name}"), format!("dir:{}", copy.display()));
+    Tool::new("skopeo", site.cluster.root())?
+        .run(&["copy", "--all", "--src-tls-verify=false", &from, &to])
+        .await?;
+    ensure!(trow_raft::Digest::sha256(&std::fs::read(copy.join("manifest.json"))?) == index.digest);
+    site.cluster.done();
+    Ok(())
+}
+
+async fn find() -> Result<()> {
+    let Some(browser) = Browser::start().await? else { return Ok(()) };
+    let site = Site::start(3, "").await?;
+    let console = site.url(1);
+    Pusher::admin(&site, "public/base")?
+        .image("amd64", "RUN apt-get install tini", &["13", "latest"])
+        .await?;
+    Pusher::admin(&site, "secret/checkout")?.image("amd64", "COPY plans /", &["2.14.2"]).await?;
+    let [_, index, amd64] = shop::checkout(&site).await?;
+    browser.log_in(&console, "bob", PASSWORD).await?;
+    ensure!(browser.texts("tbody a.name").await? == ["shop/checkout", "public/base"]);
+    browser.check_page("images").await?;
+    browser.press("Repository").await?;
+    ensure!(browser.texts("tbody a.name").await? == ["public/base", "shop/checkout"]);
+
+    let pasted = format!("{}/shop/checkout:stable", site.cluster.nodes[1].client);
+    for (text, found) in [
+        ("CHECK", "shop/checkout"),
+        ("14.2", "shop/checkout:2.14.2"),
+        (pasted.as_str(), "shop/checkout:stable"),
+        (&index.digest.hex()[..7], "shop/checkout:2.14"),
+        (&amd64.digest.to_string(), "shop/checkout:2.14"),
+        (&amd64.image_id()[..12], "shop/checkout:2.14"),
+    ] {
+        search(&browser, text).await?;
+        let names = browser.texts("main a.name").await?;
+        ensure!(names == [found], "{text} finds {names:?}");
+    }
+    ensure!(browser.text("main h2").await?.starts_with("Image id"));
+    browser.check_page("search").await?;
+
+    browser.click("main a.name").await?;
+    ensure!(browser.text(".lede").await?.starts_with("Also 2.14.2 and stable."));
+    ensure!(browser.texts("#steps code").await? == ["ADD rootfs.tar /", "RUN make 2.14.2"]);
+    ensure!(browser.texts("#steps td:last-child").await? == ["as\u{a0}in\u{a0}2.14.1", "new"]);
+    // bob may push here, and not delete.
+    ensure!(browser.texts("a[href*='do=']").await? == ["Point it here again"]);
+    browser.press("SBOM").await?;
+    let saved =
+        browser.run("return fetch(document.querySelector('a[download]').href).then(it => it.text())").await?;
+    ensure!(saved == SBOM, "{saved}");
+    browser.screenshot("artifact").await?;
+    browser.press("shop/checkout").await?;
+    ensure!(browser.texts("tbody .tags").await? == ["2.142.14.2stable", "2.14.1"]);
+    browser.check_page("repository").await?;
+    browser.open(&format!("{console}images/public/base:13")).await?;
+    ensure!(browser.count("a[href*='do=']").await? == 0);
+    browser.open(&format!("{console}images/public/base:13?do=delete-tag")).await?;
+    ensure!(browser.count("main form").await? == 0 && browser.text("h1").await? == "This is not allowed.");
+
+    let policy = site.cluster.root().join("policy.yaml");
+    let host = &site.cluster.nodes[1].client;
+    std::fs::write(&policy, format!("version: 1\ndefault: deny\nallow:\n  - image: \"{host}/shop/**\"\n"))?;
+    site.trow(&["policy", "set", &policy.display().to_string()]).await?;
+    ensure!(shop::user(&site, 2, "bob").manifest("shop/checkout", "stable").await?.ok());
+    browser.log_in(&console, "alice", PASSWORD).await?;
+    browser.open(&format!("{console}images/shop/checkout:2.14")).await?;
+    browser.wait_for("#copies", "on n1, n2 and n3", STEP).await?;
+    browser.wait_for(".states", "may run in the namespace default, by allow[0]", STEP).await?;
+    ensure!(browser.texts("#pullers tbody th").await? == ["bob"], "{}", browser.text("#pullers").await?);
+    browser.check_page("image").await?;
+    site.cluster.done();
+    Ok(())
+}
+
+/// Types into the box at the top.
+async fn search(browser: &Browser, text: &str) -> Result<()> {
+    browser.fill(".find input", text).await?;
+    browser.keys(Key::ENTER).await?;
+    browser.wait_for("h1", &format!("“{text}”"), STEP).await.map(drop)
+}
