@@ -8,7 +8,8 @@
 //! - `judge_image` allows or denies each image. It looks up the `facts` that the rules require.
 //! - `judge_review` denies the Pod if one of its images is denied.
 //!
-//! `mutate` rewrites images, and `namespaces` is the trait that gives the labels of a namespace.
+//! `mutate` rewrites images, and `namespaces` is the trait that gives the labels of a namespace. `seen` remembers
+//! the images of reviews.
 //!
 //! Whatever goes wrong, the answer is a denial with the reason. But a request that changes no image is always
 //! allowed, even without a quorum.
@@ -29,13 +30,15 @@ mod pause;
 mod policy_warnings;
 mod reply;
 mod review;
+mod seen;
 mod webhook;
 
-pub use explain::{Explained, Explainer};
+pub use explain::{Explained, ExplainedImage, Explainer, Question};
 pub use metrics::AdmissionMetrics;
 pub use mutate::ORIGINAL_IMAGES;
 pub use namespaces::{Namespaces, NoNamespaces};
 pub use offline::{Assumed, Offline};
+pub use seen::{SEEN_MAX, SeenImage, SeenImages, SeenList};
 pub use webhook::{Admission, router};
 
 /// For fuzz targets: the object of a review, and the images in it that are judged, each with its place. None if the

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use trow_raft::Digest;
 
-use crate::policy::Mode;
+use crate::policy::{Decision, Mode};
 
 /// Records requests.
 pub trait Trail: Send + Sync {
@@ -63,14 +63,34 @@ pub struct RequestEvent<'a> {
 /// An object of Kubernetes that the admission policy denies.
 #[derive(Clone, Copy, Debug)]
 pub struct Reviewed<'a> {
-    /// Such as `Pod shop/web-0`.
-    pub object: &'a str,
+    /// Such as `Pod`.
+    pub kind: &'a str,
+    /// Its namespace.
+    pub namespace: &'a str,
+    /// Its name.
+    pub name: &'a str,
     /// The image for which it is denied. None if it could not be judged.
-    pub image: Option<&'a str>,
-    /// Whether the denial is enforced.
-    pub mode: Mode,
+    pub judged: Option<Judged<'a>>,
     /// Whether the API server only tried the request.
     pub is_dry_run: bool,
+}
+
+/// An image that the admission policy denies.
+#[derive(Clone, Copy, Debug)]
+pub struct Judged<'a> {
+    /// The container that names it.
+    pub container: &'a str,
+    /// By which rule, and why.
+    pub decision: &'a Decision,
+    /// That of the policy.
+    pub revision: Option<u64>,
+}
+
+impl Reviewed<'_> {
+    /// Whether the denial is enforced.
+    pub fn mode(&self) -> Mode {
+        self.judged.map_or(Mode::Enforce, |judged| judged.decision.mode)
+    }
 }
 
 impl RequestEvent<'_> {

@@ -4,6 +4,8 @@
 //! of our images, everything is required that the rules for any of its names require. All facts are looked up at the
 //! same time and until one deadline.
 
+use std::collections::BTreeSet;
+
 use futures::{StreamExt, stream};
 use tokio::time::Instant;
 use trow_raft::StateError;
@@ -46,7 +48,8 @@ impl ImageJudge {
         stream::iter(decisions).buffered(IMAGES_AT_ONCE).collect().await
     }
 
-    async fn decide_one(&self, context: ReviewContext<'_>, text: &str) -> Decision {
+    /// Decides about the image that `text` names.
+    pub(super) async fn decide_one(&self, context: ReviewContext<'_>, text: &str) -> Decision {
         let mut decision = self.decide_by(context.scope.plain, context, text).await;
         for possible in &context.scope.others {
             let other = self.decide_by(*possible, context, text).await;
@@ -143,6 +146,14 @@ pub(super) fn decide_by_names<'i>(
         required.insert(0, (&image.name, needs));
     }
     (decision, required)
+}
+
+/// What [`decide_by_names`] wants looked up, for people, each once.
+pub(super) fn in_words(required: &[(&ImageName, Needs)]) -> Vec<String> {
+    let mut words: Vec<String> = required.iter().flat_map(|(_, needs)| needs.words()).collect();
+    let mut told = BTreeSet::new();
+    words.retain(|word| told.insert(word.clone()));
+    words
 }
 
 /// Adds to a denial how the image was written, if it was judged by another name.

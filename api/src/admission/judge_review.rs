@@ -7,7 +7,7 @@ use super::images::PodImage;
 use super::metrics::{self, AdmissionMetrics};
 use super::reply::{self, Answer};
 use super::review::AdmissionRequest;
-use crate::audit::{RequestEvent, RequestKind, Reviewed, Trail};
+use crate::audit::{Judged, RequestEvent, RequestKind, Reviewed, Trail};
 use crate::policy::{Decision, Mode, Verdict};
 
 /// How many characters of a text in a review are logged.
@@ -128,10 +128,17 @@ pub(super) fn record(
 }
 
 /// Adds the images that the policy denies to the audit trail, also if its mode lets them run.
-pub(super) fn audit(trail: &dyn Trail, review: &ReviewToJudge<'_>, decisions: &[Decision]) {
-    let denied = decisions.iter().filter(|decision| decision.verdict == Verdict::Deny);
-    for decision in denied.take(EVENTS_MAX) {
-        denial(trail, review.request, Some(decision), &decision.sentence(None));
+pub(super) fn audit(
+    trail: &dyn Trail,
+    review: &ReviewToJudge<'_>,
+    in_force: &PolicyInForce,
+    decisions: &[Decision],
+) {
+    let denied =
+        review.images.iter().zip(decisions).filter(|(_, decision)| decision.verdict == Verdict::Deny);
+    for (image, decision) in denied.take(EVENTS_MAX) {
+        let judged = Judged { container: &image.name, decision, revision: in_force.revision };
+        denial(trail, review.request, Some(judged), &decision.sentence(None));
     }
 }
 
@@ -140,15 +147,10 @@ pub(super) fn audit_unjudged(trail: &dyn Trail, review: &ReviewToJudge<'_>, why:
     denial(trail, review.request, None, why);
 }
 
-fn denial(trail: &dyn Trail, request: &AdmissionRequest, decision: Option<&Decision>, why: &str) {
-    let object =
-        format!("{} {}/{}", brief(&request.kind.kind), brief(request.namespace()), brief(request.name()));
-    let reviewed = Reviewed {
-        object: &object,
-        image: decision.map(|decision| decision.image.as_str()),
-        mode: decision.map_or(Mode::Enforce, |decision| decision.mode),
-        is_dry_run: request.is_dry_run(),
-    };
+fn denial(trail: &dyn Trail, request: &AdmissionRequest, judged: Option<Judged<'_>>, why: &str) {
+    let (kind, namespace, name) =
+        (brief(&request.kind.kind), brief(request.namespace()), brief(request.name()));
+    let reviewed = Reviewed { kind, namespace, name, judged, is_dry_run: request.is_dry_run() };
     trail.record(&RequestEvent {
         who: Some(&request.user_info.username),
         reason: Some(why),

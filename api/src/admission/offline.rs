@@ -3,12 +3,10 @@
 //! Names are understood as in a review. Facts are those that the user states; without any, the result lists what would
 //! have to be checked.
 
-use std::collections::BTreeSet;
-
 use trow_raft::Digest;
 
 use super::image_names::ImageNames;
-use super::judge_image::{decide_by_names, with_written_name};
+use super::judge_image::{decide_by_names, in_words, with_written_name};
 use crate::policy::{Copies, Decision, Fact, Facts, Labels, Policy, Verdict};
 use crate::proxy::{ImageName, Prefixes};
 
@@ -76,10 +74,7 @@ impl Offline {
         };
         let (decision, required) = decide_by_names(policy, &image);
         let Some(assumed) = &self.assumed else {
-            let mut words: Vec<String> = required.iter().flat_map(|(_, needs)| needs.words()).collect();
-            let mut told = BTreeSet::new();
-            words.retain(|word| told.insert(word.clone()));
-            return (with_written_name(decision, &written), words);
+            return (with_written_name(decision, &written), in_words(&required));
         };
         let mut judged = required.iter().map(|(name, _)| policy.decide(name, &assumed.facts(name)));
         let denied = judged.find(|judged| judged.verdict == Verdict::Deny);

@@ -24,6 +24,7 @@ use super::mutate;
 use super::namespaces::Namespaces;
 use super::reply::Answer;
 use super::review::{self, AdmissionRequest};
+use super::seen::SeenImages;
 use crate::audit::{RequestEvent, RequestKind, Trail};
 use crate::http::body::RequestBody;
 use crate::http::error::{Error, Problem};
@@ -75,6 +76,8 @@ pub struct Admission {
     pub metrics: AdmissionMetrics,
     /// Records what is denied.
     pub trail: Arc<dyn Trail>,
+    /// Remembers the images that are judged.
+    pub seen: SeenImages,
     /// Joins a request's span to the trace in its headers.
     pub adopt: fn(&Span, &HeaderMap),
 }
@@ -91,6 +94,7 @@ pub fn router(admission: Admission) -> Router {
         judge: ImageJudge { names: ImageNames::new(&hostnames, &prefixes), sources },
         metrics: admission.metrics,
         trail: admission.trail,
+        seen: admission.seen,
         body_memory: memory(BODY_MEMORY),
         parsed_memory: memory(PARSED_MEMORY),
     });
@@ -110,6 +114,7 @@ struct Webhooks {
     judge: ImageJudge,
     metrics: AdmissionMetrics,
     trail: Arc<dyn Trail>,
+    seen: SeenImages,
     body_memory: MemoryBudget,
     parsed_memory: MemoryBudget,
 }
@@ -185,6 +190,10 @@ impl Webhooks {
     }
 
     async fn judged(&self, webhook: Webhook, review: ReviewToJudge<'_>) -> Result<Answer, Error> {
+        if webhook == Webhook::Validate {
+            let images = review.images.iter().map(|named| named.image.as_str());
+            self.seen.note(review.request.namespace(), images, Instant::now());
+        }
         match self.judge_by_current_policy(webhook, &review).await {
             Ok(answer) => Ok(answer),
             Err(NoPolicy::State(cause)) => Err(Error::internal(&cause)),
@@ -234,7 +243,7 @@ impl Webhooks {
             let decisions = self.judge.decide(context, review.images).await;
             if self.policy.is_still_current(&snapshot)? || attempts == ATTEMPTS {
                 judge_review::record(&self.metrics, review, in_force, &decisions);
-                judge_review::audit(&*self.trail, review, &decisions);
+                judge_review::audit(&*self.trail, review, in_force, &decisions);
                 return Ok(judge_review::answer(in_force, review.images, &decisions));
             }
             snapshot = self.policy.snapshot(until).await?;

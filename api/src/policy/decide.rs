@@ -2,7 +2,7 @@
 //!
 //! If an image is denied for several reasons, always the same one is named, since they are checked in a fixed order.
 
-use super::decision::{DecidedBy, Decision, Verdict};
+use super::decision::{DecidedBy, Decision, NOT_FOUND_OUT, Verdict};
 use super::facts::{Copies, Facts, Needs};
 use super::namespace::NamespacePolicy;
 use super::rules::{Required, Rule};
@@ -69,7 +69,7 @@ fn needs(rule: &Rule, image: &ImageName) -> Needs {
 /// The first requirement of `rule` that is not met, and what to do about it.
 fn unmet(rule: &Rule, image: &ImageName, facts: &Facts) -> Option<String> {
     let Required { exists, replicated, resolves, signed_by, .. } = &rule.required;
-    let unknown = |what: &str, why: &str| Some(format!("{what} could not be found out: {why}"));
+    let unknown = |what: &str, why: &str| Some(format!("{what} {NOT_FOUND_OUT}: {why}"));
     if *exists {
         match facts.exists.known() {
             Ok(true) => {}

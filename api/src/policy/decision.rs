@@ -6,6 +6,9 @@ use std::sync::Arc;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+/// What a denial says of a fact that is unknown.
+pub(super) const NOT_FOUND_OUT: &str = "could not be found out";
+
 /// Whether the image may run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
@@ -143,6 +146,11 @@ impl Decision {
     /// Whether the image runs: it is allowed, or denials are not enforced.
     pub fn runs(&self) -> bool {
         self.verdict == Verdict::Allow || self.mode != Mode::Enforce
+    }
+
+    /// Whether it is denied only because a fact that its rule requires is unknown. The next attempt may allow it.
+    pub fn lacks_fact(&self) -> bool {
+        matches!(self.rule, DecidedBy::Allow(_)) && self.why.contains(NOT_FOUND_OUT)
     }
 
     /// One sentence for people: `image "…" (container "…") denied by deny[0] "…": what to do`.

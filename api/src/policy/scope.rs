@@ -13,6 +13,8 @@ use crate::proxy::{ImageName, InvalidImage};
 pub(crate) struct InNamespace<'p> {
     policy: &'p Policy,
     there: &'p NamespacePolicy,
+    /// The place in `namespaces` that applies, if one does.
+    entry: Option<usize>,
 }
 
 /// The policies that may apply in a namespace.
@@ -56,7 +58,7 @@ impl Policy {
 
     fn there(&self, over: Option<usize>) -> InNamespace<'_> {
         let there = over.and_then(|at| self.overrides.get(at)).unwrap_or(&self.top);
-        InNamespace { policy: self, there }
+        InNamespace { policy: self, there, entry: over }
     }
 }
 
@@ -64,6 +66,14 @@ impl Scope<'_> {
     /// All policies that may apply in the namespace.
     pub(crate) fn possible(&self) -> impl Iterator<Item = InNamespace<'_>> {
         std::iter::once(self.plain).chain(self.others.iter().copied())
+    }
+
+    /// The place in `namespaces` that applies, if one does.
+    pub(crate) fn entry(&self) -> Fact<Option<usize>> {
+        match self.others.is_empty() {
+            true => Fact::Known(self.plain.entry),
+            false => Fact::Unknown(self.unknown.clone()),
+        }
     }
 
     /// The stricter of two decisions, for when it is unknown which of them applies.

@@ -52,6 +52,7 @@ pub(super) async fn get(request: &UpstreamRequest<'_>, digest: &Digest) -> Resul
     let Content { size, range: part, body } = content.map_err(refused)?;
     let length = part.end.saturating_sub(part.start);
     let body = if length == 0 { body } else { first_bytes(body).await.map_err(refused)? };
+    request.upstreams.given(request.name, length, None);
     let body: ByteStream = Box::pin(exactly(body, length));
     let ranges = ByteRanges::parse(range, size);
     if let ByteRanges::Several(ranges) = ranges {
@@ -76,6 +77,7 @@ fn opener(
         async move {
             let part = move |is| (is == size).then(|| part.clone());
             let content = upstreams.blob(&name, &digest, &part).await.map_err(io::Error::other)?;
+            upstreams.given(&name, length, None);
             Ok(Box::pin(exactly(content.body, length)) as ByteStream)
         }
         .boxed()

@@ -23,7 +23,9 @@ pub(super) async fn get(
     let pulled = request.upstreams.manifest(request.name, reference, head).await;
     let refused = |error| request.error_with_log_id(error, Problem::ManifestUnknown, &reference.to_string());
     let Pulled { digest, media_type, size, bytes, index, stale } = pulled.map_err(refused)?;
-    let mut response = if etag::is_known(request.headers, &digest) {
+    let is_known = etag::is_known(request.headers, &digest);
+    request.upstreams.given(request.name, if head || is_known { 0 } else { size }, stale.as_deref());
+    let mut response = if is_known {
         etag::not_modified(&digest)
     } else {
         let body = match bytes {

@@ -77,6 +77,9 @@ pub trait Upstreams: Send + Sync + 'static {
     /// the members' evidence, for a `CommitBlob`. None if it is not cached or too few members can store it;
     /// the client must then upload it.
     async fn hold(&self, name: &UpstreamName, digest: &Digest) -> Option<(u64, Vec<Evidence>)>;
+
+    /// Notes that a reply to a client begins, with so many bytes of the repository. `stale` is [`Pulled::stale`].
+    fn given(&self, _name: &UpstreamName, _bytes: u64, _stale: Option<&str>) {}
 }
 
 /// A manifest of an upstream.

@@ -80,6 +80,7 @@ impl Webhook {
             requests: HttpMetrics::register(&mut counters),
             metrics: AdmissionMetrics::register(&mut counters),
             trail: Arc::new(trow_api::audit::NoTrail),
+            seen: Default::default(),
             adopt: |_, _| (),
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use trow_api::audit::{RequestEvent, RequestKind};
+use trow_api::audit::{RequestEvent, RequestKind, Reviewed};
 use trow_api::http::request_id;
 use trow_api::policy::Mode;
 use trow_raft::ClusterId;
@@ -46,7 +46,7 @@ impl RequestQueue {
         let (kind, data) = describe(event, &self.node);
         let mut line = Line::new(cluster, self.id(), kind, now, data).about_image();
         if let Some(reviewed) = event.reviewed {
-            line.subject = cut(reviewed.object, NAME_MAX);
+            describe_review(&mut line, &reviewed);
         }
         if !matches!(event.kind, RequestKind::Pulled | RequestKind::LoggedIn) {
             let refusal = Line { id: "".into(), time: "".into(), ..line.clone() }.to_json();
@@ -94,7 +94,7 @@ impl RequestQueue {
 }
 
 fn describe<'a>(event: &RequestEvent<'a>, node: &'a str) -> (&'static str, Data<'a>) {
-    let (kind, outcome) = match (event.kind, event.reviewed.map(|reviewed| reviewed.mode)) {
+    let (kind, outcome) = match (event.kind, event.reviewed.map(|reviewed| reviewed.mode())) {
         (RequestKind::Pulled, _) => (kind::PULLED, "done"),
         (RequestKind::LoggedIn, _) => (kind::LOGGED_IN, "done"),
         (RequestKind::LoginFailed, _) => (kind::LOGIN_FAILED, "denied"),
@@ -116,9 +116,25 @@ fn describe<'a>(event: &RequestEvent<'a>, node: &'a str) -> (&'static str, Data<
         repository: text(event.repository, NAME_MAX),
         tag: text(event.tag, HEADER_MAX),
         digest: event.digest.map_or(Cow::Borrowed(""), |digest| digest.to_string().into()),
-        image: text(event.reviewed.and_then(|reviewed| reviewed.image), NAME_MAX),
         reason: text(event.reason, REASON_MAX),
         ..Data::default()
     };
     (kind, data)
+}
+
+/// Adds what an API server asked about.
+fn describe_review<'a>(line: &mut Line<'a>, reviewed: &Reviewed<'a>) {
+    let Reviewed { kind, namespace, name, judged, .. } = *reviewed;
+    let owned = |text: String| Cow::Owned(cut(&text, NAME_MAX).into_owned());
+    line.subject = owned(format!("{kind} {namespace}/{name}"));
+    let data = &mut line.data;
+    (data.namespace, data.object) = (cut(namespace, HEADER_MAX), owned(format!("{kind} {name}")));
+    data.mode = reviewed.mode().as_str().into();
+    if let Some(judged) = judged {
+        (data.container, data.image) =
+            (cut(judged.container, HEADER_MAX), cut(&judged.decision.image, NAME_MAX));
+        (data.rule, data.why) =
+            (owned(judged.decision.rule.to_string()), cut(&judged.decision.why, REASON_MAX));
+        data.revision = judged.revision;
+    }
 }

@@ -1,6 +1,5 @@
 //! `get`, `set` and `diff` of a document that the cluster agrees on: the policy, the rules of retention, or the access document.
 
-mod diff;
 pub(super) mod errors;
 pub(super) mod file;
 
@@ -12,6 +11,7 @@ use super::client::{ClientError, block_on};
 use super::common::Common;
 use super::failure::Failure;
 use super::output::{Output, note, print, print_json, print_line};
+use crate::diff;
 use crate::server::admin::document::policy::{PolicyDocument, PolicySetDocument};
 use file::REVISION;
 

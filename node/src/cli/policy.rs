@@ -172,7 +172,8 @@ fn difference(path: &Path, common: &Common) -> Result<(), Failure> {
 
 fn ask(client: &Client, images: Vec<String>, namespace: Namespace) -> Result<ExplainDocument, Failure> {
     let labels = namespace.labels();
-    let request = ExplainRequest { images, namespace: Some(namespace.namespace), labels };
+    let request =
+        ExplainRequest { images, namespace: Some(namespace.namespace), labels, ..Default::default() };
     let question = serde_json::to_string(&request).map_err(|error| Failure::Failed(error.to_string()))?;
     block_on(async { Ok(client.send(Method::POST, "policy/explain", question).await?) })
 }

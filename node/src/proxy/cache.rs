@@ -230,4 +230,8 @@ impl Upstreams for Cache {
         self.indexed().await.ok()?;
         self.blobs.hold(name, digest).await
     }
+
+    fn given(&self, name: &UpstreamName, bytes: u64, stale: Option<&str>) {
+        self.registries.tally().given(name.host(), bytes, stale.is_some_and(manifests::is_outage));
+    }
 }

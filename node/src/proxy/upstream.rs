@@ -31,6 +31,7 @@ mod registry;
 mod reload;
 mod settings;
 mod shared;
+pub mod tally;
 #[cfg(test)]
 mod tests;
 mod token_service;
@@ -120,6 +121,11 @@ impl Registries {
     /// For which repositories there ever were credentials.
     pub fn login_history(&self) -> &LoginHistory {
         &self.shared.logins
+    }
+
+    /// What was fetched and given out, and how the registries answered.
+    pub fn tally(&self) -> &tally::Tally {
+        &self.shared.meter.tally
     }
 
     /// Registers the metrics `trow_upstream_…`.

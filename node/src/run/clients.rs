@@ -64,6 +64,8 @@ pub(super) fn router(
         ),
         browse: admin::browse::Browse::new(cluster.metadata.clone(), content.reclaim.may_delete),
         explainer: content.explainer.clone(),
+        observer: content.observer.clone(),
+        usage: admin::usage::Usage::new(content.reclaim),
         policy_origin: kubernetes::policy_origin(kubernetes),
         stateful_set: kubernetes::stateful_set(kubernetes),
         survivors: content.survivors.clone(),

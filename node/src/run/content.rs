@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use tokio::task::JoinSet;
 use trow_api::ManifestCache;
-use trow_api::admission::{Explainer, Namespaces};
+use trow_api::admission::{Explainer, Namespaces, SeenImages};
 use trow_raft::Planted;
 
 use super::cluster::Cluster;
 use super::disk::OnDisk;
 use super::{settings, wiring};
+use crate::audit::line;
 use crate::blobs::peers::PeerBlobs;
 use crate::blobs::removal::Removal;
 use crate::blobs::repair::Repair;
@@ -19,6 +20,7 @@ use crate::blobs::store::Store;
 use crate::blobs::{AgreedState, ClusterBlobs};
 use crate::cluster::peers::StatusFn;
 use crate::config::Config;
+use crate::observed::Observer;
 use crate::proxy::cache::{self, Cache};
 use crate::proxy::eviction::Evictor;
 use crate::proxy::expiry;
@@ -42,6 +44,8 @@ pub(super) struct Content {
     pub status: StatusFn,
     /// Decides about images as the webhook does.
     pub explainer: Explainer,
+    /// What this node has observed, and the way to ask the others.
+    pub observer: Observer,
     /// How space is given back.
     pub reclaim: reclaim::Settings,
     /// Looks for damage in what this node keeps.
@@ -100,6 +104,15 @@ pub(super) fn build(
         settings::limits(config),
         planted,
     );
+    let observer = Observer {
+        metadata: metadata.clone(),
+        peers: peer_blobs.clone(),
+        store: store.clone(),
+        blobs: blobs.clone(),
+        tally: registries.tally().clone(),
+        seen: SeenImages::default(),
+        started: line::now(),
+    };
     let cache = Cache::new(cache::Parts {
         me: me.id,
         store: store.clone(),
@@ -141,6 +154,7 @@ pub(super) fn build(
             counts,
             status,
             explainer,
+            observer,
             scrub,
             survivors,
             disks,

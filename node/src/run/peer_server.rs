@@ -26,6 +26,7 @@ pub(super) fn start(listener: TcpListener, cluster: &Cluster, content: &Content)
     let blobs = content.blobs.peer_router().merge(content.cache.peer_router());
     let blobs =
         blobs.merge(scrub::peers::router(content.scrub.clone())).merge(content.survivors.peer_router());
+    let blobs = blobs.merge(content.observer.peer_router());
     let routes = PeerRoutes { raft, blobs: blobs.merge(audit.clone().peer_router()) };
     let closing = CancellationToken::new();
     let task = tokio::spawn(listener::serve(listener, peers.clone(), routes, closing.clone()));

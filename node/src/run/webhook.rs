@@ -80,6 +80,7 @@ pub(super) fn router(
         requests: metrics.requests.clone(),
         metrics: metrics.admission.clone(),
         trail: cluster.audit.clone(),
+        seen: content.observer.seen.clone(),
         adopt: traces::adopt,
     })
 }

@@ -25,6 +25,7 @@ pub mod survey;
 #[cfg(test)]
 mod tests;
 mod upgrade;
+pub mod usage;
 pub mod verdict;
 mod warm;
 mod webhook;
@@ -41,10 +42,11 @@ use http::{Method, header};
 use trow_api::Auth;
 use trow_api::access::{ClusterRight, Rights};
 use trow_api::admission::Explainer;
-use trow_api::auth::robot;
+use trow_api::auth::{Client, robot};
 use trow_raft::Metadata;
 
 use crate::blobs::ClusterBlobs;
+use crate::observed::Observer;
 use crate::proxy::warm::Warmer;
 use crate::recovery::restore::Restore;
 use crate::recovery::survivors::Survivors;
@@ -77,6 +79,10 @@ pub struct Admin {
     pub warmer: Warmer,
     /// Decides about images as the webhook does.
     pub explainer: Explainer,
+    /// Asks the members what they have observed.
+    pub observer: Observer,
+    /// Says what fills the disks.
+    pub usage: usage::Usage,
     /// Says whether the policy comes from an object in Kubernetes.
     pub policy_origin: AskOrigin,
     /// The StatefulSet that this node belongs to, if it does.
@@ -136,7 +142,7 @@ async fn serve(
         return Box::pin(browse::serve(&admin, &path, &head)).await;
     }
     let (auth, client) = (admin.auth.clone(), admin.auth.client(&head));
-    let rights = match auth.require(required_right(&head.method, &path), &head, &client).await {
+    let rights = match let_in(&auth, &path, &head, &client).await {
         Ok(rights) => rights,
         Err(refused) => return refused.into_response(),
     };
@@ -144,6 +150,17 @@ async fn serve(
     let mut response = answer.unwrap_or_else(IntoResponse::into_response);
     response.headers_mut().extend(robot::warning(rights.caller()).map(|warning| (header::WARNING, warning)));
     response
+}
+
+/// The caller's rights, if they are enough for the route. Everybody with a name may ask whether an image would run.
+async fn let_in(auth: &Auth, path: &str, head: &Parts, client: &Client) -> Result<Rights, trow_api::Error> {
+    if head.method == Method::POST && path == "policy/explain" {
+        let rights = auth.identify(head, client).await?;
+        if rights.has_name() {
+            return Ok(rights);
+        }
+    }
+    auth.require(required_right(&head.method, path), head, client).await
 }
 
 fn required_right(method: &Method, path: &str) -> ClusterRight {
@@ -183,10 +200,10 @@ async fn answer(
             access::answer(&admin.auth, &admin.prefixes, rights, (method, rest), uri, body).await
         }
         (method, ["robots", rest @ ..]) => robots::answer(&admin.auth, actor, (method, rest), body).await,
-        (&Method::GET, ["audit"]) => admin.audit.get(&admin.auth, head),
         (&Method::GET, ["image", "pulls"]) => {
             Box::pin(browse::pullers::get(&admin, rights, uri)).await.map(json)
         }
+        (&Method::GET, ["audit"]) => admin.audit.get(&admin.auth, head).await,
         (&Method::GET, ["blobs", digest]) => blob::locate(metadata, blobs, digest).await.map(json),
         (&Method::GET, ["blobs", digest, "bytes"]) => {
             backup::bytes(metadata, blobs, request::parsed(digest)?, request::query(uri)?).await
@@ -209,6 +226,7 @@ async fn answer(
         (&Method::DELETE, ["restore"]) => Ok(json(admin.restore.cancel().await?)),
         (&Method::POST, ["recovery"]) => Ok(json(admin.survivors.recover(request::json(body).await?).await?)),
         (&Method::GET, ["cache"]) => cache::list(metadata, holds, uri).await.map(json),
+        (&Method::GET, ["cache", "registries"]) => cache::registries(&admin.observer).await.map(json),
         (&Method::DELETE, ["cache"]) => cache::purge(metadata, actor, uri).await.map(json),
         (&Method::PUT, ["cache", "pins"]) => cache::pin(metadata, actor, uri).await,
         (&Method::DELETE, ["cache", "pins"]) => cache::unpin(metadata, actor, uri).await,
@@ -219,7 +237,12 @@ async fn answer(
         (&Method::PUT, ["policy"]) => {
             policy::set(metadata, actor, explainer, &admin.policy_origin, uri, body).await
         }
-        (&Method::POST, ["policy", "explain"]) => policy::explain(metadata, explainer, body).await.map(json),
+        (&Method::POST, ["policy", "explain"]) => {
+            Box::pin(policy::explain(&admin, rights, body)).await.map(json)
+        }
+        (&Method::GET | &Method::POST, ["usage"]) => {
+            Box::pin(usage::get(&admin, head.method == Method::POST)).await.map(json)
+        }
         (&Method::GET | &Method::POST, ["scrub"]) => Ok(json((admin.scrub)(head.method.clone()).await?)),
         (&Method::POST, ["upgrade", "finish"]) => upgrade::finish(metadata, actor).await.map(json),
         (&Method::GET, ["webhook", "ca"]) => webhook::ca(metadata, trust).await.map(json),
@@ -229,7 +252,8 @@ async fn answer(
             ["status" | "health" | "cache" | "policy" | "audit"]
             | ["repos" | "image" | "search"]
             | ["image", "pulls"]
-            | ["cache", "pins" | "warm"]
+            | ["cache", "pins" | "warm" | "registries"]
+            | ["usage"]
             | ["policy", "explain"]
             | ["scrub" | "backups" | "restore" | "recovery"]
             | ["backups" | "restore", _]

@@ -151,6 +151,11 @@ impl CachedBlobs {
         self.rows().oldest(count, filter)
     }
 
+    /// How many bytes came from each repository of an upstream. Blobs of unknown origin are left out.
+    pub fn bytes_by_origin(&self) -> Vec<(RepoName, u64)> {
+        self.rows().bytes_by_origin()
+    }
+
     /// All cached blobs, unordered.
     pub fn all(&self) -> Vec<Digest> {
         self.rows().digests()

@@ -79,7 +79,7 @@ impl OfflineFlags {
         });
         let decisions = decided.collect();
         let labels = offline.needs_labels(&namespace).then_some(labels);
-        Ok(ExplainDocument { revision: None, namespace, labels, decisions, stale: false })
+        Ok(ExplainDocument { namespace, labels, decisions, ..ExplainDocument::default() })
     }
 
     fn assumed(&self, policy: &Rules) -> Result<Option<Assumed>, Failure> {

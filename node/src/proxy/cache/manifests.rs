@@ -39,6 +39,7 @@ use crate::blobs::peers::{PeerBlobs, PeerError};
 use crate::proxy::expiry::UsageRecorder;
 use crate::proxy::upstream::Registries;
 use fetcher::ManifestFetcher;
+pub(super) use fetcher::is_outage;
 
 /// Pulls manifests.
 pub struct Manifests {

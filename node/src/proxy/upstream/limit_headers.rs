@@ -41,6 +41,13 @@ pub(super) fn remaining(headers: &HeaderMap) -> Option<u64> {
     count(headers, "ratelimit-remaining")
 }
 
+/// How long it is until all are there again, if the upstream says so.
+pub(super) fn reset(headers: &HeaderMap) -> Option<Duration> {
+    // Some send a time of day in this header, which is not what it is for.
+    let seconds = count(headers, "ratelimit-reset").filter(|seconds| *seconds <= 31 * 24 * 3600);
+    seconds.map(Duration::from_secs).or_else(|| retry_after(headers))
+}
+
 /// The count in such a header, which Docker Hub writes with the window's length in seconds: `100;w=21600`.
 fn count(headers: &HeaderMap, name: &str) -> Option<u64> {
     let text = headers.get(name)?.to_str().ok()?;

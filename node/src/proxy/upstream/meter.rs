@@ -12,6 +12,7 @@ use prometheus_client::registry::Registry;
 use trow_api::proxy::Host;
 
 use super::limit_headers;
+use super::tally::Tally;
 
 /// How many hosts without settings of their own get a label. Clients can name any host; the others count as `other`.
 const HOSTS_MAX: usize = 32;
@@ -64,6 +65,8 @@ pub(super) struct Meter {
     limit: Family<HostLabel, Gauge>,
     remaining: Family<HostLabel, Gauge>,
     hosts: Mutex<Hosts>,
+    /// The last week, for administrators who have no Prometheus at hand.
+    pub(super) tally: Tally,
 }
 
 /// The hosts that have a label.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
+use futures::TryStreamExt as _;
 use http::header::ACCEPT_ENCODING;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use reqwest::{Response, Url};
@@ -20,6 +21,7 @@ use super::credentials::{HostCredentials, Login, Source};
 use super::error::{RETRY, UpstreamError};
 use super::limit_headers::retry_after;
 use super::meter::{InFlight, RequestKind};
+use super::tally::TroubleKind;
 use super::tokens::Tokens;
 use super::transport::{Request, Transport};
 use super::via::ViaName;
@@ -93,8 +95,28 @@ impl Registry {
         let permit = permit.map_err(|exhausted| self.unavailable(exhausted.why, exhausted.retry))?;
         let permit = (permit, self.transport.meter.in_flight(&self.transport.host));
         let sent = timeout(self.transport.settings.timeout * 2, self.send_authorized(&request, class)).await;
-        let response = sent.map_err(|_| self.unavailable("does not answer in time", RETRY))??;
-        Ok(Answer { response, permit })
+        let sent = sent.unwrap_or_else(|_| Err(self.unavailable("does not answer in time", RETRY)));
+        self.note_contact(&request, &sent);
+        Ok(Answer { response: sent?, permit })
+    }
+
+    /// Tells the tally how the registry answered. A repository that is missing or closed to us is no trouble of the registry.
+    fn note_contact(&self, request: &RegistryRequest<'_>, sent: &Result<Response, UpstreamError>) {
+        let (host, tally) = (&self.transport.host, &self.transport.meter.tally);
+        let failure = match sent {
+            // The GET that follows tells more.
+            Ok(response) if request.method == Method::HEAD && needs_get(response) => return,
+            Ok(response) => self.status_error(response),
+            Err(error) => Some(error.clone()),
+        };
+        let has_login = || self.credentials.find(request.name).is_ok_and(|source| source.is_some());
+        let trouble = match failure {
+            Some(UpstreamError::Unavailable { why, .. }) => Some((TroubleKind::Unavailable, why)),
+            Some(UpstreamError::Denied(why)) if has_login() => Some((TroubleKind::Refused, why)),
+            Some(UpstreamError::Bad(why)) if sent.is_err() => Some((TroubleKind::Unavailable, why)),
+            _ => None,
+        };
+        tally.asked(host, trouble, sent.as_ref().ok().map(Response::headers));
     }
 
     /// Sends a request, and again with another header if the registry answers with a challenge.
@@ -182,22 +204,28 @@ impl Registry {
 
     /// Gives an answer of success back; any other status is an error.
     pub(super) fn check(&self, answer: Answer) -> Result<Answer, UpstreamError> {
-        let retry = || retry_after(answer.response.headers()).unwrap_or(RETRY);
-        match answer.response.status().as_u16() {
-            200 | 206 => Ok(answer),
-            404 => Err(UpstreamError::NotFound),
-            401 | 403 => Err(UpstreamError::refused(&self.transport.host)),
-            429 => Err(self.unavailable("its rate limit is reached (429)", retry())),
-            508 => Err(self.bad("is this cluster itself, or leads back to it (508)")),
-            code @ (408 | 500..) => Err(self.unavailable(format_args!("answered {code}"), retry())),
-            code => Err(self.bad(format_args!("answered {code}"))),
-        }
+        self.status_error(&answer.response).map_or(Ok(answer), Err)
+    }
+
+    fn status_error(&self, response: &Response) -> Option<UpstreamError> {
+        let retry = || retry_after(response.headers()).unwrap_or(RETRY);
+        Some(match response.status().as_u16() {
+            200 | 206 => return None,
+            404 => UpstreamError::NotFound,
+            401 | 403 => UpstreamError::refused(&self.transport.host),
+            429 => self.unavailable("its rate limit is reached (429)", retry()),
+            508 => self.bad("is this cluster itself, or leads back to it (508)"),
+            code @ (408 | 500..) => self.unavailable(format_args!("answered {code}"), retry()),
+            code => self.bad(format_args!("answered {code}")),
+        })
     }
 
     /// The whole body of an answer, if it has at most `max` bytes.
     pub(super) async fn read(&self, answer: Answer, max: usize) -> Result<Bytes, UpstreamError> {
         let Answer { response, permit: _permit } = answer;
-        body::whole(response, max, self.transport.settings.timeout).await.map_err(|error| match error {
+        let read = body::whole(response, max, self.transport.settings.timeout).await;
+        let (host, tally) = (&self.transport.host, &self.transport.meter.tally);
+        read.inspect(|bytes| tally.fetched(host, bytes.len() as u64)).map_err(|error| match error {
             BodyError::TooLong => self.bad(format_args!("answered more than {} MiB", max >> 20)),
             BodyError::Broken => self.unavailable("broke off", RETRY),
         })
@@ -205,7 +233,9 @@ impl Registry {
 
     /// The body of an answer as it arrives.
     pub(super) fn stream(&self, answer: Answer) -> trow_api::ByteStream {
-        body::stream(answer.response, self.transport.settings.timeout, answer.permit)
+        let (host, meter) = (self.transport.host.clone(), self.transport.meter.clone());
+        let body = body::stream(answer.response, self.transport.settings.timeout, answer.permit);
+        Box::pin(body.inspect_ok(move |piece| meter.tally.fetched(&host, piece.len() as u64)))
     }
 
     pub(super) fn bad(&self, why: impl std::fmt::Display) -> UpstreamError {

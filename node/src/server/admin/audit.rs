@@ -1,4 +1,8 @@
-//! `GET audit`: the trails of all members, one JSON object a line.
+//! `GET audit`: the trails of all members, one JSON object a line; or counted, or a page of the newest lines.
+
+mod counts;
+mod newest;
+mod scan;
 
 use std::io;
 use std::time::{Duration, SystemTime};
@@ -15,10 +19,13 @@ use trow_api::Auth;
 use trow_api::access::ClusterRight;
 
 use super::error::AdminError;
+use super::json;
 use crate::audit::filter::{self, Filter};
 use crate::audit::line::{self, kind};
 use crate::audit::nodes::Trails;
 use crate::audit::query::Query;
+use counts::CountBy;
+use scan::Scan;
 
 /// How far back a query goes that does not say.
 const SINCE: &str = "24h";
@@ -39,8 +46,16 @@ pub struct AuditQueries {
 }
 
 impl AuditQueries {
-    pub(super) fn get(&self, auth: &Auth, head: &Parts) -> Result<Response, AdminError> {
-        let (filter, follow) = parse(head.uri.query().unwrap_or_default()).map_err(AdminError::BadRequest)?;
+    pub(super) async fn get(&self, auth: &Auth, head: &Parts) -> Result<Response, AdminError> {
+        let (filter, shape) = parse(head.uri.query().unwrap_or_default()).map_err(AdminError::BadRequest)?;
+        Ok(match shape {
+            Shape::Lines { follow } => self.lines(auth, head, filter, follow),
+            Shape::Counts(by) => json(Box::pin(counts::count(Scan::new(&self.trails), filter, by)).await?),
+            Shape::Newest(page) => json(Box::pin(newest::page(Scan::new(&self.trails), filter, page)).await?),
+        })
+    }
+
+    fn lines(&self, auth: &Auth, head: &Parts, filter: Filter, follow: bool) -> Response {
         let (pieces, body) = mpsc::channel(1);
         let query = Query::new(self.trails.clone(), filter);
         let follower = follow.then(|| (auth.clone(), head.clone(), self.closing.clone()));
@@ -53,8 +68,8 @@ impl AuditQueries {
                 },
             }
         });
-        Ok(([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(ReceiverStream::new(body)))
-            .into_response())
+        ([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(ReceiverStream::new(body)))
+            .into_response()
     }
 }
 
@@ -87,8 +102,16 @@ async fn send(
     }
 }
 
-/// The filter, and whether to follow.
-fn parse(query: &str) -> Result<(Filter, bool), String> {
+/// In which form the lines are wanted.
+#[derive(Debug, PartialEq)]
+enum Shape {
+    Lines { follow: bool },
+    Counts(CountBy),
+    Newest(newest::Page),
+}
+
+fn parse(query: &str) -> Result<(Filter, Shape), String> {
+    let (mut count_by, mut is_newest, mut n, mut after) = (None, false, None, None);
     let (mut filter, mut follow) = (Filter { since: since(SINCE)?, ..Filter::default() }, false);
     for (key, value) in url::form_urlencoded::parse(query.as_bytes()) {
         let wrong = |why: &dyn std::fmt::Display| format!("{key}: {why}");
@@ -98,12 +121,30 @@ fn parse(query: &str) -> Result<(Filter, bool), String> {
             "repo" => filter.repo = Some(value.into_owned().try_into().map_err(|why| wrong(&why))?),
             "type" => filter.types.extend(types(&value).map_err(|why| wrong(&why))?),
             "follow" => follow = value.parse().map_err(|_| wrong(&"expected true or false"))?,
-            _ => return Err(format!("{key:?} is none of since, who, repo, type and follow")),
+            "count_by" => count_by = Some(value.parse().map_err(|why| wrong(&why))?),
+            "order" if value == "newest" => is_newest = true,
+            "order" => return Err(wrong(&"expected newest")),
+            "n" => n = Some(value.parse().map_err(|_| wrong(&"expected a number"))?),
+            "after" => after = Some(value.parse().map_err(|why| wrong(&why))?),
+            _ => {
+                return Err(format!(
+                    "{key:?} is none of since, who, repo, type, follow, count_by, order, n and after"
+                ));
+            }
         }
     }
     filter.types.sort();
     filter.types.dedup();
-    Ok((filter, follow))
+    let shape = match (count_by, is_newest, follow) {
+        (_, false, _) if n.is_some() || after.is_some() => {
+            return Err("n and after need order=newest".to_owned());
+        }
+        (None, false, follow) => Shape::Lines { follow },
+        (Some(by), false, false) => Shape::Counts(by),
+        (None, true, false) => Shape::Newest(newest::Page::new(n, after)),
+        _ => return Err("expected only one of follow, count_by and order".to_owned()),
+    };
+    Ok((filter, shape))
 }
 
 /// The types that `written` names.
@@ -127,9 +168,9 @@ mod tests {
 
     #[test]
     fn a_query_is_read_or_refused_with_what_is_wrong() {
-        let (filter, follow) =
+        let (filter, shape) =
             parse("since=1970-01-02&type=login.*&type=io.trow.login.done&follow=true").unwrap();
-        assert_eq!((filter.since, follow), (86_400_000, true));
+        assert_eq!((filter.since, shape), (86_400_000, Shape::Lines { follow: true }));
         assert_eq!(filter.types, [kind::LOGGED_IN, kind::LOGIN_FAILED]);
         assert_eq!(parse("since=99999999999y").unwrap().0.since, 0);
         for (query, why) in [
@@ -137,6 +178,10 @@ mod tests {
             ("type=push", "is none of image.pushed"),
             ("repo=A", "repo: a pattern is"),
             ("follow=1", "true or false"),
+            ("count_by=tag", "who, repository or type"),
+            ("count_by=who&follow=true", "only one of"),
+            ("n=5", "need order=newest"),
+            ("order=newest&after=x", "of an earlier reply"),
             ("user=a", "is none of since"),
         ] {
             assert!(parse(query).unwrap_err().contains(why), "{query}");

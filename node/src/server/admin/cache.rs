@@ -6,6 +6,8 @@
 mod list;
 mod names;
 mod purge;
+mod recent;
+mod registries;
 
 use axum::response::Response;
 use http::Uri;
@@ -20,6 +22,7 @@ use super::request::query;
 pub(super) use list::list;
 use names::image;
 pub(super) use purge::purge;
+pub(super) use registries::registries;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -4,11 +4,13 @@
 //! ever added, since the two sides may be of different versions.
 
 pub mod access;
+pub mod audit;
 pub mod browse;
 pub mod cache;
 pub mod cluster;
 pub mod images;
 pub mod policy;
+pub mod usage;
 
 use serde::{Deserialize, Serialize};
 

@@ -41,6 +41,11 @@ impl Images {
         Images { metadata, settings, meter, untagged: Recount::new(untagged::count) }
     }
 
+    /// What untagged manifests hold; None while that is being counted.
+    pub(super) async fn untagged(&self) -> Option<Untagged> {
+        self.untagged.get(&self.metadata, SPREAD).await
+    }
+
     pub(super) async fn answer(
         &self,
         rights: &Rights,
@@ -58,7 +63,7 @@ impl Images {
         }
         let answer = match (method.as_str(), path) {
             ("GET", "gc") => json(gc::status(steps, settings, &self.untagged).await?),
-            ("GET", "gc/untagged") => json(self.untagged.get(metadata, SPREAD).await),
+            ("GET", "gc/untagged") => json(self.untagged().await),
             ("POST", "gc/run") => json(gc::run(steps, settings, &self.meter, query(uri)?).await?),
             ("DELETE", "images") | ("POST", "images/purge") if !settings.may_delete => {
                 return Err(AdminError::Conflict(

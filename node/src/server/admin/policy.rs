@@ -3,8 +3,9 @@
 //! A policy is parsed before it is set, so that every node can read it. An answer that no quorum confirmed is marked as stale.
 //! Where the policy comes from an object in Kubernetes, it is not set here.
 
+mod explain;
+
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::Response;
@@ -15,19 +16,11 @@ use trow_api::admission::Explainer;
 use trow_api::policy::{self, Invalid, LENGTH_MAX, Policy};
 use trow_raft::{Applied, Command, Metadata, Outcome, ProposeError, Refusal};
 
-use super::document::policy::{
-    DecisionDocument, ExplainDocument, ExplainRequest, PolicyDocument, PolicySetDocument,
-};
+use super::document::policy::{PolicyDocument, PolicySetDocument};
 use super::error::{AdminError, NO_QUORUM};
 use super::metadata::{SPREAD, accepted, changed, read_or_stale};
 use super::request;
-
-/// The largest request for explanations, in bytes.
-const REQUEST: usize = 1 << 20;
-/// The most images in a request.
-const IMAGES: usize = 1000;
-/// How long facts about images are looked up that the rules need.
-const FACTS: Duration = Duration::from_secs(10);
+pub(super) use explain::explain;
 
 /// The namespace of images for which none is named.
 pub const DEFAULT_NAMESPACE: &str = "default";
@@ -153,40 +146,6 @@ fn may_be_set_here(origin: Origin) -> Result<Option<String>, AdminError> {
 pub fn check_level(metadata: &Metadata, policy: &Policy) -> Result<(), AdminError> {
     metadata.check_level(policy.level()).map_err(|error| {
         AdminError::Conflict(format!("the policy was not set, since `match` has fields in it: {error}"))
-    })
-}
-
-/// What the policy decides about images.
-pub(super) async fn explain(
-    metadata: &Metadata,
-    explainer: &Explainer,
-    body: Body,
-) -> Result<ExplainDocument, AdminError> {
-    let text = request::text(body, "a question", REQUEST).await?;
-    let request: ExplainRequest =
-        serde_json::from_str(&text).map_err(|error| AdminError::BadRequest(error.to_string()))?;
-    if request.images.is_empty() || request.images.len() > IMAGES {
-        let why = format!("between 1 and {IMAGES} images can be asked about at once");
-        return Err(AdminError::BadRequest(why));
-    }
-    let (view, stale) = read_or_stale(metadata).await;
-    let row = view.policy()?;
-    let policy = match &row {
-        Some(row) => Policy::parse(&String::from_utf8_lossy(&row.document)).map_err(AdminError::Policy)?,
-        None => Policy::allow_all(),
-    };
-    let namespace = request.namespace.unwrap_or_else(|| DEFAULT_NAMESPACE.to_owned());
-    let revision = row.map(|row| row.revision);
-    let (images, given) = (&request.images, request.labels);
-    let explained = explainer.decide(policy, revision, &namespace, given, images, FACTS).await?;
-    let decisions = images.iter().zip(&explained.decisions);
-    let decisions = decisions.map(|(image, decision)| DecisionDocument::new(image, decision, Vec::new()));
-    Ok(ExplainDocument {
-        revision,
-        namespace,
-        labels: explained.labels,
-        decisions: decisions.collect(),
-        stale,
     })
 }
 

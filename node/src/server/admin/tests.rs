@@ -3,6 +3,7 @@
 mod cache;
 mod labels;
 mod policy;
+mod usage;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -96,7 +97,18 @@ impl Node {
         let founder = crate::recovery::Founder::new(metadata.clone(), data, |_| ());
         let survivors =
             super::Survivors { founder: founder.clone(), peers: peers.clone(), store: store.clone() };
-        let blobs = ClusterBlobs::new(ME, store, (&metadata).into(), peers, b"secret", limits, Planted::NONE);
+        let agreed = (&metadata).into();
+        let blobs =
+            ClusterBlobs::new(ME, store.clone(), agreed, peers.clone(), b"secret", limits, Planted::NONE);
+        let observer = crate::observed::Observer {
+            metadata: metadata.clone(),
+            peers,
+            store,
+            blobs: blobs.clone(),
+            tally: Default::default(),
+            seen: Default::default(),
+            started: 0,
+        };
         let cluster = crate::cluster::directory::create(&dir.path().join("cluster")).unwrap();
         let held = Held::default();
         let asked = Arc::new(Mutex::new(Origin::Commands));
@@ -117,6 +129,8 @@ impl Node {
             metadata: metadata.clone(),
             blobs,
             explainer,
+            observer,
+            usage: super::usage::Usage::new(Default::default()),
             policy_origin: Arc::new(move || Box::pin(std::future::ready(origin.lock().unwrap().clone()))),
             stateful_set: Arc::new(|| None),
             survivors,

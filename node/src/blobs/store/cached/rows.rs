@@ -59,6 +59,16 @@ impl Rows {
         CachedTotals { blobs: self.rows.len() as u64, bytes: self.bytes }
     }
 
+    pub(super) fn bytes_by_origin(&self) -> Vec<(RepoName, u64)> {
+        let mut bytes: HashMap<&RepoName, u64> = HashMap::new();
+        for row in self.rows.values() {
+            if let Some(origin) = &row.origin {
+                *bytes.entry(origin).or_default() += row.size;
+            }
+        }
+        bytes.into_iter().map(|(origin, bytes)| (origin.clone(), bytes)).collect()
+    }
+
     pub(super) fn digests(&self) -> Vec<Digest> {
         self.rows.keys().copied().collect()
     }

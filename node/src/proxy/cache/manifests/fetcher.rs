@@ -207,8 +207,8 @@ impl ManifestFetcher {
 /// How a stale answer is marked.
 fn in_words(name: &UpstreamName, stale: Stale) -> String {
     match stale {
-        Stale::Offline => format!("upstream {}: not asked, upstream.offline = true", name.host()),
-        Stale::Deleted => format!("upstream {}: it is not there any more", name.host()),
+        Stale::Offline => format!("upstream {}: {OFFLINE}", name.host()),
+        Stale::Deleted => format!("upstream {}: {DELETED}", name.host()),
         Stale::Failed(why) => why,
     }
 }
@@ -226,4 +226,12 @@ fn not_cached(name: &UpstreamName, stale: Option<Stale>) -> PullError {
 fn slow(name: &UpstreamName) -> PullError {
     let why = format!("upstream {}: no answer yet", name.host());
     PullError::Unavailable { why, retry: RETRY }
+}
+
+const OFFLINE: &str = "not asked, upstream.offline = true";
+const DELETED: &str = "it is not there any more";
+
+/// Whether an answer is stale because the upstream failed. Between nodes the reason is only text.
+pub(in crate::proxy::cache) fn is_outage(stale: &str) -> bool {
+    !stale.ends_with(OFFLINE) && !stale.ends_with(DELETED)
 }

@@ -9,10 +9,12 @@ use trow_raft::Reference;
 use trow_raft::{Cached, Digest, ManifestRow, Member, Metadata, NodeId, RepoName, StateError, Tag, View};
 
 use super::names::{cursor, image_name, parse_cursor, prefix, repository};
+use super::recent;
+use crate::blobs::store::blocking;
 use crate::server::admin::blob::rfc3339;
 use crate::server::admin::document::cache::{CacheDocument, CachedDocument, HeldDocument};
 use crate::server::admin::error::AdminError;
-use crate::server::admin::metadata::CONFIRM;
+use crate::server::admin::metadata::{CONFIRM, read_or_stale};
 use crate::server::admin::request::query;
 use crate::server::admin::survey::Holds;
 
@@ -26,6 +28,18 @@ struct PageQuery {
     host: Option<String>,
     n: Option<usize>,
     after: Option<String>,
+    #[serde(default)]
+    order: Order,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Order {
+    /// All manifests, by repository. `trow cache list` promises that a quorum has confirmed them.
+    #[default]
+    Name,
+    /// Images, those first that were asked for last.
+    Recent,
 }
 
 /// A cached manifest in the state.
@@ -53,13 +67,21 @@ pub(in crate::server::admin) async fn list(
     holds: &Holds,
     uri: &Uri,
 ) -> Result<CacheDocument, AdminError> {
-    let PageQuery { host, n, after } = query(uri)?;
-    let (prefix, after) = (prefix(host.as_deref())?, parse_cursor(after.as_deref())?);
-    let n = n.unwrap_or(PAGE).clamp(1, PAGE_MAX);
-    let view = metadata.read(CONFIRM).await?;
+    let PageQuery { host, n, after, order } = query(uri)?;
+    let (prefix, n) = (prefix(host.as_deref())?, n.unwrap_or(PAGE).clamp(1, PAGE_MAX));
     // It parses manifests, which takes a while.
-    let page = tokio::task::spawn_blocking(move || read_page(&view, &prefix, after, n)).await;
-    let page = page.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))?;
+    let (page, stale) = match order {
+        Order::Name => {
+            let after = parse_cursor(after.as_deref())?;
+            let view = metadata.read(CONFIRM).await?;
+            (blocking(move || read_page(&view, &prefix, after, n)).await?, false)
+        }
+        Order::Recent => {
+            let after = after.as_deref().map(recent::Place::parse).transpose()?;
+            let (view, stale) = read_or_stale(metadata).await;
+            (blocking(move || read_recent(&view, &prefix, after, n)).await?, stale)
+        }
+    };
     let blobs: BTreeSet<Digest> = page.manifests.iter().flat_map(|one| one.blobs.keys()).copied().collect();
     let blobs: Vec<Digest> = blobs.into_iter().collect();
     let held = match blobs.is_empty() {
@@ -76,6 +98,7 @@ pub(in crate::server::admin) async fn list(
         images: page.manifests.iter().map(|one| document(one, &held, &page)).collect(),
         pins: page.pins.iter().map(|(repo, reference)| image_name(repo, reference)).collect(),
         next: page.next,
+        stale,
     })
 }
 
@@ -85,26 +108,61 @@ fn read_page(
     after: Option<(RepoName, Digest)>,
     n: usize,
 ) -> Result<Page, StateError> {
-    let pinned = view.pinned()?;
     let after_place = after.as_ref().map(|(repo, digest)| (repo, digest));
     let all = view.cached(prefix, after_place, n)?;
     let next = (all.len() == n).then(|| all.last().map(|last| cursor(&last.repo, &last.digest))).flatten();
+    let manifests = read_manifests(view, all, false)?;
+    finish_page(view, prefix, manifests, after.is_none(), next)
+}
+
+/// A page of images: an index stands for all that it lists.
+fn read_recent(
+    view: &View,
+    prefix: &str,
+    after: Option<recent::Place>,
+    n: usize,
+) -> Result<Page, StateError> {
+    let (all, next) = recent::page(view, prefix, after.as_ref(), n)?;
+    finish_page(view, prefix, read_manifests(view, all, true)?, true, next)
+}
+
+fn read_manifests(
+    view: &View,
+    all: Vec<Cached>,
+    with_children: bool,
+) -> Result<Vec<CachedManifest>, StateError> {
+    let pinned = view.pinned()?;
     let mut manifests = Vec::with_capacity(all.len());
     for cached in all {
         let Some(row) = view.manifest(&cached.repo, &cached.digest)? else { continue };
-        let mut blobs: BTreeMap<Digest, u64> = row.blobs.iter().map(|blob| (*blob, 0)).collect();
-        let body = view.body(&cached.digest)?;
-        // The state has only the digests of the blobs; their sizes are in the manifest.
-        if let Some(read) = body.and_then(|body| parse(cached.digest, Some(&row.media_type), body).ok()) {
-            for (blob, size) in &mut blobs {
-                *size = read.sizes.get(blob).copied().unwrap_or(0);
+        let mut blobs = sized_blobs(view, cached.digest, &row)?;
+        for child in row.children.iter().filter(|_| with_children) {
+            if let Some(row) = view.manifest(&cached.repo, child)? {
+                blobs.extend(sized_blobs(view, *child, &row)?);
             }
         }
         let pinned = pinned.contains(&(cached.repo.clone(), cached.digest));
         let tags = view.tags_of(&cached.repo, &cached.digest)?;
         manifests.push(CachedManifest { cached, row, tags, blobs, pinned });
     }
-    let mut pins = if after.is_none() { view.pins()? } else { Vec::new() };
+    Ok(manifests)
+}
+
+/// The state has only the digests of the blobs; their sizes are in the manifest.
+fn sized_blobs(view: &View, digest: Digest, row: &ManifestRow) -> Result<BTreeMap<Digest, u64>, StateError> {
+    let read = view.body(&digest)?.and_then(|body| parse(digest, Some(&row.media_type), body).ok());
+    let size = |blob| read.as_ref().and_then(|read| read.sizes.get(blob).copied()).unwrap_or(0);
+    Ok(row.blobs.iter().map(|blob| (*blob, size(blob))).collect())
+}
+
+fn finish_page(
+    view: &View,
+    prefix: &str,
+    manifests: Vec<CachedManifest>,
+    with_pins: bool,
+    next: Option<String>,
+) -> Result<Page, StateError> {
+    let mut pins = if with_pins { view.pins()? } else { Vec::new() };
     pins.retain(|(repo, _)| repo.as_str().starts_with(prefix));
     Ok(Page { manifests, pins, members: view.members()?, time: view.time()?, next })
 }

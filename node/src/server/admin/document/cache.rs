@@ -2,15 +2,20 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::proxy::upstream::tally::TroubleKind;
+
 /// `GET cache`: a page of what is cached.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct CacheDocument {
     /// Cached manifests, in the order of their repositories.
     pub images: Vec<CachedDocument>,
-    /// All pins; only on the first page.
+    /// All pins; only on the first page, unless the order is `recent`.
     pub pins: Vec<String>,
     /// The value of `after` for the next page; null on the last one.
     pub next: Option<String>,
+    /// Whether no quorum confirmed this, so that it may be outdated. Only the order `recent` is answered then.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stale: bool,
 }
 
 /// A cached manifest.
@@ -71,4 +76,75 @@ pub struct PurgedDocument {
     pub log_id: Option<u64>,
     /// The value of `after` for the request that goes on; null when all is done.
     pub next: Option<String>,
+}
+
+/// `GET cache/registries`: what the cache did for each registry. Times are RFC 3339.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RegistriesDocument {
+    /// Since when all members that answered have counted: 7 days ago, or the last start of one of them.
+    pub since: String,
+    /// The one that gave out most comes first.
+    pub registries: Vec<RegistryDocument>,
+    /// The members whose figures are missing.
+    pub silent: Vec<String>,
+    /// Whether no quorum confirmed the numbers of images.
+    pub stale: bool,
+}
+
+/// Another registry.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct RegistryDocument {
+    /// Its name.
+    pub host: String,
+    /// How many of its images are cached. An index counts as one with all that it lists.
+    pub images: u64,
+    /// What its blobs take on all nodes together.
+    pub bytes: u64,
+    /// What came from it.
+    pub fetched_bytes: u64,
+    /// What went to clients, counted when a reply begins.
+    pub given_bytes: u64,
+    /// When it failed, oldest first.
+    pub outages: Vec<OutageDocument>,
+    /// When it was last asked; null if not since `since`.
+    pub asked_at: Option<String>,
+    /// Its rate limit; null if it has named none lately.
+    pub limit: Option<LimitDocument>,
+    /// What went wrong with the last request; null if nothing did.
+    pub error: Option<TroubleDocument>,
+}
+
+/// A time in which requests to a registry failed.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct OutageDocument {
+    /// The first failure.
+    pub from: String,
+    /// The last one.
+    pub to: String,
+    /// How many requests for a tag were answered from the cache meanwhile.
+    pub pulls: u64,
+}
+
+/// The rate limit of a registry, as it last named it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct LimitDocument {
+    /// How many pulls are left.
+    pub left: u64,
+    /// Of how many; null if it does not say.
+    pub of: Option<u64>,
+    /// When all are there again; null if it does not say.
+    pub until: Option<String>,
+}
+
+/// Why a registry fails.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct TroubleDocument {
+    /// `unavailable`, or `refused` if it did not take our login.
+    pub kind: TroubleKind,
+    /// Since when.
+    pub since: String,
+    /// As clients are told.
+    pub why: String,
+    /// The node that asked.
+    pub node: String,
 }

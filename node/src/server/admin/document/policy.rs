@@ -31,10 +31,11 @@ pub struct PolicySetDocument {
 }
 
 /// The request `POST policy/explain`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ExplainRequest {
     /// The images, as a Pod names them.
+    #[serde(default)]
     pub images: Vec<String>,
     /// `default` if it is missing.
     #[serde(default)]
@@ -42,14 +43,23 @@ pub struct ExplainRequest {
     /// The labels of the namespace. Those that it has in Kubernetes, if they are missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub labels: Option<Labels>,
+    /// A policy to decide by in place of the one that is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub document: Option<String>,
+    /// In place of images: all that the webhooks were asked about in the last 7 days, each in its namespace.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub seen: bool,
+    /// Whether other registries are asked for the digest of an image that is denied for the lack of one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub resolve: bool,
 }
 
 /// The answer to it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ExplainDocument {
     /// The revision of the policy; null if none is set, or if it is a file.
     pub revision: Option<u64>,
-    /// The namespace in which the images would run.
+    /// The namespace in which the images would run; empty if each decision names its own.
     pub namespace: String,
     /// The labels that it was taken to have; null if the policy does not depend on them, or they are not known.
     #[serde(default)]
@@ -59,6 +69,26 @@ pub struct ExplainDocument {
     /// Whether no quorum confirmed the policy, so that it may be outdated.
     #[serde(default)]
     pub stale: bool,
+    /// Whether the policy adds digests to the images of a Pod before they are judged. The images here are judged as given.
+    #[serde(default)]
+    pub adds_digests: bool,
+    /// Warnings about the `document` of the request.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+    /// Where the images come from, if the request says `seen`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seen: Option<SeenDocument>,
+}
+
+/// How complete the images are that the webhooks were asked about.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct SeenDocument {
+    /// Since when all members that answered remember them, RFC 3339. A node forgets them when it stops.
+    pub since: Option<String>,
+    /// The members that did not tell theirs.
+    pub silent: Vec<String>,
+    /// Whether some are left out because there are too many.
+    pub truncated: bool,
 }
 
 /// The decision about an image.
@@ -86,6 +116,51 @@ pub struct DecisionDocument {
     pub message: String,
     /// Facts that the rule requires and that were not looked up. The image is allowed if all of them are true.
     pub unchecked: Vec<String>,
+    /// Whether it is denied only because a fact could not be found out just now.
+    #[serde(default)]
+    pub uncertain: bool,
+    /// The line of the policy in which the rule begins, from 1; null if the policy does not state it.
+    #[serde(default)]
+    pub line: Option<u64>,
+    /// The line in which it ends.
+    #[serde(default)]
+    pub last_line: Option<u64>,
+    /// The digest that the tag stands for; null if that was not found out.
+    #[serde(default)]
+    pub resolved: Option<String>,
+    /// The namespace in which it was seen, if the request says `seen`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
+    /// What the policy that is set decides, if the request has a `document`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub before: Option<BeforeDocument>,
+}
+
+/// The decision of the policy that is set, beside that of another one. The fields are those of a [`DecisionDocument`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct BeforeDocument {
+    /// `allow` or `deny`.
+    pub verdict: String,
+    /// `enforce`, `warn` or `audit`.
+    pub mode: String,
+    /// The rule that decided.
+    pub rule: String,
+    /// What to do, or why it is allowed.
+    pub why: String,
+    /// Whether it is denied only because a fact could not be found out just now.
+    pub uncertain: bool,
+}
+
+impl From<Decision> for BeforeDocument {
+    fn from(decision: Decision) -> Self {
+        BeforeDocument {
+            verdict: decision.verdict.as_str().to_owned(),
+            mode: decision.mode.as_str().to_owned(),
+            rule: decision.rule.to_string(),
+            uncertain: decision.lacks_fact(),
+            why: decision.why,
+        }
+    }
 }
 
 impl DecisionDocument {
@@ -110,6 +185,12 @@ impl DecisionDocument {
             why: decision.why.clone(),
             message: decision.sentence(None),
             unchecked,
+            uncertain: decision.lacks_fact(),
+            line: None,
+            last_line: None,
+            resolved: None,
+            namespace: None,
+            before: None,
         }
     }
 }

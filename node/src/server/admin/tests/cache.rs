@@ -229,3 +229,27 @@ async fn nobody_sees_or_changes_the_cache_without_the_token() {
     assert!(view.pins().unwrap().is_empty());
     assert!(view.tag(&repo, &"1".parse().unwrap()).unwrap().is_some());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn recent_images_come_in_pages_and_an_index_stands_for_its_manifests() {
+    let node = Node::start().await;
+    let ((amd, _), (arm, _)) = (image("amd", &[100]), image("arm", &[1000]));
+    node.done(put(NGINX, &amd, None)).await;
+    node.done(put(NGINX, &arm, None)).await;
+    node.done(put(NGINX, &index(&[&amd, &arm]), Some("all"))).await;
+    node.done(Command::Tick { elapsed: 1000 }).await;
+    node.done(put("f/quay.io/team/app", &image("app", &[7]).0, None)).await;
+    let first = node.ask("GET", "cache?order=recent&n=1").await.body;
+    assert_eq!(first["images"][0]["repository"], "quay.io/team/app", "{first}");
+    let after = first["next"].as_str().unwrap();
+    let second = node.ask("GET", &format!("cache?order=recent&n=1&after={after}")).await.body;
+    let image = &second["images"][0];
+    assert_eq!(
+        (&image["tags"], &image["size"], &second["next"]),
+        (&json!(["all"]), &json!(1120), &Value::Null)
+    );
+    assert_eq!(node.ask("GET", "cache?order=recent&after=x").await.status, 400);
+    let registries = node.ask("GET", "cache/registries").await.body;
+    let docker = &registries["registries"][0];
+    assert_eq!((&docker["host"], &docker["images"]), (&json!("docker.io"), &json!(1)), "{registries}");
+}

@@ -4,18 +4,40 @@
 /// difference is shown as changed.
 const PAIRS_MAX: usize = 4_000_000;
 
-/// The changed lines in order: `-` before a line of `old`, `+` before a line of `new`.
-pub(in crate::cli) fn lines(old: &str, new: &str) -> Vec<String> {
-    let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
-    let begin = old.iter().zip(&new).take_while(|(a, b)| a == b).count();
-    let (old, new) = (&old[begin..], &new[begin..]);
-    let end = old.iter().rev().zip(new.iter().rev()).take_while(|(a, b)| a == b).count();
-    between(&old[..old.len() - end], &new[..new.len() - end])
+/// What becomes of a line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// Both texts have it.
+    Same,
+    /// Only the old one.
+    Removed,
+    /// Only the new one.
+    Added,
 }
 
-fn between(old: &[&str], new: &[&str]) -> Vec<String> {
-    let minus = |line: &&str| format!("-{line}");
-    let plus = |line: &&str| format!("+{line}");
+/// The changed lines in order: `-` before a line of `old`, `+` before a line of `new`.
+pub fn lines(old: &str, new: &str) -> Vec<String> {
+    let marked = |(change, line)| match change {
+        Change::Same => None,
+        Change::Removed => Some(format!("-{line}")),
+        Change::Added => Some(format!("+{line}")),
+    };
+    compare(old, new).into_iter().filter_map(marked).collect()
+}
+
+/// All lines of both texts in order.
+pub fn compare<'t>(old: &'t str, new: &'t str) -> Vec<(Change, &'t str)> {
+    let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
+    let begin = old.iter().zip(&new).take_while(|(a, b)| a == b).count();
+    let end = old[begin..].iter().rev().zip(new[begin..].iter().rev()).take_while(|(a, b)| a == b).count();
+    let changed = between(&old[begin..old.len() - end], &new[begin..new.len() - end]);
+    let same = |line: &&'t str| (Change::Same, *line);
+    old[..begin].iter().map(same).chain(changed).chain(old[old.len() - end..].iter().map(same)).collect()
+}
+
+fn between<'t>(old: &[&'t str], new: &[&'t str]) -> Vec<(Change, &'t str)> {
+    let minus = |line: &&'t str| (Change::Removed, *line);
+    let plus = |line: &&'t str| (Change::Added, *line);
     if old.len().saturating_mul(new.len()) > PAIRS_MAX {
         return old.iter().map(minus).chain(new.iter().map(plus)).collect();
     }
@@ -30,6 +52,7 @@ fn between(old: &[&str], new: &[&str]) -> Vec<String> {
     let (mut a, mut b, mut lines) = (0, 0, Vec::new());
     while a < old.len() || b < new.len() {
         if a < old.len() && b < new.len() && old[a] == new[b] {
+            lines.push((Change::Same, old[a]));
             (a, b) = (a + 1, b + 1);
         } else if b == new.len() || a < old.len() && common[a + 1][b] >= common[a][b + 1] {
             lines.push(minus(&old[a]));

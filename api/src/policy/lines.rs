@@ -1,0 +1,96 @@
+//! Where the rules of a policy stand in its text.
+
+use std::ops::RangeInclusive;
+
+use super::decision::{DecidedBy, ListedRule};
+use super::facts::Fact;
+use crate::yaml::{Field, Node, Value, root};
+
+/// The text of a policy, read for its lines.
+pub struct Lines(Option<Node>);
+
+impl Lines {
+    /// A text that is no YAML has no lines.
+    pub fn of(text: &str) -> Lines {
+        Lines(root(text).ok())
+    }
+
+    /// The lines of what decided, from 1. `entry` is the place in `namespaces` that applies, if one does. None if the policy
+    /// does not state it, or if it is not known which entry applies.
+    pub fn find(&self, rule: &DecidedBy, entry: &Fact<Option<usize>>) -> Option<RangeInclusive<u64>> {
+        let top = self.0.as_ref()?;
+        if let Some(listed) = rule.listed() {
+            let rule = listed_in(top, listed)?;
+            return Some(rule.at.line..=last_line(rule).max(rule.at.line));
+        }
+        let stated_there = entry.known().ok()?.and_then(|at| field(entry_at(top, at)?, rule.kind()));
+        let setting = stated_there.or_else(|| field(top, rule.kind()))?;
+        Some(setting.at.line..=last_line(&setting.node).max(setting.at.line))
+    }
+}
+
+fn listed_in<'n>(top: &'n Node, listed: &ListedRule) -> Option<&'n Node> {
+    let (owner, list) = match listed.list.strip_prefix("namespaces[").and_then(|rest| rest.split_once("].")) {
+        Some((at, list)) => (entry_at(top, at.parse().ok()?)?, list),
+        None => (top, &*listed.list),
+    };
+    item(&field(owner, list)?.node, listed.index)
+}
+
+fn entry_at(top: &Node, at: usize) -> Option<&Node> {
+    item(&field(top, "namespaces")?.node, at)
+}
+
+fn field<'n>(node: &'n Node, key: &str) -> Option<&'n Field> {
+    let Value::Fields(fields) = &node.value else { return None };
+    fields.iter().find(|field| field.key == key)
+}
+
+fn item(node: &Node, at: usize) -> Option<&Node> {
+    let Value::List(items) = &node.value else { return None };
+    items.get(at)
+}
+
+fn last_line(node: &Node) -> u64 {
+    let last = match &node.value {
+        Value::List(items) => items.last(),
+        Value::Fields(fields) => fields.last().map(|field| &field.node),
+        _ => None,
+    };
+    last.map_or(node.at.line, last_line)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const POLICY: &str = "version: 1
+default: deny
+allow:
+  - image: a.test/**
+  - image: b.test/**
+    require:
+      - exists
+namespaces:
+  - match: [dev]
+    default: allow
+    deny: [{image: c.test/**}]
+";
+
+    #[test]
+    fn a_decision_is_traced_to_the_lines_that_state_it() {
+        let listed = |list: &str, index| ListedRule { list: list.into(), index, pattern: "".into() };
+        let (top, dev, unknown) = (Fact::Known(None), Fact::Known(Some(0)), Fact::Unknown(String::new()));
+        for (rule, entry, lines) in [
+            (DecidedBy::Allow(listed("allow", 0)), &unknown, Some(4..=4)),
+            (DecidedBy::RequireDigest(Some(listed("allow", 1))), &top, Some(5..=7)),
+            (DecidedBy::Deny(listed("namespaces[0].deny", 0)), &dev, Some(11..=11)),
+            (DecidedBy::Default, &top, Some(2..=2)),
+            (DecidedBy::Default, &dev, Some(10..=10)),
+            (DecidedBy::Default, &unknown, None),
+            (DecidedBy::Unreadable, &top, None),
+        ] {
+            assert_eq!(Lines::of(POLICY).find(&rule, entry), lines, "{rule}");
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! What each node knows by itself and keeps in memory: its disk, its traffic with other registries, and the images that its
+//! webhook was asked about. Members are asked for it when an administrator looks, and at no other time.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use axum::body::{Body, to_bytes};
+use axum::extract::State;
+use axum::routing::get;
+use axum::{Json, Router, middleware};
+use futures::future::join_all;
+use http::Request;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use trow_api::admission::{SeenImages, SeenList};
+use trow_api::proxy::UpstreamName;
+use trow_raft::{Metadata, NodeId, StateError};
+
+use crate::audit::line::now;
+use crate::blobs::ClusterBlobs;
+use crate::blobs::peers::PeerBlobs;
+use crate::blobs::peers::answer::only_peers;
+use crate::blobs::store::{Store, blocking};
+use crate::proxy::upstream::tally::{HostReport, Tally, WEEK};
+
+/// The longest answer of a member, in bytes. That of the images is the largest.
+const ANSWER_MAX: usize = 32 << 20;
+
+/// Reads what this node has observed, and asks the others. Cheap to clone.
+#[derive(Clone)]
+pub struct Observer {
+    pub metadata: Metadata,
+    pub peers: PeerBlobs,
+    pub store: Store,
+    pub blobs: ClusterBlobs,
+    pub tally: Tally,
+    pub seen: SeenImages,
+    /// When this node started, in milliseconds since 1970.
+    pub started: u64,
+}
+
+/// Something that a node has observed.
+pub trait Observation: Serialize + DeserializeOwned + Send + 'static {
+    /// Where other nodes ask for it.
+    const PATH: &str;
+    /// How long they wait.
+    const PATIENCE: Duration = Duration::from_secs(1);
+
+    /// That of this node. Blocks.
+    fn of(observer: &Observer) -> Self;
+}
+
+/// What the members answered.
+pub struct Answers<T> {
+    /// By the names of the members, in order.
+    pub told: Vec<(String, T)>,
+    /// The members that do not answer, or run a version that does not know the question.
+    pub silent: Vec<String>,
+    /// Since when all that answered have observed, in milliseconds since 1970; a week ago at the earliest.
+    pub since: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Answer<T> {
+    started: u64,
+    observed: T,
+}
+
+impl Observer {
+    /// Asks every member, this node included.
+    ///
+    /// # Errors
+    /// The state cannot be read.
+    pub async fn ask_all<T: Observation>(&self) -> Result<Answers<T>, StateError> {
+        let mut members = self.metadata.local().members()?;
+        members.sort_by(|a, b| a.name.cmp(&b.name));
+        let answered = join_all(members.iter().map(|member| self.ask::<T>(member.id))).await;
+        let mut answers = Answers { told: Vec::new(), silent: Vec::new(), since: now().saturating_sub(WEEK) };
+        for (member, answer) in members.into_iter().zip(answered) {
+            match answer {
+                Some(Answer { started, observed }) => {
+                    answers.since = answers.since.max(started);
+                    answers.told.push((member.name, observed));
+                }
+                None => answers.silent.push(member.name),
+            }
+        }
+        Ok(answers)
+    }
+
+    async fn ask<T: Observation>(&self, node: NodeId) -> Option<Answer<T>> {
+        if node == self.metadata.id() {
+            return Some(answer(State(self.clone())).await.0);
+        }
+        let read = async {
+            let reply =
+                self.peers.send(node, T::PATIENCE, Request::get(T::PATH), Body::empty()).await.ok()?;
+            to_bytes(reply.into_body(), ANSWER_MAX).await.ok()
+        };
+        serde_json::from_slice(&tokio::time::timeout(T::PATIENCE, read).await.ok()??).ok()
+    }
+
+    /// The routes for the peer listener.
+    pub fn peer_router(&self) -> Router {
+        Router::new()
+            .route(Disk::PATH, get(answer::<Disk>))
+            .route(Traffic::PATH, get(answer::<Traffic>))
+            .route(SeenList::PATH, get(answer::<SeenList>))
+            .route_layer(middleware::from_fn(only_peers))
+            .with_state(self.clone())
+    }
+}
+
+async fn answer<T: Observation>(State(observer): State<Observer>) -> Json<Answer<T>> {
+    Json(blocking(move || Answer { started: observer.started, observed: T::of(&observer) }).await)
+}
+
+/// A node's disk, in bytes.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Disk {
+    /// The size of the file system.
+    pub total: u64,
+    pub free: u64,
+    /// Blobs that the cluster keeps.
+    pub pushed: u64,
+    /// Blobs of other registries.
+    pub cached: u64,
+    /// Uploads that are not finished.
+    pub uploads: u64,
+}
+
+impl Observation for Disk {
+    const PATH: &str = "/observed/disk";
+
+    fn of(observer: &Observer) -> Disk {
+        let (disk, cached) = (observer.store.disk(), observer.store.cached().totals().bytes);
+        let (pushed, uploads) = (disk.blobs.saturating_sub(cached), observer.blobs.stats().bytes);
+        Disk { total: disk.total, free: disk.free, pushed, cached, uploads }
+    }
+}
+
+/// A node's traffic with other registries, by host.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Traffic {
+    pub hosts: HashMap<String, HostReport>,
+    /// The bytes on its disk.
+    pub kept: HashMap<String, u64>,
+}
+
+impl Observation for Traffic {
+    const PATH: &str = "/observed/traffic";
+
+    fn of(observer: &Observer) -> Traffic {
+        let mut kept: HashMap<String, u64> = HashMap::new();
+        for (origin, bytes) in observer.store.cached().bytes_by_origin() {
+            if let Some(name) = UpstreamName::of_stored(&origin) {
+                *kept.entry(name.host().to_string()).or_default() += bytes;
+            }
+        }
+        Traffic { hosts: observer.tally.report(), kept }
+    }
+}
+
+impl Observation for SeenList {
+    const PATH: &str = "/observed/images";
+    const PATIENCE: Duration = Duration::from_secs(3);
+
+    fn of(observer: &Observer) -> SeenList {
+        observer.seen.list(Instant::now())
+    }
+}

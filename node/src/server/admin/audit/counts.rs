@@ -1,0 +1,65 @@
+//! `GET audit?count_by=…`: how many events each caller, repository or type has.
+
+use std::collections::HashMap;
+use std::str::FromStr;
+
+use trow_raft::StateError;
+
+use super::scan::Scan;
+use crate::audit::filter::Filter;
+use crate::audit::line::Line;
+use crate::server::admin::document::audit::{CountDocument, CountsDocument};
+
+/// The most names that are told apart.
+const KEYS_MAX: usize = 10_000;
+
+/// What lines are told apart by.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CountBy {
+    Who,
+    Repository,
+    Type,
+}
+
+impl FromStr for CountBy {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "who" => Ok(CountBy::Who),
+            "repository" => Ok(CountBy::Repository),
+            "type" => Ok(CountBy::Type),
+            _ => Err("expected who, repository or type"),
+        }
+    }
+}
+
+/// Counts the wanted lines.
+pub(super) async fn count(mut scan: Scan, filter: Filter, by: CountBy) -> Result<CountsDocument, StateError> {
+    let (mut counts, mut others) = (HashMap::<String, CountDocument>::new(), 0_u64);
+    let mut add = |line: &Line<'_>, _: &[u8]| {
+        let key: &str = match by {
+            CountBy::Who => &line.data.who,
+            CountBy::Repository => &line.data.repository,
+            CountBy::Type => &line.kind,
+        };
+        let count = line.data.count.unwrap_or(1);
+        if let Some(known) = counts.get_mut(key) {
+            known.count = known.count.saturating_add(count);
+            if *line.time > *known.last {
+                known.last.replace_range(.., &line.time);
+            }
+        } else if counts.len() < KEYS_MAX {
+            counts.insert(
+                key.to_owned(),
+                CountDocument { key: key.to_owned(), count, last: line.time.to_string() },
+            );
+        } else {
+            others = others.saturating_add(count);
+        }
+    };
+    let complete = scan.read(filter, u64::MAX, &mut add).await?;
+    let mut counts: Vec<CountDocument> = counts.into_values().collect();
+    counts.sort_unstable_by(|a, b| b.count.cmp(&a.count).then_with(|| a.key.cmp(&b.key)));
+    Ok(CountsDocument { counts, others, gaps: scan.gaps, complete })
+}

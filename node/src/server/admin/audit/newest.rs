@@ -1,0 +1,86 @@
+//! `GET audit?order=newest`: a page of the newest lines.
+//!
+//! Trails can only be read forwards. So the last minutes are read first, then ever longer times before them, until the page
+//! is full.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+use trow_raft::StateError;
+
+use super::scan::Scan;
+use crate::audit::filter::Filter;
+use crate::audit::line::{Line, now};
+use crate::server::admin::document::audit::EventsDocument;
+
+/// How many lines are on a page by default, and at most.
+const PAGE: usize = 100;
+const PAGE_MAX: usize = 1000;
+/// The first time that is read, in milliseconds, and how many times longer each further one is.
+const FIRST_SPAN: u64 = 10 * 60_000;
+const GROWTH: u64 = 12;
+
+/// Which page is wanted.
+#[derive(Debug, PartialEq)]
+pub(super) struct Page {
+    n: usize,
+    after: Option<Place>,
+}
+
+/// The place of a line in time. Lines of one millisecond are ordered by their ids.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Place(u64, String);
+
+impl Page {
+    pub(super) fn new(n: Option<usize>, after: Option<Place>) -> Page {
+        Page { n: n.unwrap_or(PAGE).clamp(1, PAGE_MAX), after }
+    }
+}
+
+impl FromStr for Place {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let place =
+            text.split_once(',').and_then(|(time, id)| Some(Place(time.parse().ok()?, id.to_owned())));
+        place.ok_or("expected the `next` of an earlier reply")
+    }
+}
+
+/// Reads the page.
+pub(super) async fn page(mut scan: Scan, filter: Filter, page: Page) -> Result<EventsDocument, StateError> {
+    let Page { n, after } = page;
+    // Every line from `searched` on is in `found`, or on an earlier page.
+    let mut searched = after.unwrap_or(Place(u64::MAX, String::new()));
+    let (mut found, mut span, mut complete) = (BTreeMap::<Place, Vec<u8>>::new(), FIRST_SPAN, true);
+    let first = Place(filter.since, String::new());
+    while complete && found.len() <= n && searched > first {
+        let since = searched.0.min(now()).saturating_sub(span).max(filter.since);
+        let (mut older, room) = (BTreeMap::new(), n + 1 - found.len());
+        let mut keep = |line: &Line<'_>, text: &[u8]| {
+            let place = Place(line.millis(), line.id.to_string());
+            if place < searched {
+                older.insert(place, text.to_vec());
+            }
+            if older.len() > room {
+                older.pop_first();
+            }
+        };
+        complete = scan.read(Filter { since, ..filter.clone() }, searched.0, &mut keep).await?;
+        // A time that was read in part lacks its newest lines, so none of it is used.
+        if complete {
+            found.append(&mut older);
+            (searched, span) = (Place(since, String::new()), span.saturating_mul(GROWTH));
+        }
+    }
+    let next = match found.len() > n {
+        true => found.pop_first().and(found.keys().next().cloned()),
+        false => Some(searched).filter(|_| !complete),
+    };
+    Ok(EventsDocument {
+        events: found.values().rev().filter_map(|text| serde_json::from_slice(text).ok()).collect(),
+        next: next.map(|Place(time, id)| format!("{time},{id}")),
+        gaps: scan.gaps,
+        complete,
+    })
+}

@@ -1,0 +1,99 @@
+//! Reads the trails of all members for an answer that somebody waits for. It ends after a few seconds, done or not.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tokio::time::{Instant, timeout, timeout_at};
+use trow_raft::{NodeId, StateError};
+
+use crate::audit::filter::Filter;
+use crate::audit::line::{Line, kind};
+use crate::audit::nodes::{NoAnswer, Question, Trails};
+use crate::audit::query::Query;
+use crate::server::admin::document::audit::GapDocument;
+
+/// How long all reading for one answer takes at most.
+const TIME: Duration = Duration::from_secs(4);
+/// How long another member may take to say how far its trail is.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// The most gaps that are told: the newest.
+const GAPS_MAX: usize = 20;
+/// Lines come in the order of their times as far as the clocks of the nodes agree. In milliseconds.
+const DISORDER: u64 = 60_000;
+
+/// The reading for one answer.
+pub(super) struct Scan {
+    trails: Trails,
+    deadline: Instant,
+    /// The gaps that it came across, each once.
+    pub(super) gaps: Vec<GapDocument>,
+}
+
+impl Scan {
+    /// Its time begins now.
+    pub(super) fn new(trails: &Trails) -> Scan {
+        Scan { trails: impatient(trails), deadline: Instant::now() + TIME, gaps: Vec::new() }
+    }
+
+    /// Visits the wanted lines up to the time `until`, oldest first, each with its text. False if the time ran out.
+    pub(super) async fn read(
+        &mut self,
+        filter: Filter,
+        until: u64,
+        visit: &mut (dyn FnMut(&Line<'_>, &[u8]) + Send),
+    ) -> Result<bool, StateError> {
+        let (mut query, deadline) = (Query::new(self.trails.clone(), filter), self.deadline);
+        let read = async {
+            query.begin().await?;
+            let (mut has_more, mut piece) = (true, Vec::new());
+            while has_more {
+                piece.clear();
+                has_more = query.step(&mut piece).await;
+                for text in piece.split(|byte| *byte == b'\n') {
+                    let Some(line) = Line::parse(text) else { continue };
+                    match line.millis() {
+                        _ if line.kind == kind::GAP => self.note_gap(&line),
+                        time if time <= until => visit(&line, text),
+                        time if time - until > DISORDER => has_more = false,
+                        _ => {}
+                    }
+                }
+            }
+            Ok(true)
+        };
+        timeout_at(deadline, read).await.unwrap_or(Ok(false))
+    }
+
+    fn note_gap(&mut self, line: &Line<'_>) {
+        let node = Some(line.data.node.to_string()).filter(|node| !node.is_empty());
+        let gap = GapDocument { time: line.time.to_string(), node, reason: line.data.reason.to_string() };
+        match self.gaps.iter_mut().find(|known| (&known.node, &known.reason) == (&gap.node, &gap.reason)) {
+            Some(known) => known.time = gap.time.max(known.time.clone()),
+            None => self.gaps.push(gap),
+        }
+        self.gaps.sort_by(|a, b| b.time.cmp(&a.time));
+        self.gaps.truncate(GAPS_MAX);
+    }
+}
+
+/// The same trails, but a member that hangs is waited for briefly, and only once.
+fn impatient(trails: &Trails) -> Trails {
+    let (ask, silent) = (trails.ask.clone(), Arc::new(Mutex::new(BTreeSet::<NodeId>::new())));
+    let ask = move |node, question| -> BoxFuture<'static, _> {
+        let (ask, silent) = (ask.clone(), silent.clone());
+        Box::pin(async move {
+            let silent = || silent.lock().unwrap_or_else(PoisonError::into_inner);
+            if silent().contains(&node) {
+                return Err(NoAnswer::Silent);
+            }
+            let patience = if matches!(question, Question::Ends { .. }) { PATIENCE } else { TIME };
+            timeout(patience, ask(node, question)).await.unwrap_or_else(|_| {
+                silent().insert(node);
+                Err(NoAnswer::Silent)
+            })
+        })
+    };
+    Trails { roster: trails.roster.clone(), ask: Arc::new(ask) }
+}

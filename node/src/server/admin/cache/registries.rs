@@ -1,0 +1,88 @@
+//! `GET cache/registries`: what the cache did for each registry, added up over all members.
+
+use std::collections::BTreeMap;
+
+use trow_api::proxy::UpstreamName;
+use trow_raft::name::CACHED;
+use trow_raft::{StateError, View};
+
+use super::recent;
+use crate::audit::line::{now, timestamp};
+use crate::blobs::store::blocking;
+use crate::observed::{Observer, Traffic};
+use crate::proxy::upstream::tally::{Contact, Outage};
+use crate::server::admin::document::cache::{
+    LimitDocument, OutageDocument, RegistriesDocument, RegistryDocument, TroubleDocument,
+};
+use crate::server::admin::error::AdminError;
+use crate::server::admin::metadata::read_or_stale;
+
+/// For how long a rate limit is shown that names no end, in milliseconds. It is the window of Docker Hub.
+const LIMIT_HOLDS: u64 = 6 * 3_600_000;
+
+/// Asks all members, and puts their answers together with the state.
+pub(in crate::server::admin) async fn registries(
+    observer: &Observer,
+) -> Result<RegistriesDocument, AdminError> {
+    let ((view, stale), answers) =
+        tokio::join!(read_or_stale(&observer.metadata), observer.ask_all::<Traffic>());
+    let (answers, mut images) = (answers?, blocking(move || images_by_host(&view)).await?);
+    for host in answers.told.iter().flat_map(|(_, traffic)| traffic.hosts.keys().chain(traffic.kept.keys())) {
+        images.entry(host.clone()).or_default();
+    }
+    let mut registries: Vec<_> =
+        images.into_iter().map(|(host, images)| registry(host, images, &answers.told)).collect();
+    registries.sort_by_key(|registry| std::cmp::Reverse(registry.given_bytes));
+    Ok(RegistriesDocument { since: timestamp(answers.since), registries, silent: answers.silent, stale })
+}
+
+fn images_by_host(view: &View) -> Result<BTreeMap<String, u64>, StateError> {
+    let mut images = BTreeMap::new();
+    recent::each_image(view, CACHED, &mut |image| {
+        if let Some(name) = UpstreamName::of_stored(&image.repo) {
+            *images.entry(name.host().to_string()).or_default() += 1;
+        }
+    })?;
+    Ok(images)
+}
+
+fn registry(host: String, images: u64, told: &[(String, Traffic)]) -> RegistryDocument {
+    let reports: Vec<_> =
+        told.iter().filter_map(|(node, traffic)| Some((node, traffic.hosts.get(&host)?))).collect();
+    let contacts: Vec<&Contact> = reports.iter().map(|(_, report)| &report.contact).collect();
+    // Different nodes ask for different repositories. The one that asked last knows best how the registry is now.
+    let last = reports.iter().max_by_key(|(_, report)| report.contact.asked_at);
+    let error = last.and_then(|(node, report)| {
+        let trouble = report.contact.trouble.clone()?;
+        let (kind, since) = (trouble.kind, timestamp(trouble.since));
+        Some(TroubleDocument { kind, since, why: trouble.why, node: (*node).clone() })
+    });
+    let limit = contacts.iter().filter_map(|contact| contact.limit).max_by_key(|limit| limit.at);
+    let limit = limit.filter(|limit| now() < limit.until.unwrap_or(limit.at.saturating_add(LIMIT_HOLDS)));
+    RegistryDocument {
+        images,
+        bytes: told.iter().filter_map(|(_, traffic)| traffic.kept.get(&host)).sum(),
+        fetched_bytes: reports.iter().map(|(_, report)| report.fetched).sum(),
+        given_bytes: reports.iter().map(|(_, report)| report.given).sum(),
+        outages: outages(&contacts),
+        asked_at: last.and_then(|(_, report)| report.contact.asked_at).map(timestamp),
+        limit: limit.map(|limit| LimitDocument {
+            left: limit.left,
+            of: limit.of,
+            until: limit.until.map(timestamp),
+        }),
+        error,
+        host,
+    }
+}
+
+/// One node sees the registry fail, and others answer clients in its place. That is one outage.
+fn outages(contacts: &[&Contact]) -> Vec<OutageDocument> {
+    let mut seen: Vec<Outage> = contacts.iter().flat_map(|contact| &contact.outages).copied().collect();
+    seen.sort_by_key(|outage| outage.from);
+    let mut merged = Vec::new();
+    seen.into_iter().for_each(|outage| outage.add_to(&mut merged));
+    let document =
+        |Outage { from, to, pulls }| OutageDocument { from: timestamp(from), to: timestamp(to), pulls };
+    merged.into_iter().map(document).collect()
+}

@@ -1,0 +1,197 @@
+//! `POST policy/explain`: what the policy decides about images, or what another one would decide.
+//!
+//! A caller without `cluster: view` may ask about images alone, and learns no facts about those that it may not pull.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use tokio::time::Instant;
+use trow_api::access::{ClusterRight, Rights};
+use trow_api::admission::{ExplainedImage, Explainer, Question, SEEN_MAX, SeenImage, SeenList};
+use trow_api::policy::{LENGTH_MAX, Labels, Lines, Policy};
+
+use super::DEFAULT_NAMESPACE;
+use crate::audit::line::timestamp;
+use crate::blobs::store::blocking;
+use crate::observed::Observer;
+use crate::server::admin::document::policy::{
+    DecisionDocument, ExplainDocument, ExplainRequest, SeenDocument,
+};
+use crate::server::admin::error::AdminError;
+use crate::server::admin::metadata::read_or_stale;
+use crate::server::admin::{Admin, request};
+
+/// The largest request without a policy, in bytes.
+const REQUEST: usize = 1 << 20;
+/// The most images in a request.
+const IMAGES: usize = 1000;
+/// How long facts about images are looked up that the rules need.
+const FACTS: Duration = Duration::from_secs(10);
+/// Seen images are judged in batches of this size, and so many batches at once.
+const BATCH: usize = 128;
+const BATCHES_AT_ONCE: usize = 4;
+
+/// A policy with its text.
+struct ReadPolicy {
+    policy: Arc<Policy>,
+    lines: Lines,
+    /// None if it is not set.
+    revision: Option<u64>,
+}
+
+impl ReadPolicy {
+    async fn parse(text: String, revision: Option<u64>) -> Result<ReadPolicy, AdminError> {
+        let read = move || {
+            let policy = Arc::new(Policy::parse(&text).map_err(AdminError::Policy)?);
+            Ok(ReadPolicy { policy, lines: Lines::of(&text), revision })
+        };
+        blocking(read).await
+    }
+}
+
+/// Decides by one policy, and perhaps compares with the one that is set.
+struct Judge<'a> {
+    explainer: &'a Explainer,
+    by: ReadPolicy,
+    before: Option<ReadPolicy>,
+}
+
+/// Answers the request.
+pub(in crate::server::admin) async fn explain(
+    admin: &Admin,
+    rights: &Rights,
+    body: Body,
+) -> Result<ExplainDocument, AdminError> {
+    let may_view = rights.decide_cluster(ClusterRight::View).is_some();
+    let request = read_request(body, may_view).await?;
+    let (view, stale) = read_or_stale(&admin.metadata).await;
+    let set = match view.policy()? {
+        Some(row) => {
+            ReadPolicy::parse(String::from_utf8_lossy(&row.document).into(), Some(row.revision)).await?
+        }
+        None => ReadPolicy { policy: Arc::new(Policy::allow_all()), lines: Lines::of(""), revision: None },
+    };
+    drop(view);
+    let (explainer, mut answer) = (&admin.explainer, ExplainDocument::default());
+    (answer.revision, answer.stale) = (set.revision, stale);
+    let judge = match request.document {
+        Some(draft) => {
+            let by = ReadPolicy::parse(draft, None).await?;
+            answer.warnings = explainer.warnings(&by.policy)?;
+            Judge { explainer, by, before: Some(set) }
+        }
+        None => Judge { explainer, by: set, before: None },
+    };
+    answer.adds_digests = judge.by.policy.mutate().tag_to_digest;
+    let namespace = request.namespace.unwrap_or_else(|| DEFAULT_NAMESPACE.to_owned());
+    let question = Question {
+        namespace: &namespace,
+        labels: request.labels.as_ref(),
+        images: &request.images,
+        only_for: Some(rights).filter(|_| !may_view),
+        resolve: request.resolve,
+        deadline: Instant::now() + FACTS,
+    };
+    if request.seen {
+        let (seen, about) = seen_images(&admin.observer).await?;
+        let decisions = judge.decide_seen(seen, question).await?;
+        return Ok(ExplainDocument { decisions, seen: Some(about), ..answer });
+    }
+    let (decisions, labels) = judge.decide(question).await?;
+    Ok(ExplainDocument { namespace, labels: labels.filter(|_| may_view), decisions, ..answer })
+}
+
+async fn read_request(body: Body, may_view: bool) -> Result<ExplainRequest, AdminError> {
+    // JSON takes two bytes for a newline or a quote.
+    let limit = if may_view { REQUEST + 2 * LENGTH_MAX } else { REQUEST };
+    let text = request::text(body, "a question", limit).await?;
+    let request: ExplainRequest =
+        serde_json::from_str(&text).map_err(|error| AdminError::BadRequest(error.to_string()))?;
+    let ExplainRequest { images, namespace, labels, document, seen, .. } = &request;
+    if !may_view && (*seen || document.is_some()) {
+        let why = "`document` and `seen` need the admin token, or a rule with `cluster: [view]`";
+        return Err(AdminError::Denied(why.to_owned()));
+    }
+    if *seen && (!images.is_empty() || namespace.is_some() || labels.is_some()) {
+        let why = "`seen` stands in place of `images`, `namespace` and `labels`: leave those out";
+        return Err(AdminError::BadRequest(why.to_owned()));
+    }
+    if !seen && (images.is_empty() || images.len() > IMAGES) {
+        return Err(AdminError::BadRequest(format!(
+            "between 1 and {IMAGES} images can be asked about at once"
+        )));
+    }
+    Ok(request)
+}
+
+/// What the webhooks of all members were asked about, by namespace.
+async fn seen_images(
+    observer: &Observer,
+) -> Result<(BTreeMap<String, Vec<String>>, SeenDocument), AdminError> {
+    let answers = observer.ask_all::<SeenList>().await?;
+    let has_dropped = answers.told.iter().any(|(_, list)| list.has_dropped);
+    let all: BTreeSet<SeenImage> = answers.told.into_iter().flat_map(|(_, list)| list.images).collect();
+    let truncated = has_dropped || all.len() > SEEN_MAX;
+    let mut by_namespace: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for SeenImage { namespace, image } in all.into_iter().take(SEEN_MAX) {
+        by_namespace.entry(namespace).or_default().push(image);
+    }
+    Ok((
+        by_namespace,
+        SeenDocument { since: Some(timestamp(answers.since)), silent: answers.silent, truncated },
+    ))
+}
+
+impl Judge<'_> {
+    /// The decisions, and the labels that the namespace was taken to have.
+    async fn decide(
+        &self,
+        question: Question<'_>,
+    ) -> Result<(Vec<DecisionDocument>, Option<Labels>), AdminError> {
+        let before = async {
+            let Some(set) = &self.before else { return Ok(Vec::new()) };
+            let question = Question { resolve: false, ..question };
+            self.explainer.decide(&set.policy, set.revision, question).await.map(|explained| explained.images)
+        };
+        // At once, so that both have the same time for their facts.
+        let (explained, before) =
+            tokio::try_join!(self.explainer.decide(&self.by.policy, self.by.revision, question), before)?;
+        let mut before = before.into_iter();
+        let document = |(image, explained_image): (&String, ExplainedImage)| {
+            let ExplainedImage { decision, unchecked, resolved } = explained_image;
+            let lines = self.by.lines.find(&decision.rule, &explained.entry);
+            DecisionDocument {
+                line: lines.as_ref().map(|lines| *lines.start()),
+                last_line: lines.map(|lines| *lines.end()),
+                resolved: resolved.map(|digest| digest.to_string()),
+                before: before.next().map(|before| before.decision.into()),
+                ..DecisionDocument::new(image, &decision, unchecked)
+            }
+        };
+        Ok((question.images.iter().zip(explained.images).map(document).collect(), explained.labels))
+    }
+
+    async fn decide_seen(
+        &self,
+        seen: BTreeMap<String, Vec<String>>,
+        question: Question<'_>,
+    ) -> Result<Vec<DecisionDocument>, AdminError> {
+        let mut batches = Vec::new();
+        for (namespace, images) in &seen {
+            batches.extend(images.chunks(BATCH).map(|images| Question { namespace, images, ..question }));
+        }
+        let each = (0..batches.len()).map(|at| self.decide_batch(batches[at]));
+        stream::iter(each).buffered(BATCHES_AT_ONCE).try_concat().await
+    }
+
+    async fn decide_batch(&self, question: Question<'_>) -> Result<Vec<DecisionDocument>, AdminError> {
+        // Most decisions need no facts, and would keep this thread from other requests until all are made.
+        tokio::task::yield_now().await;
+        let (mut decisions, _) = self.decide(question).await?;
+        decisions.iter_mut().for_each(|decision| decision.namespace = Some(question.namespace.to_owned()));
+        Ok(decisions)
+    }
+}
