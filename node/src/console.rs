@@ -5,9 +5,12 @@
 //! - Pages work without a script, load nothing from elsewhere, and link only by relative paths.
 //! - Nothing is done while nobody looks.
 
+mod activity;
 mod api;
 mod assets;
+mod cache;
 mod cluster;
+mod disk;
 mod failure;
 mod form;
 mod images;
@@ -15,6 +18,7 @@ mod links;
 mod login;
 mod markup;
 mod page;
+mod policy;
 mod routes;
 mod serve;
 mod shell;
@@ -28,6 +32,7 @@ use axum::routing::any;
 use trow_api::Auth;
 use trow_raft::{Member, Metadata};
 
+use api::ApiError;
 use failure::Failure;
 use links::route;
 use page::{Page, Reply};

@@ -1,9 +1,11 @@
 //! The console in a real browser, before real nodes. Pictures of the pages are kept in `target/console`.
 
+mod cache;
 mod cluster;
 mod every_page;
 mod failover;
 mod images;
 mod login;
+mod policy;
 mod serving;
 mod site;

@@ -32,12 +32,16 @@ pub struct Site {
 
 impl Site {
     pub async fn start(nodes: usize, settings: &str) -> Result<Site> {
-        let mut site = Site::prepare(nodes, settings).await?;
-        site.cluster.start_all().await?;
-        let access = site.cluster.root().join("access.yaml");
+        Site::prepare(nodes, settings).await?.started().await
+    }
+
+    /// Starts the nodes, and gives the users their rights.
+    pub async fn started(mut self) -> Result<Site> {
+        self.cluster.start_all().await?;
+        let access = self.cluster.root().join("access.yaml");
         std::fs::write(&access, ACCESS)?;
-        site.trow(&["access", "set", &access.display().to_string()]).await?;
-        Ok(site)
+        self.trow(&["access", "set", &access.display().to_string()]).await?;
+        Ok(self)
     }
 
     /// Its nodes do not run yet.

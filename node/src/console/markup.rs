@@ -92,6 +92,24 @@ pub(super) fn sentence(text: &str) -> Markup {
     }
 }
 
+/// A word for a shell.
+pub(super) fn shell_word(word: &str) -> String {
+    match word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-._:/@".contains(&byte)) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
+}
+
+/// A paragraph with a state, whose message may be long.
+pub(super) fn remark(state: State, message: &str) -> Markup {
+    html! { p class={ "remark " (state.class()) } { (icon(state)) span { (sentence(message)) } } }
+}
+
+/// Says that `what` is missing of these nodes, if there are any.
+pub(super) fn silent(nodes: &[String], what: &str) -> Markup {
+    html! { @if !nodes.is_empty() { (remark(State::Warn, &format!("{} did not tell {what}", list(nodes)))) } }
+}
+
 /// Milliseconds since 1970.
 pub(super) fn now_ms() -> u64 {
     millis(SystemTime::now())

@@ -5,6 +5,7 @@ use futures::future::BoxFuture;
 use http::{HeaderValue, StatusCode, header};
 use maud::Markup;
 
+use super::Visit;
 use super::api::ADMIN;
 
 /// The answer to a visit.
@@ -49,6 +50,11 @@ impl Page {
     pub(super) fn new(title: impl Into<String>, main: Markup) -> Page {
         let (status, kind) = (StatusCode::OK, Kind::Usual);
         Page { title: title.into(), main, status, kind, footer: Box::default(), later: None }
+    }
+
+    /// The answer to a poll of a page that has nothing live. Only its title and notices count.
+    pub(super) fn unchanged(title: &str, visit: &Visit) -> Page {
+        Page::new(title, Markup::default()).stale(visit.why_no_change().is_some())
     }
 
     /// Names the command that shows the same.

@@ -28,14 +28,14 @@ pub(super) fn answer(visit: &Visit) -> Result<Reply, Failure> {
         h2 { "You may" }
         (table(&rights(visit)))
         h2 { "On the command line" }
-        (markup::copy("Docker", &format!("docker login -u {} {}", quoted(user), visit.host())))
-        (markup::copy("Podman", &format!("podman login -u {} {}", quoted(user), visit.host())))
+        (markup::copy("Docker", &format!("docker login -u {} {}", markup::shell_word(user), visit.host())))
+        (markup::copy("Podman", &format!("podman login -u {} {}", markup::shell_word(user), visit.host())))
         (visit.form(&visit.link("logout", &[]), "acts", html! { button { "Log out" } }))
     };
     let page = Page::new(name, main);
     Ok(Reply::Page(match visit.may_cluster(ClusterRight::View) {
         true => page
-            .command(format!("trow access explain {} REPOSITORY", quoted(name)))
+            .command(format!("trow access explain {} REPOSITORY", markup::shell_word(name)))
             .json("POST", "access/explain"),
         false => page,
     }))
@@ -91,13 +91,5 @@ fn table(rights: &[Right]) -> Markup {
                 }
             }
         }
-    }
-}
-
-/// A word for a shell.
-fn quoted(word: &str) -> String {
-    match word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-._:/@".contains(&byte)) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
     }
 }

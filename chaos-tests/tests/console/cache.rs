@@ -1,0 +1,175 @@
+//! What the cache has saved, what fills the disks, and who did what.
+
+use anyhow::{Result, ensure};
+use chaos_tests::browser::Browser;
+use chaos_tests::image::Image;
+use chaos_tests::report::scenario;
+use chaos_tests::upstream::{Rule, Twist, Upstream};
+use reqwest::Method;
+use serde_json::Value;
+
+use crate::policy::{document, shows};
+use crate::site::{PASSWORD, STEP, STORY, Site};
+
+const APP: &str = "f/up.test/team/app";
+const MARKUP: &str = "<img src=x onerror=alert(1)>";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cache_disk_and_activity_tell_what_happened_on_all_nodes() {
+    scenario("console-cache", STORY, run()).await;
+}
+
+async fn run() -> Result<()> {
+    let Some(browser) = Browser::start().await? else { return Ok(()) };
+    let upstream = Upstream::start().await?;
+    let site = Site::start(3, &format!("{}freshness = \"0s\"\n", upstream.settings("up.test"))).await?;
+    browser.log_in(&site.url(0), "alice", PASSWORD).await?;
+    browser.press("Cache").await?;
+    shows(&browser, "h1", &["Nothing of other registries"]).await?;
+    savings(&browser, &site, &upstream).await?;
+    actions(&browser, &site, &upstream).await?;
+    disk(&browser, &site).await?;
+    activity(&browser, &site).await?;
+
+    browser.press("alice").await?;
+    browser.press("Log out").await?;
+    browser.log_in(&site.url(0), "vera", PASSWORD).await?;
+    for (page, table) in [("Cache", "#cached"), ("Disk", "#repos")] {
+        browser.press(page).await?;
+        ensure!(
+            browser.count(table).await? == 1 && browser.count("main button, main a[href*='do=']").await? == 0,
+            "{page}"
+        );
+    }
+    site.cluster.done();
+    Ok(())
+}
+
+async fn savings(browser: &Browser, site: &Site, upstream: &Upstream) -> Result<()> {
+    let image = Image::random(&[1 << 20]);
+    upstream.add("team/app", "1", &image);
+    upstream.rule(Rule::new(Twist::Header("ratelimit-remaining", "78;w=21600".to_owned())));
+    let authorization = format!("Bearer {}", site.admin_token()?);
+    let clients: Vec<_> =
+        site.cluster.nodes.iter().map(|node| node.client().authorized(&authorization)).collect();
+    for client in &clients {
+        ensure!(client.manifest(APP, "1").await?.status == 200);
+        for (digest, _) in &image.blobs {
+            client.pull_blob(APP, digest).await?;
+        }
+    }
+    let size =
+        image.manifest.len() as u64 + image.blobs.iter().map(|(_, content)| content.len()).sum::<u64>();
+    let registry = document(site, "cache/registries").await?["registries"][0].take();
+    ensure!(registry["fetched_bytes"] == size && registry["given_bytes"] == 3 * size, "{size}: {registry}");
+    ensure!(
+        registry["images"] == 1 && registry["limit"]["left"] == 78 && registry["error"].is_null(),
+        "{registry}"
+    );
+    browser.reload().await?;
+    shows(browser, "main", &["1.0 MiB fetched, 3.0 MiB given out.", "78 pulls left", "up.test/team/app:1"])
+        .await?;
+
+    upstream.behave();
+    upstream.rule(Rule::new(Twist::Answer(503)));
+    for client in &clients {
+        let answer = client.manifest(APP, "1").await?;
+        ensure!(answer.status == 200 && answer.stale(), "{answer}");
+    }
+    browser.reload().await?;
+    shows(browser, ".lede", &["While up.test failed", "3 pulls of its images went on"]).await?;
+    shows(browser, ".todo", &["up.test fails since", "answered 503"]).await?;
+    browser.check_page("cache").await?;
+    upstream.behave();
+    Ok(())
+}
+
+async fn actions(browser: &Browser, site: &Site, upstream: &Upstream) -> Result<()> {
+    browser.press("Pin").await?;
+    ensure!(document(site, "cache").await?["pins"][0] == "up.test/team/app:1");
+    browser.press("Unpin").await?;
+    browser.press("Forget").await?;
+    browser.check_page("cache-forget").await?;
+    browser.press("Forget it").await?;
+    ensure!(browser.count("#cached").await? == 0);
+
+    upstream.add("team/other", "2", &Image::random(&[2 << 20]));
+    for (image, result) in [
+        (MARKUP, "img"),
+        ("up.test/team/none:1", "could not be fetched"),
+        ("up.test/team/other:2", "It is cached"),
+    ] {
+        browser.fill("[name=image]", image).await?;
+        browser.press("Fetch").await?;
+        browser.wait_for("#result", result, STEP).await?;
+        ensure!(browser.count("main img").await? == 0);
+        browser.press("Back to the cache").await?;
+    }
+    shows(browser, "#cached", &["up.test/team/other:2", "2.0 MiB"]).await?;
+    ensure!(browser.count(".todo").await? == 0, "the registry answers again");
+    Ok(())
+}
+
+async fn disk(browser: &Browser, site: &Site) -> Result<()> {
+    site.push("ci/preview", "pr-1", &[2 << 20]).await?;
+    site.push("ci/preview", "pr-1", &[4 << 20]).await?;
+    browser.press("Disk").await?;
+    site.push("shop/web", "5", &[1 << 20]).await?;
+    site.cluster.settled(STEP).await?;
+    browser.press("Count again").await?;
+    shows(browser, "h1", &["ci/preview takes the most: 6.0 MiB of 7.0 MiB."]).await?;
+    shows(browser, "#repos", &["shop/web"]).await?;
+    let usage = document(site, "usage").await?;
+    for node in 0..3 {
+        let part = |name: &str| usage["nodes"][node][name].as_u64().unwrap_or_default();
+        ensure!(usage["bytes"] == part("pushed"), "{usage}");
+        ensure!(
+            ["free", "pushed", "cached", "uploads", "other"].map(part).iter().sum::<u64>() == part("total"),
+            "{usage}"
+        );
+    }
+    shows(browser, "#spare", &["Images that have no tag", "2.0 MiB", "Cached images"]).await?;
+    browser.check_page("disk").await
+}
+
+async fn activity(browser: &Browser, site: &Site) -> Result<()> {
+    // More than a page, and many in one millisecond.
+    let image = Image::random(&[1000]);
+    image.push(&site.admin()?, "ci/many", "0").await?;
+    let tags: Vec<String> = (1..60).map(|tag| format!("tag={tag}")).collect();
+    for tags in tags.chunks(10) {
+        let reference = format!("{}?{}", image.digest, tags.join("&"));
+        ensure!(image.push(&site.admin()?, "ci/many", &reference).await?.status == 201);
+    }
+    let wrong = [("authorization", "Basic Ym9iOndyb25n"), ("user-agent", MARKUP)];
+    ensure!(site.ask(Method::GET, "/v2/", &wrong, "").await?.status == 401);
+    browser.press("Activity").await?;
+    shows(browser, "h1", &["63 pushes, 0 deletions and 1 failed login"]).await?;
+    shows(browser, "#entries tbody tr", &["bob", "failed to log in"]).await?;
+    ensure!(
+        browser.attributes("#entries td[title]", "title").await?[0] == MARKUP
+            && browser.count("main img").await? == 0
+    );
+
+    browser.fill("[name=repo]", "ci/many").await?;
+    browser.press("Show").await?;
+    let mut pushed = browser.texts("#entries td.wrap").await?;
+    browser.press("Older").await?;
+    pushed.extend(browser.texts("#entries td.wrap").await?);
+    let mut expected: Vec<String> = (0..60).map(|tag| format!("ci/many:{tag}")).collect();
+    ensure!(pushed.last() == expected.first(), "{pushed:?}");
+    pushed.sort();
+    expected.sort();
+    ensure!(pushed == expected, "{pushed:?}");
+    browser.fill("[name=repo]", "No Pattern").await?;
+    browser.press("Show").await?;
+    shows(browser, "main", &["repo: a pattern is"]).await?;
+
+    browser.open(&format!("{}activity/?who=alice", site.url(1))).await?;
+    shows(browser, "#entries", &["pinned", "unpinned", "forgot", "logged in"]).await?;
+    browser.check_page("activity").await?;
+    let counted = document(site, "audit?type=image.pushed&count_by=repository").await?;
+    let most: &Value = &counted["counts"][0];
+    ensure!(most["key"] == "ci/many" && most["count"] == 60 && counted["complete"] == true, "{counted}");
+    Ok(())
+}

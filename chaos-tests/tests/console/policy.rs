@@ -1,0 +1,93 @@
+//! Why a Pod was denied, and changing the policy: with a quorum and without.
+
+mod denial;
+mod draft;
+
+use anyhow::{Context, Result, ensure};
+use chaos_tests::browser::Browser;
+use chaos_tests::report::scenario;
+use chaos_tests::webhook::{Verdict, Webhook};
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use crate::site::{STORY, Site};
+
+const POLICY: &str = "version: 1
+default: deny
+forbidTags: [latest]
+allow:
+  - image: trow.test/tools/**
+  - image: trow.test/shop/**
+    requireDigest: true
+    require: [exists]
+namespaces:
+  - match: [dev-*]
+    mode: warn
+";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_denial_is_explained_and_a_change_is_tried_before_it_is_set() {
+    scenario("console-policy", STORY, run()).await;
+}
+
+async fn run() -> Result<()> {
+    let Some(browser) = Browser::start().await? else { return Ok(()) };
+    let mut site = Site::prepare(3, "[server]\nhostnames = [\"trow.test\"]\n").await?;
+    for node in &mut site.cluster.nodes {
+        node.env.push(("TROW_WEBHOOK_LISTEN".to_owned(), webhook_address(&node.client)?));
+    }
+    let mut site = site.started().await?;
+    let file = site.cluster.root().join("policy.yaml");
+    std::fs::write(&file, POLICY)?;
+    site.trow(&["policy", "set", &file.display().to_string()]).await?;
+    let bundle = site.trow(&["webhook", "ca"]).await?;
+    let webhook = |client| Webhook::new(&webhook_address(client)?, &bundle);
+    let webhooks: Vec<Webhook> = site.addresses().into_iter().map(webhook).collect::<Result<_>>()?;
+
+    denial::is_explained(&browser, &site, &webhooks).await?;
+    denial::tells_users_no_more_than_they_may_pull(&browser, &site).await?;
+    draft::names_what_changes(&browser, &site, &webhooks).await?;
+    draft::is_kept_without_a_quorum(&browser, &mut site).await?;
+    site.cluster.done();
+    Ok(())
+}
+
+/// The port that is kept free for a node's webhooks.
+fn webhook_address(client: &str) -> Result<String> {
+    let (host, port) = client.rsplit_once(':').context("an address")?;
+    Ok(format!("{host}:{}", port.parse::<u16>()? + 3))
+}
+
+/// Asks as an API server does about a Pod with one image.
+async fn review(webhook: &Webhook, namespace: &str, pod: &str, image: &str) -> Result<Verdict> {
+    let object = json!({
+        "apiVersion": "v1", "kind": "Pod", "metadata": { "name": pod, "namespace": namespace },
+        "spec": { "containers": [{ "name": "app", "image": image }] },
+    });
+    let request = json!({
+        "uid": "705ab4f5", "operation": "CREATE", "name": pod, "namespace": namespace, "object": object,
+        "kind": { "group": "", "version": "v1", "kind": "Pod" },
+        "resource": { "group": "", "version": "v1", "resource": "pods" },
+        "userInfo": { "username": "system:serviceaccount:kube-system:replicaset-controller" },
+    });
+    webhook
+        .validate(
+            &json!({ "apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "request": request }),
+        )
+        .await
+}
+
+/// The administrator's document at a route.
+pub async fn document(site: &Site, route: &str) -> Result<Value> {
+    let admin = site.admin()?;
+    let answer = admin.send(route, admin.request(Method::GET, &format!("/-/trow/v1/{route}"))).await?;
+    ensure!(answer.status == 200, "{route}: {answer}");
+    Ok(serde_json::from_slice(&answer.body)?)
+}
+
+/// Fails unless what `css` selects has all of these words.
+pub async fn shows(browser: &Browser, css: &str, words: &[&str]) -> Result<()> {
+    let text = browser.text(css).await?.replace('\u{a0}', " ");
+    ensure!(words.iter().all(|words| text.contains(words)), "{css} lacks some of {words:?}:\n{text}");
+    Ok(())
+}

@@ -1,0 +1,95 @@
+//! From the error message of a Pod to the image that runs.
+
+use anyhow::{Result, bail, ensure};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use chaos_tests::browser::Browser;
+use chaos_tests::webhook::{Verdict, Webhook};
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use super::{document, review, shows};
+use crate::site::{PASSWORD, Site};
+
+const CHECKOUT: &str = "trow.test/shop/checkout:2.14";
+const MARKUP: &str = "<img src=x onerror=alert(1)>";
+
+pub(super) async fn is_explained(browser: &Browser, site: &Site, webhooks: &[Webhook]) -> Result<()> {
+    site.push("shop/checkout", "2.14", &[1000]).await?;
+    review(&webhooks[0], "dev-ann", MARKUP, MARKUP).await?;
+    review(&webhooks[0], "shop", "seed", "trow.test/tools/seed:latest").await?;
+    review(&webhooks[2], "payments", "ledger", CHECKOUT).await?;
+    let Verdict::Denied(message) = review(&webhooks[1], "payments", "ledger", CHECKOUT).await? else {
+        bail!("the Pod may run without a digest")
+    };
+    let data =
+        document(site, "audit?type=admission.denied&order=newest&n=1").await?["events"][0]["data"].take();
+    for (field, value) in [
+        ("namespace", "payments"),
+        ("object", "Pod ledger"),
+        ("container", "app"),
+        ("rule", "requireDigest"),
+        ("mode", "enforce"),
+    ] {
+        ensure!(data[field] == value, "{field}: {data}");
+    }
+    ensure!(data["revision"] == document(site, "policy").await?["revision"], "{data}");
+
+    browser.log_in(&site.url(0), "alice", PASSWORD).await?;
+    browser.press("Policy").await?;
+    shows(browser, "h1", &["2 workloads were denied"]).await?;
+    shows(browser, "#denied tbody tr", &["payments", "Pod ledger", CHECKOUT, "named by its digest", "2×"])
+        .await?;
+    shows(browser, "#denied", &[MARKUP, "it ran, with a warning"]).await?;
+    let pasted = format!(
+        "Error from server (Forbidden): admission webhook \"validate.trow.io\" denied the request: {message}"
+    );
+    browser.fill("main [name=q]", &pasted).await?;
+    browser.fill("[name=namespace]", "payments").await?;
+    browser.press("Ask").await?;
+    shows(browser, ".answer", &["No: it must be named by its digest.", "Line 6", "it would run"]).await?;
+    let marked = browser.texts("#policy .hit").await?;
+    ensure!(marked.len() == 3 && marked[0].contains("trow.test/shop/**"), "{marked:?}");
+    shows(browser, "main", &["set by admin"]).await?;
+    ensure!(browser.count("main img").await? == 0);
+    browser.check_page("policy").await?;
+    let pinned = browser.text(".answer .copy code").await?;
+    ensure!(pinned.starts_with(&format!("{CHECKOUT}@sha256:")), "{pinned}");
+    ensure!(review(&webhooks[1], "payments", "ledger", &pinned).await? == Verdict::Allowed);
+    Ok(())
+}
+
+pub(super) async fn tells_users_no_more_than_they_may_pull(browser: &Browser, site: &Site) -> Result<()> {
+    site.push("shop/release/ledger", "1", &[1000]).await?;
+    let secret = "trow.test/shop/release/ledger:1";
+    let explain = async |authorization: &str, question: Value| -> Result<(u16, Value)> {
+        let headers = Vec::from_iter((!authorization.is_empty()).then_some(("authorization", authorization)));
+        let answer =
+            site.ask(Method::POST, "/-/trow/v1/policy/explain", &headers, &question.to_string()).await?;
+        Ok((answer.status, serde_json::from_slice(&answer.body)?))
+    };
+    let bob = format!("Basic {}", BASE64_STANDARD.encode(format!("bob:{PASSWORD}")));
+    let guessed = format!("{secret}@sha256:{}", "0".repeat(64));
+    let (status, answer) =
+        explain(&bob, json!({ "images": [CHECKOUT, secret, guessed], "resolve": true })).await?;
+    let decisions = &answer["decisions"];
+    ensure!(
+        status == 200 && decisions[0]["resolved"].is_string() && decisions[1]["resolved"].is_null(),
+        "{answer}"
+    );
+    ensure!(decisions[2]["verdict"] == "allow" && decisions[2]["unchecked"] == json!(["exists"]), "{answer}");
+    ensure!(explain("", json!({ "images": [CHECKOUT] })).await?.0 == 401);
+    ensure!(explain(&bob, json!({ "seen": true })).await?.0 == 403);
+    ensure!(explain(&bob, json!({ "images": [CHECKOUT], "document": "version: 1" })).await?.0 == 403);
+
+    browser.press("alice").await?;
+    browser.press("Log out").await?;
+    browser.log_in(&site.url(0), "bob", PASSWORD).await?;
+    browser.open(&format!("{}policy/?q={CHECKOUT}", site.url(0))).await?;
+    shows(browser, ".answer", &["Line 6", "it would run"]).await?;
+    ensure!(browser.count("#policy, #denied, main .button").await? == 0, "bob sees more than the question");
+    browser.open(&format!("{}policy/try", site.url(0))).await?;
+    ensure!(browser.count("textarea").await? == 0);
+    browser.press("bob").await?;
+    browser.press("Log out").await
+}

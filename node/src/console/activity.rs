@@ -1,0 +1,116 @@
+//! The page Activity: who did what?
+
+mod entry;
+mod filter;
+
+use http::StatusCode;
+use maud::{Markup, html};
+use serde::Deserialize as _;
+
+use super::markup::{self, State};
+use super::{Failure, Page, Reply, Visit, route};
+use crate::audit::line::{Line, kind};
+use crate::server::admin::document::audit::{CountsDocument, EventsDocument, GapDocument};
+use filter::Filter;
+
+const TITLE: &str = "Activity";
+/// The most gaps that are told.
+const GAPS: usize = 5;
+/// What the headline counts.
+const TOTALS: [(&str, &str, &str); 3] = [
+    (kind::PUSHED, "push", "pushes"),
+    (kind::DELETED, "deletion", "deletions"),
+    (kind::LOGIN_FAILED, "failed login", "failed logins"),
+];
+
+pub(super) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> {
+    if !rest.is_empty() {
+        return Err(Failure::no_such_page());
+    }
+    if visit.is_poll() {
+        return Ok(Page::unchanged(TITLE, visit).into());
+    }
+    let filter = Filter::of(visit);
+    let totals: Vec<_> =
+        TOTALS.iter().map(|(kind, ..)| ("type", *kind)).chain([("count_by", "type")]).collect();
+    let (totals, entries) = (route("audit", &totals), filter.route(visit.field("after").unwrap_or_default()));
+    let (totals, found) =
+        tokio::join!(visit.get::<CountsDocument>(&totals), visit.get::<EventsDocument>(&entries));
+    let totals = totals?;
+    let (found, status) = match found {
+        Ok(found) => (Ok(found), StatusCode::OK),
+        Err(error) if error.status == StatusCode::BAD_REQUEST => (Err(error.message), error.status),
+        Err(error) => return Err(error.into()),
+    };
+    let mut all_gaps = totals.gaps.clone();
+    for gap in found.iter().flat_map(|found| &found.gaps) {
+        if !totals.gaps.iter().any(|told| (&told.node, &told.reason) == (&gap.node, &gap.reason)) {
+            all_gaps.push(gap.clone());
+        }
+    }
+    let main = html! {
+        h1 { (headline(&totals)) }
+        (gaps(&all_gaps))
+        (filter.form(visit))
+        h2.off { "Entries" }
+        @match &found {
+            Ok(found) => (table(visit, found)),
+            Err(why) => (markup::remark(State::Bad, why)),
+        }
+    };
+    Ok(Page::new(TITLE, main)
+        .status(status)
+        .command(filter.command())
+        .json("GET", &filter.short_route())
+        .stale(visit.why_no_change().is_some())
+        .into())
+}
+
+fn headline(totals: &CountsDocument) -> String {
+    let counts = TOTALS.map(|(kind, one, many)| {
+        let count = totals.counts.iter().find(|count| count.key == kind).map_or(0, |count| count.count);
+        markup::counted(count, one, many)
+    });
+    format!(
+        "{}{} in the last 24 hours.",
+        if totals.complete { "" } else { "At least " },
+        markup::list(&counts)
+    )
+}
+
+/// What the audit trail lacks.
+pub(super) fn gaps(gaps: &[GapDocument]) -> Markup {
+    html! {
+        @for GapDocument { time, node, reason } in gaps.iter().take(GAPS) {
+            p.remark.warn.gap {
+                (markup::icon(State::Warn))
+                span { "A gap in the trail" @if let Some(node) = node { " of " (node) } " at " (markup::time_of(time)) ": " (reason) "." }
+            }
+        }
+        @if gaps.len() > GAPS { p.soft { "There are more gaps: " code { "trow audit --type audit.gap" } } }
+    }
+}
+
+fn table(visit: &Visit, found: &EventsDocument) -> Markup {
+    let lines: Vec<Line<'_>> =
+        found.events.iter().filter_map(|event| Line::deserialize(event).ok()).collect();
+    html! {
+        @if !lines.is_empty() {
+            table.first #entries {
+                thead { tr {
+                    th scope="col" { "Time" } th scope="col" { "Who" } th.wide-only scope="col" { "Did" } th.wide-only scope="col" { "What" }
+                    th.n.wide-only scope="col" { "Times" } th.wide-only scope="col" { "From" }
+                } }
+                tbody { @for line in &lines { (entry::row(line)) } }
+            }
+        } @else if found.complete {
+            p.first { "The audit trail has nothing of that kind in this time." }
+        }
+        @if !found.complete {
+            (markup::remark(State::Warn, "The trail is long, and the search ended before the page was full. Go on with Older, or use the command below, which has no time limit."))
+        }
+        @if found.next.is_some() || visit.field("after").is_some() {
+            (markup::pager(visit, lines.len(), None, found.next.as_deref(), "Older"))
+        }
+    }
+}

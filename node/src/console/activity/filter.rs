@@ -1,0 +1,80 @@
+//! Which entries somebody wants to see.
+
+use maud::{Markup, html};
+
+use crate::console::{Visit, markup, route};
+
+/// A choice of what to see: its value in the query, its words, and the types of lines.
+type What = (&'static str, &'static str, &'static [&'static str]);
+
+const WHAT: [What; 8] = [
+    ("", "everything but pulls", &["image.pushed", "image.deleted", "*.changed", "login.*", "*.denied"]),
+    ("pulls", "pulls", &["image.pulled"]),
+    ("pushes", "pushes", &["image.pushed"]),
+    ("deletions", "deletions", &["image.deleted"]),
+    ("logins", "logins and refusals", &["login.*", "access.denied"]),
+    ("admission", "denied workloads", &["admission.denied"]),
+    ("cluster", "changes of the cluster", &["*.changed"]),
+    ("all", "everything", &[]),
+];
+const SINCE: [(&str, &str); 3] = [("24h", "24 hours"), ("7d", "7 days"), ("90d", "90 days")];
+
+/// The fields of the form. Those that are not filled in are empty.
+pub(super) struct Filter<'a> {
+    who: &'a str,
+    repo: &'a str,
+    what: What,
+    since: &'static str,
+}
+
+impl<'a> Filter<'a> {
+    /// A choice that the form does not offer counts as its first one.
+    pub(super) fn of(visit: &'a Visit) -> Filter<'a> {
+        let field = |name| visit.field(name).unwrap_or_default().trim();
+        Filter {
+            who: field("who"),
+            repo: field("repo"),
+            what: WHAT.into_iter().find(|(value, ..)| *value == field("what")).unwrap_or(WHAT[0]),
+            since: SINCE.into_iter().find(|(value, _)| *value == field("since")).unwrap_or(SINCE[0]).0,
+        }
+    }
+
+    fn pairs(&self) -> Vec<(&'a str, &'a str)> {
+        let mut pairs = vec![("since", self.since), ("who", self.who), ("repo", self.repo)];
+        pairs.extend(self.what.2.iter().map(|kind| ("type", *kind)));
+        pairs.retain(|(_, value)| !value.is_empty());
+        pairs
+    }
+
+    /// The route of a page of entries.
+    pub(super) fn route(&self, after: &str) -> String {
+        route("audit", &[&self.pairs()[..], &[("order", "newest"), ("n", "50"), ("after", after)]].concat())
+    }
+
+    /// The route of all entries.
+    pub(super) fn short_route(&self) -> String {
+        route("audit", &self.pairs())
+    }
+
+    pub(super) fn command(&self) -> String {
+        let flags =
+            self.pairs().into_iter().map(|(key, value)| format!(" --{key} {}", markup::shell_word(value)));
+        format!("trow audit{}", flags.collect::<String>())
+    }
+
+    pub(super) fn form(&self, visit: &Visit) -> Markup {
+        html! {
+            form.row action=(visit.link("activity/", &[])) {
+                label { "Who " input name="who" value=(self.who) size="16" spellcheck="false" autocapitalize="off"; }
+                label.wide { "Repository " input name="repo" value=(self.repo) placeholder="shop/**" spellcheck="false" autocapitalize="off"; }
+                label { "What " select name="what" {
+                    @for (value, words, _) in WHAT { option value=(value) selected[value == self.what.0] { (words) } }
+                } }
+                label { "In the last " select name="since" {
+                    @for (value, words) in SINCE { option value=(value) selected[value == self.since] { (words) } }
+                } }
+                button { "Show" }
+            }
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! The page Cache: what is in it, and what did it save?
+
+mod actions;
+mod images;
+mod registries;
+
+use maud::html;
+
+use super::{Failure, Page, Reply, Visit, markup, route};
+use crate::server::admin::document::cache::{CacheDocument, RegistriesDocument};
+
+const TITLE: &str = "Cache";
+
+pub(super) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> {
+    match (rest, visit.field("do")) {
+        ("", Some(action)) => Box::pin(actions::answer(visit, action)).await,
+        ("", None) if visit.is_poll() => Ok(Page::unchanged(TITLE, visit).into()),
+        ("", None) => Ok(page(visit).await?.into()),
+        _ => Err(Failure::no_such_page()),
+    }
+}
+
+async fn page(visit: &Visit) -> Result<Page, Failure> {
+    let (host, after) = (visit.field("host"), visit.field("after").unwrap_or_default());
+    let list = route(
+        "cache",
+        &[("order", "recent"), ("n", "50"), ("host", host.unwrap_or_default()), ("after", after)],
+    );
+    let (all, cached) = tokio::try_join!(
+        visit.get::<RegistriesDocument>("cache/registries"),
+        visit.get::<CacheDocument>(&list)
+    )?;
+    let shown = all.registries.iter().filter(|registry| host.is_none_or(|host| registry.host == host));
+    let total = shown.map(|registry| registry.images).sum();
+    let main = html! {
+        @if all.registries.is_empty() {
+            h1 { "Nothing of other registries is cached yet." }
+            p.lede { "An image is cached when somebody pulls it through this registry:" }
+            (markup::copy("Pull", &format!("docker pull {}/f/docker.io/library/alpine:3", visit.host())))
+        } @else {
+            (registries::summary(&all))
+        }
+        (markup::silent(&all.silent, "what was fetched and given out there"))
+        (registries::to_do(&all))
+        (registries::table(visit, &all))
+        (images::table(visit, &cached, total))
+        (actions::fetch_form(visit))
+    };
+    let page = Page::new(TITLE, main).command("trow cache list").json("GET", "cache/registries");
+    Ok(page.stale(all.stale || cached.stale))
+}

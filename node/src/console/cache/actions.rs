@@ -1,0 +1,106 @@
+//! Pinning a cached image, forgetting one, and fetching one ahead.
+
+use bytes::Bytes;
+use http::Method;
+use maud::{Markup, html};
+use serde::de::IgnoredAny;
+use trow_api::access::ClusterRight;
+
+use crate::console::markup::{self, State};
+use crate::console::{Failure, Page, Reply, Visit, route};
+use crate::proxy::warm::event::{self, Event};
+
+const PLATFORMS: [&str; 3] = ["linux/amd64", "linux/arm64", ALL];
+const ALL: &str = "all";
+
+pub(super) fn may_change(visit: &Visit) -> bool {
+    visit.is_logged_in() && visit.may_cluster(ClusterRight::Admin)
+}
+
+pub(super) async fn answer(visit: &Visit, action: &str) -> Result<Reply, Failure> {
+    visit.require(ClusterRight::Admin)?;
+    let list = visit.link_here(&[("do", ""), ("image", "")]);
+    let (method, path, image) = match (action, visit.is_post(), visit.field("image").map(str::trim)) {
+        ("pin", true, Some(image)) => (Method::PUT, "cache/pins", image),
+        ("unpin", true, Some(image)) => (Method::DELETE, "cache/pins", image),
+        ("forget", true, Some(image)) => (Method::DELETE, "cache", image),
+        ("forget", false, Some(image)) => return Ok(before_forgetting(visit, image, &list).into()),
+        ("fetch", true, Some(image)) => return Ok(fetching(visit, image, list).into()),
+        (_, true, _) => {
+            return Err(Failure::bad_request("the form names no image, or nothing to do with it"));
+        }
+        (_, false, _) => return Ok(Reply::SeeOther(list)),
+    };
+    visit.send::<IgnoredAny>(method, &route(path, &[("image", image)]), Bytes::new()).await?;
+    Ok(Reply::SeeOther(list))
+}
+
+fn before_forgetting(visit: &Visit, image: &str, list: &str) -> Page {
+    let buttons =
+        html! { p.acts { (visit.change_button("Forget it", "danger")) a.button href=(list) { "Keep it" } } };
+    let main = html! {
+        p.trail { a href=(list) { "Cache" } }
+        h1.wrap { "Forget " (image) "?" }
+        p.lede {
+            "It leaves the cache with all its tags. The next pull fetches it again, and fails if its registry does not answer "
+            "or no longer has it. Layers that other images have stay."
+        }
+        (visit.form(&visit.link_here(&[]), "", buttons))
+    };
+    let page =
+        Page::new("Forget an image", main).command(format!("trow cache purge {}", markup::shell_word(image)));
+    page.json("DELETE", &route("cache", &[("image", image)]))
+}
+
+pub(super) fn fetch_form(visit: &Visit) -> Markup {
+    let fields = html! {
+        label.wide {
+            "Fetch an image before anybody asks for it "
+            input name="image" placeholder="quay.io/org/app:v1" required spellcheck="false" autocapitalize="off";
+        }
+        label { "Platform " select name="platform" { @for platform in PLATFORMS { option { (platform) } } } }
+        (visit.change_button("Fetch", ""))
+    };
+    html! { @if may_change(visit) { (visit.form(&visit.link("cache/", &[("do", "fetch")]), "row", fields)) } }
+}
+
+/// The page begins at once, and ends when the image is here.
+fn fetching(visit: &Visit, image: &str, list: String) -> Page {
+    let platform = visit.field("platform").unwrap_or(PLATFORMS[0]);
+    let request = event::Request {
+        images: vec![image.to_owned()],
+        platforms: Vec::from_iter((platform != ALL).then(|| platform.to_owned())),
+        all_platforms: platform == ALL,
+    };
+    let main = html! {
+        p.trail { a href=(list) { "Cache" } }
+        h1.wrap { "Fetching " (image) }
+        p.lede { "Keep this page open until the result is below." }
+    };
+    let visit = visit.clone();
+    let result = async move {
+        let result = fetch(&visit, &request).await;
+        html! { div #result { (result) } p.acts { a.button href=(list) { "Back to the cache" } } }
+    };
+    let page = Page::new("Fetch an image", main).command(format!("trow warm {}", markup::shell_word(image)));
+    page.json("POST", "cache/warm").later(result)
+}
+
+async fn fetch(visit: &Visit, asked: &event::Request) -> Markup {
+    let body = Bytes::from(serde_json::to_vec(asked).expect("texts and flags are JSON"));
+    let lines = match visit.administer(Method::POST, "cache/warm", body).await {
+        Ok(lines) => lines,
+        Err(error) => return markup::remark(State::Bad, &error.message),
+    };
+    let last = lines.split(|byte| *byte == b'\n').rev().find_map(|line| serde_json::from_slice(line).ok());
+    match last {
+        Some(Event::Done { bytes, stale, .. }) => html! {
+            p { (markup::state(State::Up, html! { "It is cached: " (markup::size(bytes)) "." })) }
+            @if let Some(why) = stale { (markup::remark(State::Warn, &format!("It may be out of date: {why}"))) }
+        },
+        Some(Event::Failed { error, .. }) => {
+            markup::remark(State::Bad, &format!("It could not be fetched: {error}"))
+        }
+        _ => markup::remark(State::Bad, "The fetch broke off. Try again: what has arrived is kept."),
+    }
+}

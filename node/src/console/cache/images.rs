@@ -1,0 +1,90 @@
+//! The table of cached images.
+
+use maud::{Markup, html};
+
+use super::actions::may_change;
+use crate::console::{Visit, markup};
+use crate::server::admin::document::cache::{CacheDocument, CachedDocument};
+
+/// `total` is the number on all pages.
+pub(super) fn table(visit: &Visit, cached: &CacheDocument, total: u64) -> Markup {
+    let host = visit.field("host");
+    if cached.images.is_empty() && host.is_none() && visit.field("after").is_none() {
+        return html! {};
+    }
+    html! {
+        h2.wrap {
+            "Images" @if let Some(host) = host { " of " (host) } " "
+            small {
+                "the last asked for comes first"
+                @if host.is_some() { ", " a href=(visit.link("cache/", &[])) { "show those of all registries" } }
+            }
+        }
+        @if cached.images.is_empty() {
+            p { "There are none." }
+        } @else {
+            table #cached {
+                thead { tr {
+                    th scope="col" { "Image" } th.n scope="col" { "Size" } th.wide-only scope="col" { "On" }
+                    th.wide-only scope="col" { "Asked for" } th.n scope="col" { span.off { "Whether it is kept" } }
+                } }
+                tbody { @for image in &cached.images { (row(visit, image, &cached.pins)) } }
+            }
+        }
+        (markup::pager(visit, cached.images.len(), Some(total), cached.next.as_deref(), "More"))
+    }
+}
+
+fn row(visit: &Visit, image: &CachedDocument, pins: &[String]) -> Markup {
+    let asked = markup::time(markup::now_ms().saturating_sub(image.unused_ms));
+    let nodes: Vec<&str> = image.nodes.iter().filter_map(|held| held.node.as_deref()).collect();
+    html! {
+        tr {
+            th.wrap scope="row" {
+                span.name {
+                    (markup::repo_name(&image.repository))
+                    @match image.tags.first() {
+                        Some(tag) => { ":" (tag) },
+                        None => { "@" (markup::short_digest(&image.digest)) },
+                    }
+                }
+                @if image.tags.len() > 1 { " " span.soft { "also " (image.tags[1..].join(", ")) } }
+                span.small { (asked) }
+            }
+            td.n {
+                (markup::size(image.cached_bytes))
+                @if image.cached_bytes < image.size { span.soft.wide-only { " of " (markup::size(image.size)) } }
+            }
+            td.wide-only { @if nodes.is_empty() { span.soft { "only its manifest" } } @else { (nodes.join(", ")) } }
+            td.wide-only { (asked) }
+            td.n { (keeping(visit, image, pins)) }
+        }
+    }
+}
+
+/// Whether it is pinned, and the ways to change that.
+fn keeping(visit: &Visit, image: &CachedDocument, pins: &[String]) -> Markup {
+    let by_tag = image.tags.iter().map(|tag| format!("{}:{tag}", image.repository));
+    let names: Vec<String> = by_tag.chain([format!("{}@{}", image.repository, image.digest)]).collect();
+    let link = |action, name: &str| visit.link_here(&[("do", action), ("image", name)]);
+    let button = |action, label: &str, name: &String| {
+        visit.form(
+            &link(action, name),
+            "",
+            html! { button.plain aria-label={ (label) " " (name) } { (label) } },
+        )
+    };
+    html! {
+        div.row-acts {
+            @if image.pinned { span.soft { "pinned" } }
+            @if may_change(visit) {
+                @if let Some(pin) = names.iter().find(|name| pins.contains(name)) {
+                    (button("unpin", "Unpin", pin))
+                } @else if !image.pinned {
+                    (button("pin", "Pin", &names[0]))
+                    a href=(link("forget", &names[0])) aria-label={ "Forget " (names[0]) } { "Forget" }
+                }
+            }
+        }
+    }
+}

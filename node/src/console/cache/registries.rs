@@ -1,0 +1,108 @@
+//! What the cache did for each registry, and which of them need a look.
+
+use maud::{Markup, html};
+
+use crate::console::Visit;
+use crate::console::markup::{self, State};
+use crate::proxy::upstream::tally::TroubleKind;
+use crate::server::admin::document::cache::{RegistriesDocument, RegistryDocument};
+
+/// The most outages that are told.
+const OUTAGES: usize = 3;
+
+/// The headline, and the last outages that the cache has bridged.
+pub(super) fn summary(all: &RegistriesDocument) -> Markup {
+    let fetched = all.registries.iter().map(|registry| registry.fetched_bytes).sum();
+    let given = all.registries.iter().map(|registry| registry.given_bytes).sum();
+    let outages =
+        all.registries.iter().flat_map(|registry| registry.outages.iter().map(|it| (&registry.host, it)));
+    let mut bridged: Vec<_> = outages.filter(|(_, outage)| outage.pulls > 0).collect();
+    bridged.sort_by(|(_, a), (_, b)| b.to.cmp(&a.to));
+    html! {
+        h1 { (markup::size(fetched)) " fetched, " (markup::size(given)) " given out." }
+        p.lede {
+            "Since " (markup::time_of(&all.since)) "."
+            @for (host, outage) in bridged.iter().take(OUTAGES) {
+                " While " (host) " failed, from " (markup::time_of(&outage.from)) " to " (markup::time_of(&outage.to)) ", "
+                (markup::counted(outage.pulls, "pull", "pulls")) " of its images went on."
+            }
+        }
+    }
+}
+
+/// Trouble with registries of which something is cached. The others may be names that somebody mistyped.
+pub(super) fn to_do(all: &RegistriesDocument) -> Markup {
+    let used = all.registries.iter().filter(|registry| registry.images > 0);
+    let troubled: Vec<_> =
+        used.filter_map(|registry| Some((&registry.host, registry.error.as_ref()?))).collect();
+    html! {
+        @if !troubled.is_empty() {
+            h2 { "What to do" }
+            ol.todo { @for (host, trouble) in troubled {
+                li.wrap {
+                    (host) " " (trouble_words(trouble.kind)) " since " (markup::time_of(&trouble.since)) ". "
+                    "What is cached is still given out. "
+                    @match trouble.kind {
+                        TroubleKind::Refused => { "If the repository exists, put a new login into the " code { "auth_file" } " of this registry; it is read at once." },
+                        TroubleKind::Unavailable => { "If the registry works for others, check the way to it from " (trouble.node) "." },
+                    }
+                    br; span.soft { (trouble.why) }
+                }
+            } }
+        }
+    }
+}
+
+fn trouble_words(kind: TroubleKind) -> &'static str {
+    match kind {
+        TroubleKind::Refused => "refuses our login",
+        TroubleKind::Unavailable => "fails",
+    }
+}
+
+pub(super) fn table(visit: &Visit, all: &RegistriesDocument) -> Markup {
+    html! {
+        @if !all.registries.is_empty() {
+            h2 { "Registries " small { "all nodes together" } }
+            table #registries {
+                thead { tr {
+                    th scope="col" { "Registry" } th.n.wide-only scope="col" { "Images" } th.n.wide-only scope="col" { "Kept" }
+                    th.n scope="col" { "Fetched" } th.n scope="col" { "Given out" } th.wide-only scope="col" { "Now" }
+                } }
+                tbody { @for registry in &all.registries {
+                    @let now = now(registry);
+                    tr {
+                        th scope="row" {
+                            a.name href=(visit.link("cache/", &[("host", &registry.host)])) { (registry.host) }
+                            span.small { (now) }
+                        }
+                        td.n.wide-only { (markup::number(registry.images)) } td.n.wide-only { (markup::size(registry.bytes)) }
+                        td.n { (markup::size(registry.fetched_bytes)) } td.n { (markup::size(registry.given_bytes)) }
+                        td.wide-only { (now) }
+                    }
+                } }
+            }
+        }
+    }
+}
+
+/// How the registry answered last.
+fn now(registry: &RegistryDocument) -> Markup {
+    match (&registry.error, &registry.limit, &registry.asked_at) {
+        (Some(trouble), ..) => html! {
+            (markup::state(State::Warn, html! { (trouble_words(trouble.kind)) " since " (markup::time_of(&trouble.since)) }))
+            // The others are told under "What to do".
+            @if registry.images == 0 { br; span.soft.wrap { (trouble.why) } }
+        },
+        (None, Some(limit), _) => {
+            let is_low = limit.left <= limit.of.unwrap_or_default() / 10;
+            let words = html! {
+                (markup::number(limit.left)) @if let Some(of) = limit.of { " of " (markup::number(of)) } " pulls left"
+                @if let Some(until) = &limit.until { " until " (markup::time_of(until)) }
+            };
+            markup::state(if is_low { State::Warn } else { State::Up }, words)
+        }
+        (None, None, Some(at)) => markup::state(State::Up, html! { "answered at " (markup::time_of(at)) }),
+        (None, None, None) => html! { span.soft { "not asked in this time" } },
+    }
+}

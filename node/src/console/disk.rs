@@ -1,0 +1,180 @@
+//! The page Disk: what is filling it?
+
+use bytes::Bytes;
+use http::Method;
+use maud::{Markup, html};
+use serde::de::IgnoredAny;
+use trow_api::access::ClusterRight;
+
+use super::{Failure, Page, Reply, Visit, markup};
+use crate::server::admin::document::usage::{NodeUsageDocument, RepoUsageDocument, UsageDocument};
+use crate::text::{human_bytes, human_duration};
+
+const TITLE: &str = "Disk";
+
+pub(super) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> {
+    if !rest.is_empty() {
+        return Err(Failure::no_such_page());
+    }
+    if visit.is_poll() {
+        return Ok(Page::unchanged(TITLE, visit).into());
+    }
+    if visit.is_post() {
+        visit.send::<IgnoredAny>(Method::POST, "usage", Bytes::new()).await?;
+        return Ok(Reply::SeeOther(visit.link("disk/", &[])));
+    }
+    let usage: UsageDocument = visit.get("usage").await?;
+    let main = html! {
+        h1.wrap { (headline(&usage)) }
+        p.lede { (growth(&usage)) }
+        (nodes(&usage))
+        (what_could_go(&usage))
+        (repositories(visit, &usage))
+    };
+    Ok(Page::new(TITLE, main).json("GET", "usage").stale(usage.stale).into())
+}
+
+fn headline(usage: &UsageDocument) -> Markup {
+    let all = markup::size(usage.bytes);
+    html! {
+        @match usage.repos.first() {
+            Some(most) if most.bytes > 0 => { (most.name) " takes the most: " (markup::size(most.bytes)) " of " (all) "." },
+            _ if usage.bytes == 0 => "Nothing has been pushed yet.",
+            _ if usage.counted_at.is_none() => { "Images take " (all) ". The repositories are being counted." },
+            _ => { "Images take " (all) ", and no repository has any of it for itself." },
+        }
+    }
+}
+
+fn growth(usage: &UsageDocument) -> Markup {
+    let days = |days| markup::counted(days, "day", "days");
+    html! {
+        @match usage.grew_per_day {
+            None if usage.grew_in_days == 0 => "The cluster is younger than a day, too young to tell how fast it grows.",
+            None => "How fast it grows is being counted.",
+            Some(0) => { "Nothing that is kept came in the last " (days(usage.grew_in_days)) "." },
+            Some(per_day) => {
+                "Of what is kept, " (markup::size(per_day)) " a day came in the last " (days(usage.grew_in_days)) "."
+                @if let Some(room) = usage.room_for_days { " At that rate there is room for " (days(room)) " if nothing is deleted." }
+            },
+        }
+    }
+}
+
+fn nodes(usage: &UsageDocument) -> Markup {
+    html! {
+        h2 { "Nodes " small { "Other is metadata, uploads, and whatever else is on the file system" } }
+        table #nodes {
+            thead { tr {
+                th scope="col" { "Node" } th.drawn scope="col" { span.off { "Drawn" } }
+                th.n scope="col" { i.sw.a {} "Pushed" } th.n.wide-only scope="col" { i.sw.b {} "Cached" }
+                th.n.wide-only scope="col" { i.sw.c {} "Other" } th.n scope="col" { i.sw.rest {} "Free" }
+            } }
+            tbody { @for node in &usage.nodes { (node_row(node)) } }
+        }
+        (markup::silent(&usage.silent, "what is on the disk there"))
+    }
+}
+
+fn node_row(node: &NodeUsageDocument) -> Markup {
+    let other = node.other.saturating_add(node.uploads);
+    let parts = [("a", node.pushed), ("b", node.cached), ("c", other), ("rest", node.free)];
+    let [pushed, cached, others, free] = parts.map(|(_, bytes)| human_bytes(bytes));
+    let label = format!(
+        "{pushed} pushed, {cached} cached, {others} other, {free} free of {}",
+        human_bytes(node.total)
+    );
+    html! {
+        tr {
+            th.name scope="row" { (node.node) } td.drawn { (markup::bar(&label, &parts, node.total)) }
+            td.n { (markup::size(node.pushed)) } td.n.wide-only { (markup::size(node.cached)) }
+            td.n.wide-only { (markup::size(other)) } td.n { (markup::size(node.free)) }
+        }
+    }
+}
+
+fn what_could_go(usage: &UsageDocument) -> Markup {
+    let on_all_nodes = |bytes: fn(&NodeUsageDocument) -> u64| Some(usage.nodes.iter().map(bytes).sum());
+    let unreferenced = match usage.unreferenced_kept_ms {
+        Some(kept) => html! { "by itself, " (human_duration(kept)) " after they were left" },
+        None => html! { "with " code { "trow gc run" } },
+    };
+    let rows = [
+        (
+            "Images that have no tag",
+            usage.untagged_bytes,
+            html! { "by a rule: " code { "trow retention set" } },
+        ),
+        ("Blobs that nothing refers to any more", Some(usage.unreferenced_bytes), unreferenced),
+        (
+            "Cached images, on all nodes",
+            on_all_nodes(|node| node.cached),
+            html! { "by itself, when a disk is fuller than " code { "cache.high" } },
+        ),
+        (
+            "Unfinished uploads, on all nodes",
+            on_all_nodes(|node| node.uploads),
+            html! { "by itself, after " code { "uploads.expiry" } },
+        ),
+    ];
+    let rows: Vec<_> = rows.iter().filter(|(_, bytes, _)| *bytes != Some(0)).collect();
+    html! {
+        h2 { "What could go" }
+        @if rows.is_empty() {
+            p { "Nothing: a tag leads to all that is kept." }
+        } @else {
+            table #spare { tbody { @for (what, bytes, how) in rows {
+                tr {
+                    th scope="row" { (what) span.small { (how) } }
+                    td.n { (bytes.map_or_else(markup::counting, markup::size)) } td.wide-only.soft { (how) }
+                }
+            } } }
+        }
+    }
+}
+
+fn repositories(visit: &Visit, usage: &UsageDocument) -> Markup {
+    let Some(counted_at) = &usage.counted_at else {
+        return html! { h2 { "Repositories" } p { (markup::counting()) " " a href=(visit.link("disk/", &[])) { "Look again" } } };
+    };
+    let most = usage.repos.first().map_or(0, |repo| repo.bytes);
+    let rest = |what: &str, bytes| {
+        html! {
+            tr { th.soft scope="row" { (what) } td.drawn {} td.n { (markup::size(bytes)) } td.wide-only {} }
+        }
+    };
+    let counted = html! { "Counted at " (markup::time_of(counted_at)) ". " };
+    html! {
+        @if !usage.repos.is_empty() {
+            h2 { "Repositories " small { "what would be free without each" } }
+            table #repos {
+                thead { tr {
+                    th scope="col" { "Repository" } th.drawn scope="col" { span.off { "Drawn" } }
+                    th.n scope="col" { "Size" } th.n.wide-only scope="col" { "Tags" }
+                } }
+                tbody {
+                    @for repo in &usage.repos { (repo_row(visit, repo, most)) }
+                    @if usage.other_repos > 0 { (rest(&markup::counted(usage.other_repos, "other", "others"), usage.other_bytes)) }
+                    @if usage.shared_bytes > 0 { (rest("Shared by several", usage.shared_bytes)) }
+                }
+            }
+        }
+        @if visit.is_logged_in() && visit.may_cluster(ClusterRight::Admin) {
+            (visit.form(&visit.link("disk/", &[]), "", html! { p.soft { (counted) button.plain { "Count again" } } }))
+        } @else {
+            p.soft { (counted) }
+        }
+    }
+}
+
+fn repo_row(visit: &Visit, repo: &RepoUsageDocument, most: u64) -> Markup {
+    html! {
+        tr {
+            th.wrap scope="row" {
+                a.name href=(visit.link(&format!("images/{}", repo.name), &[])) { (markup::repo_name(&repo.name)) }
+            }
+            td.drawn { (markup::bar(&human_bytes(repo.bytes), &[("a", repo.bytes)], most)) }
+            td.n { (markup::size(repo.bytes)) } td.n.wide-only { (markup::number(repo.tags)) }
+        }
+    }
+}

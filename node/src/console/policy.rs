@@ -1,0 +1,129 @@
+//! The page Policy: why was my Pod denied, and would this image run?
+
+mod answer;
+mod denied;
+mod draft;
+mod effects;
+mod pasted;
+mod text;
+
+use http::Method;
+use maud::{Markup, html};
+use trow_api::access::ClusterRight;
+
+use super::markup::{self, State};
+use super::{ApiError, Failure, Page, Reply, Visit, route};
+use crate::server::admin::document::audit::EventsDocument;
+use crate::server::admin::document::policy::{ExplainDocument, ExplainRequest, PolicyDocument};
+use crate::server::admin::policy::DEFAULT_NAMESPACE;
+use denied::Denials;
+
+const TITLE: &str = "Policy";
+const EXPLAIN: &str = "policy/explain";
+
+pub(super) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> {
+    match rest {
+        "" if visit.is_poll() => Ok(Page::unchanged(TITLE, visit).into()),
+        "" => Ok(page(visit).await?.into()),
+        "try" => Box::pin(draft::answer(visit)).await,
+        _ => Err(Failure::no_such_page()),
+    }
+}
+
+async fn page(visit: &Visit) -> Result<Page, Failure> {
+    let images = visit.field("q").map(pasted::images).unwrap_or_default();
+    let namespace = visit.field("namespace").map(str::trim).filter(|name| !name.is_empty());
+    let (may_view, may_audit) =
+        (visit.may_cluster(ClusterRight::View), visit.may_cluster(ClusterRight::Audit));
+    let question = ExplainRequest {
+        images: images.clone(),
+        namespace: namespace.map(str::to_owned),
+        resolve: true,
+        ..ExplainRequest::default()
+    };
+    let last_set =
+        route("audit", &[("type", "policy.changed"), ("since", "90d"), ("order", "newest"), ("n", "1")]);
+    let (answered, policy, denials, last_set) = tokio::join!(
+        only_if(!images.is_empty(), answer::ask(visit, question)),
+        only_if(may_view, visit.get::<PolicyDocument>("policy")),
+        only_if(may_audit, Denials::read(visit)),
+        only_if(may_view && may_audit, visit.get::<EventsDocument>(&last_set)),
+    );
+    let (answered, policy, denials) = (answered.transpose()?, policy.transpose()?, denials.transpose()?);
+    let explained = answered.as_ref().map(|answered| &answered.explained);
+    let last_set = last_set.and_then(Result::ok).and_then(|mut found| found.events.pop());
+    let main = html! {
+        h1 { (headline(denials.as_ref(), policy.as_ref())) }
+        p.lede { (lede(policy.as_ref())) }
+        (question_form(visit))
+        @if let Some(answered) = &answered {
+            (answer::sections(answered, may_view))
+        } @else if visit.field("q").is_some() {
+            p { (markup::state(State::Warn, "There is no image in this text.")) " Give its name, such as " code { "nginx:1.29" } "." }
+        }
+        @if let Some(denials) = &denials { (denials.table(visit)) }
+        @if let Some(policy) = &policy { (text::section(visit, policy, explained, last_set.as_ref())) }
+    };
+    let stale =
+        policy.as_ref().is_some_and(|policy| policy.stale) || explained.is_some_and(|answer| answer.stale);
+    let page = Page::new(TITLE, main).stale(stale);
+    Ok(match explained.and_then(|explained| explained.decisions.first()) {
+        None if may_view => page.command("trow policy get").json("GET", "policy"),
+        None => page.command("trow policy explain IMAGE").json("POST", EXPLAIN),
+        Some(decision) => {
+            let (image, namespace) =
+                (markup::shell_word(&decision.image), namespace.unwrap_or(DEFAULT_NAMESPACE));
+            let command =
+                format!("trow policy explain {image} --namespace {}", markup::shell_word(namespace));
+            page.command(command).json("POST", EXPLAIN)
+        }
+    })
+}
+
+async fn only_if<T>(is_wanted: bool, read: impl Future<Output = T>) -> Option<T> {
+    if is_wanted { Some(read.await) } else { None }
+}
+
+async fn explain(visit: &Visit, request: &ExplainRequest) -> Result<ExplainDocument, ApiError> {
+    let body = serde_json::to_vec(request).expect("texts and flags are JSON");
+    visit.send(Method::POST, EXPLAIN, body).await
+}
+
+fn headline(denials: Option<&Denials>, policy: Option<&PolicyDocument>) -> String {
+    match (denials, policy) {
+        (_, Some(PolicyDocument { revision: None, .. })) => {
+            "No policy is set: every image may run.".to_owned()
+        }
+        (Some(denials), _) => denials.headline(),
+        (None, _) => "Why was my Pod denied?".to_owned(),
+    }
+}
+
+fn lede(policy: Option<&PolicyDocument>) -> &'static str {
+    match policy {
+        Some(PolicyDocument { revision: None, .. }) => {
+            "A policy says which images Kubernetes may start. Try one before you set it."
+        }
+        _ => {
+            "Paste the whole error message, or name an image, to learn which rule decides and what would run."
+        }
+    }
+}
+
+fn question_form(visit: &Visit) -> Markup {
+    html! {
+        form.row action=(visit.link("policy/", &[])) {
+            label.wide {
+                "Would this image run? "
+                input name="q" value=[visit.field("q")] placeholder="An image, or the whole error message" maxlength="4000"
+                    required spellcheck="false" autocapitalize="off";
+            }
+            label {
+                "Namespace "
+                input name="namespace" value=[visit.field("namespace")] placeholder=(DEFAULT_NAMESPACE) size="14" maxlength="63"
+                    spellcheck="false" autocapitalize="off";
+            }
+            button.main { "Ask" }
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! The answer to "would this image run?".
+
+use maud::{Markup, html};
+
+use super::explain;
+use crate::console::markup::{self, State};
+use crate::console::{ApiError, Visit};
+use crate::server::admin::document::policy::{DecisionDocument, ExplainDocument, ExplainRequest};
+
+/// The decisions about the images that were named.
+pub(super) struct Answered {
+    pub(super) explained: ExplainDocument,
+    /// Those about the same images with their digests, where the lack of one was the reason for a denial.
+    by_digest: Vec<DecisionDocument>,
+}
+
+/// Asks once more for images that lack their digest: the rule may require more than that.
+pub(super) async fn ask(visit: &Visit, question: ExplainRequest) -> Result<Answered, ApiError> {
+    let explained = explain(visit, &question).await?;
+    let images: Vec<String> = explained.decisions.iter().filter_map(with_digest).collect();
+    let by_digest = match images.is_empty() {
+        true => Vec::new(),
+        false => explain(visit, &ExplainRequest { images, ..question }).await?.decisions,
+    };
+    Ok(Answered { explained, by_digest })
+}
+
+fn lacks_digest(decision: &DecisionDocument) -> bool {
+    decision.rule == "requireDigest"
+}
+
+fn with_digest(decision: &DecisionDocument) -> Option<String> {
+    decision
+        .resolved
+        .as_ref()
+        .filter(|_| lacks_digest(decision))
+        .map(|digest| format!("{}@{digest}", decision.image))
+}
+
+/// A section for each image. Lines are links if the policy is on the page.
+pub(super) fn sections(answered: &Answered, shows_policy: bool) -> Markup {
+    let Answered { explained, by_digest } = answered;
+    html! {
+        @for decision in &explained.decisions {
+            @let by_digest = with_digest(decision).and_then(|name| by_digest.iter().find(|other| other.image == name));
+            // The webhook adds the digest before it judges, so that is the image which counts.
+            @let counts = by_digest.filter(|_| explained.adds_digests).unwrap_or(decision);
+            @let (state, verdict) = verdict(counts);
+            section class={ "answer " (state.class()) } {
+                h2 { (markup::icon(state)) span { (verdict) } }
+                p.wrap {
+                    code { (decision.name) } " in the namespace " (explained.namespace) ". "
+                    (reason(counts, shows_policy))
+                }
+                @match by_digest {
+                    Some(by_digest) if explained.adds_digests => {
+                        p { "The policy adds the digest that the tag stands for, so the Pod gets:" }
+                        (markup::copy("", &by_digest.image))
+                    }
+                    Some(by_digest) => (instead(by_digest, shows_policy)),
+                    None if lacks_digest(decision) => p { "The digest that its tag stands for could not be found out." },
+                    None => {}
+                }
+            }
+        }
+    }
+}
+
+fn verdict(decision: &DecisionDocument) -> (State, String) {
+    let (state, answer) = match (decision.verdict.as_str(), decision.mode.as_str()) {
+        ("allow", _) if decision.unchecked.is_empty() => return (State::Up, "Yes: it would run.".to_owned()),
+        ("allow", _) => return (State::Warn, "Its name is allowed, and the rule requires more.".to_owned()),
+        (_, "enforce") => (State::Bad, "No"),
+        (_, "warn") => (State::Warn, "Yes, with a warning"),
+        _ => (State::Warn, "Yes, but it is recorded"),
+    };
+    (state, format!("{answer}: {}.", fault(&decision.rule, &decision.why)))
+}
+
+/// What is wrong with a denied image, without the advice that follows it in `why`.
+pub(super) fn fault<'a>(rule: &str, why: &'a str) -> &'a str {
+    match rule.split([' ', '[']).next() {
+        _ if why.starts_with("the labels of") => "the labels of its namespace are not known",
+        Some("requireDigest") => "it must be named by its digest",
+        Some("forbidTags") => "its tag is forbidden",
+        Some("unreadable") => "this is not the name of an image",
+        _ => why.split_once(": ").map_or(why, |(fault, _)| fault),
+    }
+}
+
+/// Which rule decides, and what it says.
+fn reason(decision: &DecisionDocument, shows_policy: bool) -> Markup {
+    let listed = decision.list.as_ref().zip(decision.index).zip(decision.pattern.as_ref());
+    let rule = listed
+        .map_or(decision.rule.clone(), |((list, index), pattern)| format!("{list}[{index}] {pattern:?}"));
+    html! {
+        @match decision.line {
+            Some(line) if shows_policy => { a href={ "#line-" (line) } { "Line " (line) } " of the policy decides, " code { (rule) } },
+            Some(line) => { "Line " (line) " of the policy decides, " code { (rule) } },
+            None => { "Decided by " code { (rule) } },
+        }
+        @if !decision.unchecked.is_empty() {
+            ". It requires: " (decision.unchecked.join(", ")) ". That was not looked up, since you may not pull this image."
+        } @else if lacks_digest(decision) && decision.resolved.is_some() {
+            "."
+        } @else {
+            ": " (decision.why) "."
+        }
+    }
+}
+
+fn instead(by_digest: &DecisionDocument, shows_policy: bool) -> Markup {
+    html! {
+        @if by_digest.verdict == "allow" {
+            p { "The tag stands for this one now, and it would run:" }
+        } @else {
+            p.wrap { "The tag stands for this one now, which is denied too. " (reason(by_digest, shows_policy)) }
+        }
+        (markup::copy("", &by_digest.image))
+    }
+}

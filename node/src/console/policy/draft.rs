@@ -1,0 +1,147 @@
+//! The page Try a change: what another policy would do, and setting it. Whatever goes wrong, the text stays in the form.
+
+use http::{Method, StatusCode};
+use maud::{Markup, html};
+use trow_api::access::ClusterRight;
+
+use super::effects::Effects;
+use super::{EXPLAIN, explain, text};
+use crate::console::markup::{self, State};
+use crate::console::{ApiError, Failure, Page, Reply, Visit, route};
+use crate::server::admin::document::policy::{ExplainRequest, PolicyDocument, PolicySetDocument};
+
+const TITLE: &str = "Try a change";
+/// What the form begins with while no policy is set. It stops nothing.
+const FIRST: &str = "version: 1\nmode: warn\ndefault: deny\nallow:\n  - image: registry.k8s.io/**\n";
+
+/// What is in the form.
+struct Draft<'a> {
+    text: &'a str,
+    /// The revision that its author has read; 0 if there was none.
+    base: u64,
+}
+
+pub(super) async fn answer(visit: &Visit) -> Result<Reply, Failure> {
+    visit.require(ClusterRight::View)?;
+    if visit.is_poll() {
+        return Ok(Page::unchanged(TITLE, visit).into());
+    }
+    if !visit.is_post() {
+        let current: PolicyDocument = visit.get("policy").await?;
+        let draft = Draft { text: current.document.as_deref().unwrap_or(FIRST), base: revision(&current) };
+        let top = html! {
+            h1 { "Try a change before you set it." }
+            p.lede { "It is tried on the images that the webhooks were asked about in the last 7 days." }
+        };
+        return Ok(page(visit, &current, &draft, &top).into());
+    }
+    let base = visit.parsed("revision")?.ok_or_else(|| Failure::bad_request("the form names no revision"))?;
+    let draft = Draft { text: visit.field("document").unwrap_or_default(), base };
+    match visit.field("do") {
+        Some("set") => set(visit, draft).await,
+        _ => Ok(try_out(visit, &draft).await?.into()),
+    }
+}
+
+fn revision(policy: &PolicyDocument) -> u64 {
+    policy.revision.unwrap_or_default()
+}
+
+async fn try_out(visit: &Visit, draft: &Draft<'_>) -> Result<Page, Failure> {
+    let request =
+        ExplainRequest { document: Some(draft.text.to_owned()), seen: true, ..ExplainRequest::default() };
+    let (current, tried) = tokio::join!(visit.get::<PolicyDocument>("policy"), explain(visit, &request));
+    let current = current?;
+    let tried = match tried {
+        Ok(tried) => tried,
+        Err(error) => {
+            let top = refusal("This policy could not be tried.", &error);
+            return Ok(page(visit, &current, draft, &top).status(error.status));
+        }
+    };
+    let effects = Effects::of(&tried);
+    let top = html! { h1 { (effects.headline()) } (effects.markup()) (text::warnings(&tried.warnings)) };
+    Ok(page(visit, &current, draft, &top))
+}
+
+async fn set(visit: &Visit, draft: Draft<'_>) -> Result<Reply, Failure> {
+    let route = route("policy", &[("revision", &draft.base.to_string())]);
+    let error = match visit.send::<PolicySetDocument>(Method::PUT, &route, draft.text.to_owned()).await {
+        Ok(set) if set.warnings.is_empty() => return Ok(Reply::SeeOther(visit.link("policy/", &[]))),
+        Ok(set) => return Ok(set_with_warnings(visit, &set).into()),
+        Err(error) => error,
+    };
+    let current: PolicyDocument = visit.get("policy").await?;
+    if error.status == StatusCode::CONFLICT && revision(&current) != draft.base {
+        let top = html! {
+            h1 { "The policy was not set: somebody else was faster." }
+            p.lede {
+                "Revision " (revision(&current)) " was set while you wrote. "
+                "Below is what your text would change in that one; take over what should stay."
+            }
+        };
+        // The page shows the new revision, so it has been read.
+        let draft = Draft { base: revision(&current), ..draft };
+        return Ok(page(visit, &current, &draft, &top).status(error.status).into());
+    }
+    // Without a quorum nobody may know whether it was set, which the message then says.
+    let headline = if error.status.is_server_error() {
+        "The cluster has not confirmed this policy."
+    } else {
+        "The policy was not set."
+    };
+    Ok(page(visit, &current, &draft, &refusal(headline, &error)).status(error.status).into())
+}
+
+fn set_with_warnings(visit: &Visit, set: &PolicySetDocument) -> Page {
+    let main = html! {
+        h1 { "Revision " (set.revision) " is in force, with " (markup::counted(set.warnings.len() as u64, "warning", "warnings")) "." }
+        (text::warnings(&set.warnings))
+        p.acts { a.button href=(visit.link("policy/", &[])) { "See the policy" } }
+    };
+    Page::new(TITLE, main)
+}
+
+fn refusal(headline: &str, error: &ApiError) -> Markup {
+    let messages: Vec<&str> = error.errors.iter().filter_map(|error| error["message"].as_str()).collect();
+    html! {
+        h1 { (headline) }
+        @for message in &messages { (markup::remark(State::Bad, message)) }
+        @if messages.is_empty() { (markup::remark(State::Bad, &error.message)) }
+    }
+}
+
+fn page(visit: &Visit, current: &PolicyDocument, draft: &Draft<'_>, top: &Markup) -> Page {
+    let main = html! {
+        p.trail { a href=(visit.link("policy/", &[])) { "Policy" } }
+        (top)
+        @if draft.base != revision(current) {
+            (markup::remark(State::Warn, &format!("Revision {} was set while you wrote. Your text is compared with that one.", revision(current))))
+        }
+        @if visit.is_post() { (text::difference(current.document.as_deref().unwrap_or_default(), draft.text)) }
+        (visit.form(&visit.link("policy/try", &[("do", "set")]), "", fields(visit, draft)))
+    };
+    let command = format!("trow policy diff FILE, trow policy set FILE --revision {}", draft.base);
+    Page::new(TITLE, main).command(command).json("POST", EXPLAIN).stale(current.stale)
+}
+
+fn fields(visit: &Visit, draft: &Draft<'_>) -> Markup {
+    let set = match draft.base {
+        0 => "Set it".to_owned(),
+        base => format!("Set it in place of revision {base}"),
+    };
+    html! {
+        h2 { label for="document" { "The new policy" } }
+        input type="hidden" name="revision" value=(draft.base);
+        // Browsers drop a newline that follows the tag at once.
+        textarea #document name="document" rows=(draft.text.lines().count().clamp(8, 40) + 2) spellcheck="false" { "\n" (draft.text) }
+        @if visit.is_logged_in() {
+            p.acts {
+                button name="do" value="try" { @if visit.is_post() { "Try it again" } @else { "Try it" } }
+                @if visit.may_cluster(ClusterRight::Admin) { (visit.change_button(&set, "main")) }
+            }
+        } @else {
+            p { "Log in to try it." }
+        }
+    }
+}

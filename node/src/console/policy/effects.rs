@@ -1,0 +1,148 @@
+//! What a new policy would change for the images that the webhooks were asked about.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use maud::{Markup, html};
+
+use super::answer::fault;
+use crate::console::markup::{self, State};
+use crate::server::admin::document::policy::{DecisionDocument, ExplainDocument};
+
+/// The most rows of a table.
+const ROWS: usize = 200;
+
+/// What becomes of a Pod.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fate {
+    Allowed,
+    /// Denied, but the mode lets it run.
+    Tolerated,
+    Stopped,
+}
+
+/// How that changes, in the order of the page.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Effect {
+    Stopped,
+    Unknown,
+    Tolerated,
+    Allowed,
+}
+
+/// The namespaces of each image, by the reason.
+type Images<'a> = BTreeMap<(&'a str, &'a str), Vec<&'a str>>;
+
+/// The images whose fate changes.
+pub(super) struct Effects<'a> {
+    tried: &'a ExplainDocument,
+    changed: BTreeMap<Effect, Images<'a>>,
+}
+
+impl Fate {
+    fn of(verdict: &str, mode: &str) -> Fate {
+        match (verdict, mode) {
+            ("allow", _) => Fate::Allowed,
+            (_, "enforce") => Fate::Stopped,
+            _ => Fate::Tolerated,
+        }
+    }
+}
+
+impl Effect {
+    /// With its reason. None if nothing changes.
+    fn of(decision: &DecisionDocument) -> Option<(Effect, &str)> {
+        let before = decision.before.as_ref()?;
+        let why = fault(&decision.rule, &decision.why);
+        match Fate::of(&decision.verdict, &decision.mode) {
+            _ if decision.uncertain => Some((Effect::Unknown, &decision.why)),
+            _ if before.uncertain => Some((Effect::Unknown, &before.why)),
+            fate if fate == Fate::of(&before.verdict, &before.mode) => None,
+            Fate::Stopped => Some((Effect::Stopped, why)),
+            Fate::Tolerated => Some((Effect::Tolerated, why)),
+            Fate::Allowed => Some((Effect::Allowed, &decision.rule)),
+        }
+    }
+
+    /// The id of its table, and the heading.
+    fn names(self) -> (&'static str, &'static str) {
+        match self {
+            Effect::Stopped => ("stopped", "No longer allowed"),
+            Effect::Unknown => ("unknown", "Not known just now"),
+            Effect::Tolerated => ("tolerated", "Would run, with a warning or a record"),
+            Effect::Allowed => ("allowed", "Newly allowed"),
+        }
+    }
+}
+
+impl<'a> Effects<'a> {
+    pub(super) fn of(tried: &'a ExplainDocument) -> Effects<'a> {
+        let mut changed: BTreeMap<Effect, Images<'a>> = BTreeMap::new();
+        for decision in &tried.decisions {
+            if let Some((effect, why)) = Effect::of(decision) {
+                let namespaces =
+                    changed.entry(effect).or_default().entry((&decision.image, why)).or_default();
+                namespaces.extend(decision.namespace.as_deref());
+            }
+        }
+        Effects { tried, changed }
+    }
+
+    pub(super) fn headline(&self) -> String {
+        let Some((effect, images)) = self.changed.first_key_value() else {
+            return match self.tried.decisions.is_empty() {
+                true => "This policy is valid. There are no images to try it on.".to_owned(),
+                false => "This change makes no difference to the images that were asked about.".to_owned(),
+            };
+        };
+        let count = images.keys().map(|(image, _)| image).collect::<BTreeSet<_>>().len() as u64;
+        let images = markup::counted(count, "image", "images");
+        match effect {
+            Effect::Stopped => format!("This change would deny {images} that may run now."),
+            Effect::Unknown => format!("What this change does to {images} could not be found out."),
+            Effect::Tolerated => format!("This change would let {images} run with a warning or a record."),
+            Effect::Allowed => format!("This change would allow {images} that the policy denies now."),
+        }
+    }
+
+    /// What it was tried on, and a table for each effect.
+    pub(super) fn markup(&self) -> Markup {
+        let images: BTreeSet<&str> =
+            self.tried.decisions.iter().map(|decision| decision.image.as_str()).collect();
+        let seen = self.tried.seen.clone().unwrap_or_default();
+        html! {
+            p.lede {
+                @if images.is_empty() {
+                    "The webhooks were not asked about any image"
+                } @else {
+                    "Tried on the " (markup::counted(images.len() as u64, "image", "images")) " that the webhooks were asked about"
+                }
+                @if let Some(since) = &seen.since { " since " (markup::time_of(since)) }
+                ". Pods that started earlier may have others. Nothing is set yet."
+            }
+            (markup::silent(&seen.silent, "which images were asked about there"))
+            @if seen.truncated { (markup::remark(State::Warn, "There were too many images, and some are left out.")) }
+            @for (effect, images) in &self.changed { (table(*effect, images)) }
+        }
+    }
+}
+
+fn table(effect: Effect, images: &Images<'_>) -> Markup {
+    let (id, heading) = effect.names();
+    html! {
+        h2 { (heading) }
+        table id=(id) {
+            thead { tr {
+                th scope="col" { "Image" } th.wide-only scope="col" { "Namespaces" }
+                th.wide-only scope="col" { @if effect == Effect::Allowed { "By" } @else { "Why" } }
+            } }
+            tbody { @for ((image, why), namespaces) in images.iter().take(ROWS) {
+                @let namespaces = namespaces.join(", ");
+                tr {
+                    th.wrap scope="row" { (image) span.small { (namespaces) ": " (why) } }
+                    td.wide-only.wrap { (namespaces) } td.wide-only.wrap { (why) }
+                }
+            } }
+        }
+        @if images.len() > ROWS { p.soft { "And " (markup::number((images.len() - ROWS) as u64)) " more; the JSON has all." } }
+    }
+}
