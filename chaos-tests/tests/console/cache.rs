@@ -78,7 +78,7 @@ async fn savings(browser: &Browser, site: &Site, upstream: &Upstream) -> Result<
     }
     browser.reload().await?;
     shows(browser, ".lede", &["While up.test failed", "3 pulls of its images went on"]).await?;
-    shows(browser, ".todo", &["up.test fails since", "answered 503"]).await?;
+    shows(browser, ".todo", &["up.test has failed since", "answered 503"]).await?;
     browser.check_page("cache").await?;
     upstream.behave();
     Ok(())

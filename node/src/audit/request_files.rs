@@ -10,7 +10,7 @@ use trow_raft::disk::atomic_file;
 use super::change_page::PAGE;
 use super::files::{Files, Part, count_lines, read_between};
 use super::filter::Filter;
-use super::line::{self, Line};
+use super::line::{self, Line, kind};
 
 /// How often lines are made durable, in milliseconds.
 const SYNC_EVERY: u64 = 1000;
@@ -190,6 +190,13 @@ fn cut_torn_line(part: &mut Part) -> io::Result<()> {
     part.truncate(lines.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at as u64 + 1))
 }
 
+/// Whether a whole line is that of a pull. Nearly all are, and this takes much less time than to parse them.
+fn is_pull(text: &[u8]) -> bool {
+    // The type is the fourth field, and those before it have no quotes in them.
+    let mut parts = text.split(|byte| *byte == b'"');
+    text.ends_with(b"}}\n") && parts.nth(13) == Some(b"type") && parts.nth(1) == Some(kind::PULLED.as_bytes())
+}
+
 /// Where a page comes from. It is read without holding up the writer.
 pub(super) enum Source {
     File { file: File, from: Cursor, len: u64 },
@@ -214,11 +221,15 @@ impl Source {
         let mut reader = read_between(&file, from.offset, len)?;
         let (mut page, mut text) = (RequestPage { lines: Vec::new(), next: from }, Vec::new());
         let (mut is_damaged, mut time) = (false, line::now());
+        let wants_pulls = filter.wants(kind::PULLED);
         while page.next.offset < len && page.next.offset - from.offset < PAGE {
             text.clear();
             // A file that somebody has cut short ends early.
             let read = reader.read_until(b'\n', &mut text)? as u64;
             page.next.offset = if read == 0 { len } else { page.next.offset + read };
+            if !wants_pulls && is_pull(&text) {
+                continue;
+            }
             match Line::parse(&text) {
                 Some(line) if filter.matches(&line) => {
                     time = line.millis();
@@ -230,5 +241,22 @@ impl Source {
         }
         page.lines.extend(gap(time, "a file of requests is damaged").filter(|_| is_damaged));
         Ok(page)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::audit::line::Data;
+
+    #[test]
+    fn a_pull_is_told_by_its_type_alone() {
+        let written = |kind| {
+            let (data, mut text) = (Data { who: kind::PULLED.into(), ..Data::default() }, Vec::new());
+            Line::new(ClusterId(1), "1".to_owned(), kind, 0, data).write(&mut text);
+            text
+        };
+        assert!(is_pull(&written(kind::PULLED)));
+        assert!(!is_pull(&written(kind::DENIED)) && !is_pull(&written(kind::PULLED)[..120]));
     }
 }

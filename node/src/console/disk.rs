@@ -63,7 +63,7 @@ fn growth(usage: &UsageDocument) -> Markup {
 
 fn nodes(usage: &UsageDocument) -> Markup {
     html! {
-        h2 { "Nodes " small { "Other is metadata, uploads, and whatever else is on the file system" } }
+        h2 { "Nodes " small { "\"other\" is metadata, uploads, and whatever else is on the file system" } }
         table #nodes {
             thead { tr {
                 th scope="col" { "Node" } th.drawn scope="col" { span.off { "Drawn" } }

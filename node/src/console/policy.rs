@@ -7,12 +7,18 @@ mod effects;
 mod pasted;
 mod text;
 
+use std::time::Duration;
+
 use http::Method;
 use maud::{Markup, html};
+use serde_json::Value;
+use tokio::time::timeout;
 use trow_api::access::ClusterRight;
+use trow_api::policy::Policy;
 
 use super::markup::{self, State};
 use super::{ApiError, Failure, Page, Reply, Visit, route};
+use crate::blobs::store::blocking;
 use crate::server::admin::document::audit::EventsDocument;
 use crate::server::admin::document::policy::{ExplainDocument, ExplainRequest, PolicyDocument};
 use crate::server::admin::policy::DEFAULT_NAMESPACE;
@@ -20,6 +26,8 @@ use denied::Denials;
 
 const TITLE: &str = "Policy";
 const EXPLAIN: &str = "policy/explain";
+/// How long the audit trail is searched for who set the policy.
+const LAST_SET: Duration = Duration::from_millis(1500);
 
 pub(super) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> {
     match rest {
@@ -31,7 +39,7 @@ pub(super) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> 
 }
 
 async fn page(visit: &Visit) -> Result<Page, Failure> {
-    let images = visit.field("q").map(pasted::images).unwrap_or_default();
+    let images = visit.field("image").map(pasted::images).unwrap_or_default();
     let namespace = visit.field("namespace").map(str::trim).filter(|name| !name.is_empty());
     let (may_view, may_audit) =
         (visit.may_cluster(ClusterRight::View), visit.may_cluster(ClusterRight::Audit));
@@ -41,24 +49,22 @@ async fn page(visit: &Visit) -> Result<Page, Failure> {
         resolve: true,
         ..ExplainRequest::default()
     };
-    let last_set =
-        route("audit", &[("type", "policy.changed"), ("since", "90d"), ("order", "newest"), ("n", "1")]);
     let (answered, policy, denials, last_set) = tokio::join!(
         only_if(!images.is_empty(), answer::ask(visit, question)),
         only_if(may_view, visit.get::<PolicyDocument>("policy")),
         only_if(may_audit, Denials::read(visit)),
-        only_if(may_view && may_audit, visit.get::<EventsDocument>(&last_set)),
+        only_if(may_view && may_audit, last_set(visit)),
     );
     let (answered, policy, denials) = (answered.transpose()?, policy.transpose()?, denials.transpose()?);
     let explained = answered.as_ref().map(|answered| &answered.explained);
-    let last_set = last_set.and_then(Result::ok).and_then(|mut found| found.events.pop());
+    let (lede, last_set) = (lede(policy.as_ref()).await, last_set.flatten());
     let main = html! {
         h1 { (headline(denials.as_ref(), policy.as_ref())) }
-        p.lede { (lede(policy.as_ref())) }
+        p.lede { (lede) }
         (question_form(visit))
         @if let Some(answered) = &answered {
             (answer::sections(answered, may_view))
-        } @else if visit.field("q").is_some() {
+        } @else if visit.field("image").is_some() {
             p { (markup::state(State::Warn, "There is no image in this text.")) " Give its name, such as " code { "nginx:1.29" } "." }
         }
         @if let Some(denials) = &denials { (denials.table(visit)) }
@@ -99,15 +105,27 @@ fn headline(denials: Option<&Denials>, policy: Option<&PolicyDocument>) -> Strin
     }
 }
 
-fn lede(policy: Option<&PolicyDocument>) -> &'static str {
-    match policy {
-        Some(PolicyDocument { revision: None, .. }) => {
-            "A policy says which images Kubernetes may start. Try one before you set it."
+async fn lede(policy: Option<&PolicyDocument>) -> &'static str {
+    let Some(policy) = policy else {
+        return "Paste the whole error message, or name an image, to learn which rule decides and what would run.";
+    };
+    let Some(text) = policy.document.clone() else {
+        return "A policy says which images Kubernetes may start. Try one before you set it.";
+    };
+    match blocking(move || Policy::parse(&text).map(|policy| policy.denies())).await {
+        Ok(true) => "The policy is enforced, unless its mode for a namespace is warn or audit.",
+        Ok(false) => {
+            "The policy is not enforced anywhere: it only warns or records, and every image may run."
         }
-        _ => {
-            "Paste the whole error message, or name an image, to learn which rule decides and what would run."
-        }
+        Err(_) => "This node cannot read the policy.",
     }
+}
+
+/// The newest line of the audit trail about the policy, if that is found soon.
+async fn last_set(visit: &Visit) -> Option<Value> {
+    let route =
+        route("audit", &[("type", "policy.changed"), ("since", "90d"), ("order", "newest"), ("n", "1")]);
+    timeout(LAST_SET, visit.get::<EventsDocument>(&route)).await.ok()?.ok()?.events.pop()
 }
 
 fn question_form(visit: &Visit) -> Markup {
@@ -115,7 +133,7 @@ fn question_form(visit: &Visit) -> Markup {
         form.row action=(visit.link("policy/", &[])) {
             label.wide {
                 "Would this image run? "
-                input name="q" value=[visit.field("q")] placeholder="An image, or the whole error message" maxlength="4000"
+                input name="image" value=[visit.field("image")] placeholder="An image, or the whole error message" maxlength="4000"
                     required spellcheck="false" autocapitalize="off";
             }
             label {

@@ -61,7 +61,7 @@ async fn run() -> Result<()> {
         (artifact.as_str(), None, MARKUP),
         ("activity/", None, USER),
         ("cache/", None, "registry.example"),
-        ("policy/", Some(("q", MARKUP)), ""),
+        ("policy/", Some(("image", MARKUP)), ""),
     ] {
         let mut url = Url::parse(&site.url(0))?.join(path)?;
         url.query_pairs_mut().extend_pairs(query);

@@ -55,8 +55,8 @@ pub(super) fn to_do(all: &RegistriesDocument) -> Markup {
 
 fn trouble_words(kind: TroubleKind) -> &'static str {
     match kind {
-        TroubleKind::Refused => "refuses our login",
-        TroubleKind::Unavailable => "fails",
+        TroubleKind::Refused => "has refused our login",
+        TroubleKind::Unavailable => "has failed",
     }
 }
 

@@ -119,7 +119,7 @@ impl Row {
                     @if image.is_empty() {
                         span.soft { "not judged" }
                     } @else {
-                        a href=(visit.link("policy/", &[("q", image), ("namespace", namespace)])) { (image) }
+                        a href=(visit.link("policy/", &[("image", image), ("namespace", namespace)])) { (image) }
                     }
                     span.small { (namespace) ", " (object) ": " (why) }
                 }

@@ -27,7 +27,7 @@ pub(super) async fn may_run(visit: &Visit, name: &ImageName) -> Option<Markup> {
     }
     let full = format!("{}/{}", visit.host(), name.full());
     let (question, link) =
-        (serde_json::json!({ "images": [&full] }).to_string(), visit.link("policy/", &[("q", &full)]));
+        (serde_json::json!({ "images": [&full] }).to_string(), visit.link("policy/", &[("image", &full)]));
     let answer = visit.send::<ExplainDocument>(Method::POST, "policy/explain", question);
     let Ok(Ok(answer)) = tokio::time::timeout(PATIENCE, answer).await else {
         return Some(html! { a href=(link) { "Would it run?" } });

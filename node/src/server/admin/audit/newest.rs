@@ -10,14 +10,17 @@ use trow_raft::StateError;
 
 use super::scan::Scan;
 use crate::audit::filter::Filter;
-use crate::audit::line::{Line, now};
+use crate::audit::line::{Line, kind, now};
 use crate::server::admin::document::audit::EventsDocument;
 
 /// How many lines are on a page by default, and at most.
 const PAGE: usize = 100;
 const PAGE_MAX: usize = 1000;
-/// The first time that is read, in milliseconds, and how many times longer each further one is.
+/// The first time that is read, in milliseconds.
 const FIRST_SPAN: u64 = 10 * 60_000;
+/// The first time if pulls are wanted, of which there may be thousands in a second.
+const FIRST_SPAN_OF_PULLS: u64 = 10_000;
+/// How many times longer each further one is.
 const GROWTH: u64 = 12;
 
 /// Which page is wanted.
@@ -52,9 +55,10 @@ pub(super) async fn page(mut scan: Scan, filter: Filter, page: Page) -> Result<E
     let Page { n, after } = page;
     // Every line from `searched` on is in `found`, or on an earlier page.
     let mut searched = after.unwrap_or(Place(u64::MAX, String::new()));
-    let (mut found, mut span, mut complete) = (BTreeMap::<Place, Vec<u8>>::new(), FIRST_SPAN, true);
+    let (mut found, mut complete) = (BTreeMap::<Place, Vec<u8>>::new(), true);
+    let mut span = if filter.wants(kind::PULLED) { FIRST_SPAN_OF_PULLS } else { FIRST_SPAN };
     let first = Place(filter.since, String::new());
-    while complete && found.len() <= n && searched > first {
+    while complete && found.len() < n && searched > first {
         let since = searched.0.min(now()).saturating_sub(span).max(filter.since);
         let (mut older, room) = (BTreeMap::new(), n + 1 - found.len());
         let mut keep = |line: &Line<'_>, text: &[u8]| {
@@ -75,7 +79,7 @@ pub(super) async fn page(mut scan: Scan, filter: Filter, page: Page) -> Result<E
     }
     let next = match found.len() > n {
         true => found.pop_first().and(found.keys().next().cloned()),
-        false => Some(searched).filter(|_| !complete),
+        false => Some(searched).filter(|searched| *searched > first),
     };
     Ok(EventsDocument {
         events: found.values().rev().filter_map(|text| serde_json::from_slice(text).ok()).collect(),

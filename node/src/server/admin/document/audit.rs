@@ -42,7 +42,7 @@ pub struct GapDocument {
 pub struct EventsDocument {
     /// Lines of the trail, the newest first, without gaps.
     pub events: Vec<serde_json::Value>,
-    /// The value of `after` for older ones; null if there are none.
+    /// The value of `after` for older ones, of which there may be none; null if there are certainly none.
     pub next: Option<String>,
     /// Why lines may be missing in the time that was searched.
     pub gaps: Vec<GapDocument>,
