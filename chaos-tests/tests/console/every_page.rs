@@ -34,7 +34,7 @@ async fn all_links_and_forms_work_behind_a_prefix_and_no_form_from_another_origi
 async fn run() -> Result<()> {
     let Some(browser) = Browser::start().await? else { return Ok(()) };
     let site = Site::start(3, "").await?;
-    for tag in ["1.0", "1.0", "2.0"] {
+    for tag in ["0.9", "1.0", "1.0"] {
         site.push("shop/team/checkout", tag, &[1000, 2000]).await?;
     }
     let proxy = Proxy::start("/registry", &site.addresses()).await?;
@@ -47,7 +47,18 @@ async fn run() -> Result<()> {
     ensure!(forms.len() >= 6, "only {forms:#?}");
 
     let changes = async || {
-        site.trow(&["audit", "--type", "image.deleted,image.pushed,*.changed", "--output", "json"]).await
+        site.trow(&[
+            "audit",
+            "--type",
+            "image.deleted",
+            "--type",
+            "image.pushed",
+            "--type",
+            "*.changed",
+            "--output",
+            "json",
+        ])
+        .await
     };
     let (before, elsewhere) = (changes().await?, Proxy::start("/nothing", &site.addresses()).await?);
     for form in &forms {

@@ -23,11 +23,6 @@ impl Visit {
         self.link(self.path(), &kept.chain(changed.iter().copied()).collect::<Vec<_>>())
     }
 
-    /// The link to a path beside `/ui/`, such as `v2/`.
-    pub(super) fn link_outside(&self, path: &str) -> String {
-        format!("../{}{}", self.root().trim_start_matches("./"), route(path, &[]))
-    }
-
     /// This page below `/ui/`, with its query, as the browser wrote it.
     pub(super) fn address(&self) -> &str {
         self.head().uri.path_and_query().and_then(|all| all.as_str().strip_prefix(BASE)).unwrap_or_default()

@@ -83,7 +83,6 @@ async fn page(visit: &Visit, section: Section, rest: &str) -> Result<Reply, Fail
     match section {
         Section::Cluster => super::cluster::answer(visit, rest).boxed().await,
         Section::Images => super::images::answer(visit, rest).boxed().await,
-        // (this line keeps the two apart for git; the second to come removes it)
         Section::Cache => super::cache::answer(visit, rest).boxed().await,
         Section::Policy => super::policy::answer(visit, rest).boxed().await,
         Section::Activity => super::activity::answer(visit, rest).boxed().await,
