@@ -59,7 +59,11 @@ async fn observe(State(common): State<Arc<Common>>, request: Request, next: Next
     let began = Instant::now();
     let id = RequestId::accept(request.headers());
     let method = request.method().clone();
-    let is_admin = request.uri().path().starts_with("/-/");
+    let other_label = match request.uri().path() {
+        path if path.starts_with("/-/") => "admin",
+        path if path.starts_with("/ui/") => "console",
+        _ => "other",
+    };
     let (caller, registry) = (tracing::field::Empty, tracing::field::Empty);
     let path_shown = printable(request.uri().path());
     let span = tracing::info_span!("request", request_id = %id, %method, path = path_shown, registry, caller);
@@ -71,8 +75,7 @@ async fn observe(State(common): State<Arc<Common>>, request: Request, next: Next
         let status = response.status();
         let label = match response.extensions().get::<RouteLabel>() {
             Some(RouteLabel(label)) => label,
-            None if is_admin => "admin",
-            None => "other",
+            None => other_label,
         };
         common.metrics.observe(label, &method, status.as_u16(), took);
         let headers = response.headers_mut();

@@ -40,5 +40,5 @@ pub(super) fn start(
     events.register(&mut registry);
     boxed::spawn_in(tasks, audit.clone().write());
     boxed::spawn_in(tasks, events.run());
-    Ok(AuditQueries { trails, closing: closing.clone() })
+    Ok(AuditQueries { trails, closing: closing.clone(), records_pulls: config.audit.pulls })
 }

@@ -1,12 +1,13 @@
 //! Administration over HTTP: the paths below `/-/trow/v1/` on the client listener.
 //!
-//! All of them need the admin token or a right to the cluster. Without any, every path is 401, whether it exists or not. What is
-//! said about other nodes was asked at that moment, or is at most two seconds old.
+//! But for those of [`browse`], all of them need the admin token or a right to the cluster. Without any, every path is 401,
+//! whether it exists or not. What is said about other nodes was asked at that moment, or is at most two seconds old.
 
 mod access;
 pub mod audit;
 pub mod backup;
 mod blob;
+pub mod browse;
 mod cache;
 pub mod distinct;
 pub mod document;
@@ -15,6 +16,7 @@ mod health;
 pub mod images;
 pub mod members;
 mod metadata;
+mod partitions;
 pub mod policy;
 mod request;
 mod robots;
@@ -23,6 +25,8 @@ pub mod survey;
 #[cfg(test)]
 mod tests;
 mod upgrade;
+pub mod usage;
+pub mod verdict;
 mod warm;
 mod webhook;
 
@@ -38,10 +42,11 @@ use http::{Method, header};
 use trow_api::Auth;
 use trow_api::access::{ClusterRight, Rights};
 use trow_api::admission::Explainer;
-use trow_api::auth::robot;
+use trow_api::auth::{Client, robot};
 use trow_raft::Metadata;
 
 use crate::blobs::ClusterBlobs;
+use crate::observed::Observer;
 use crate::proxy::warm::Warmer;
 use crate::recovery::restore::Restore;
 use crate::recovery::survivors::Survivors;
@@ -50,7 +55,7 @@ use crate::server::webhook_tls::Trust;
 use document::StatefulSetDocument;
 use error::AdminError;
 use policy::AskOrigin;
-use survey::{BlobsIn, Holds, Survey};
+use survey::{BlobsIn, Holds, IsHeard, Survey};
 
 /// Says which StatefulSet this node belongs to, and how many Pods that asks for.
 pub type StatefulSet = Arc<dyn Fn() -> Option<StatefulSetDocument> + Send + Sync>;
@@ -64,12 +69,20 @@ pub struct Admin {
     pub blobs: ClusterBlobs,
     /// Asks the members how they are.
     pub survey: Survey,
+    /// Tells which members answer.
+    pub is_heard: IsHeard,
+    /// The status that was made last.
+    pub last_status: status::LastStatus,
     /// Counts the blobs of partitions.
     pub blobs_in: BlobsIn,
     /// Pulls images from upstreams.
     pub warmer: Warmer,
     /// Decides about images as the webhook does.
     pub explainer: Explainer,
+    /// Asks the members what they have observed.
+    pub observer: Observer,
+    /// Says what fills the disks.
+    pub usage: usage::Usage,
     /// Says whether the policy comes from an object in Kubernetes.
     pub policy_origin: AskOrigin,
     /// The StatefulSet that this node belongs to, if it does.
@@ -88,6 +101,8 @@ pub struct Admin {
     pub trust: Trust,
     /// Deleting, undo, retention and reclaiming.
     pub images: images::Images,
+    /// Lists repositories and images.
+    pub browse: browse::Browse,
     /// Recovers from the loss of a majority.
     pub survivors: Survivors,
     /// Restores a backup.
@@ -123,8 +138,11 @@ async fn serve(
     let (head, body) = request.into_parts();
     // A path that cannot be decoded does not exist. Only a caller who is let in is told so.
     let path = path.map_or_else(|_| "?".to_owned(), |Path(path)| path);
+    if head.method == Method::GET && browse::PATHS.contains(&path.as_str()) {
+        return Box::pin(browse::serve(&admin, &path, &head)).await;
+    }
     let (auth, client) = (admin.auth.clone(), admin.auth.client(&head));
-    let rights = match auth.require(required_right(&head.method, &path), &head, &client).await {
+    let rights = match let_in(&auth, &path, &head, &client).await {
         Ok(rights) => rights,
         Err(refused) => return refused.into_response(),
     };
@@ -134,9 +152,20 @@ async fn serve(
     response
 }
 
+/// The caller's rights, if they are enough for the route. Everybody with a name may ask whether an image would run.
+async fn let_in(auth: &Auth, path: &str, head: &Parts, client: &Client) -> Result<Rights, trow_api::Error> {
+    if head.method == Method::POST && path == "policy/explain" {
+        let rights = auth.identify(head, client).await?;
+        if rights.has_name() {
+            return Ok(rights);
+        }
+    }
+    auth.require(required_right(&head.method, path), head, client).await
+}
+
 fn required_right(method: &Method, path: &str) -> ClusterRight {
     match (method, path.split('/').collect::<Vec<_>>().as_slice()) {
-        (_, ["audit", ..]) => ClusterRight::Audit,
+        (_, ["audit", ..] | ["image", "pulls"]) => ClusterRight::Audit,
         // The content of every repository, and what is kept of secrets.
         (_, ["robots" | "backups" | "restore", ..] | ["blobs", _, _, ..]) => ClusterRight::Admin,
         // The last three change nothing.
@@ -154,13 +183,13 @@ async fn answer(
     head: &Parts,
     body: Body,
 ) -> Result<Response, AdminError> {
-    let Admin { metadata, blobs, survey, blobs_in, warmer, explainer, holds, trust, .. } = &admin;
+    let Admin { metadata, blobs, survey, warmer, explainer, holds, trust, .. } = &admin;
     let segments: Vec<&str> = path.split('/').collect();
     let (actor, uri) = (rights.caller().name(), &head.uri);
     match (&head.method, segments.as_slice()) {
-        (&Method::GET, ["status"]) => {
-            status::get(metadata, survey, blobs_in, &admin.stateful_set).await.map(json)
-        }
+        (&Method::GET, ["status"]) => status::get(&admin, request::query(uri)?).await.map(json),
+        (&Method::GET, ["partitions"]) => partitions::get(metadata, &admin.is_heard).await.map(json),
+        (_, ["partitions"]) => Err(AdminError::Method),
         (&Method::GET, ["health"]) => {
             health::get(metadata, survey, uri.query().unwrap_or_default()).await.map(json)
         }
@@ -171,7 +200,10 @@ async fn answer(
             access::answer(&admin.auth, &admin.prefixes, rights, (method, rest), uri, body).await
         }
         (method, ["robots", rest @ ..]) => robots::answer(&admin.auth, actor, (method, rest), body).await,
-        (&Method::GET, ["audit"]) => admin.audit.get(&admin.auth, head),
+        (&Method::GET, ["image", "pulls"]) => {
+            Box::pin(browse::pullers::get(&admin, rights, uri)).await.map(json)
+        }
+        (&Method::GET, ["audit"]) => admin.audit.get(&admin.auth, head).await,
         (&Method::GET, ["blobs", digest]) => blob::locate(metadata, blobs, digest).await.map(json),
         (&Method::GET, ["blobs", digest, "bytes"]) => {
             backup::bytes(metadata, blobs, request::parsed(digest)?, request::query(uri)?).await
@@ -194,6 +226,7 @@ async fn answer(
         (&Method::DELETE, ["restore"]) => Ok(json(admin.restore.cancel().await?)),
         (&Method::POST, ["recovery"]) => Ok(json(admin.survivors.recover(request::json(body).await?).await?)),
         (&Method::GET, ["cache"]) => cache::list(metadata, holds, uri).await.map(json),
+        (&Method::GET, ["cache", "registries"]) => cache::registries(&admin.observer).await.map(json),
         (&Method::DELETE, ["cache"]) => cache::purge(metadata, actor, uri).await.map(json),
         (&Method::PUT, ["cache", "pins"]) => cache::pin(metadata, actor, uri).await,
         (&Method::DELETE, ["cache", "pins"]) => cache::unpin(metadata, actor, uri).await,
@@ -204,7 +237,12 @@ async fn answer(
         (&Method::PUT, ["policy"]) => {
             policy::set(metadata, actor, explainer, &admin.policy_origin, uri, body).await
         }
-        (&Method::POST, ["policy", "explain"]) => policy::explain(metadata, explainer, body).await.map(json),
+        (&Method::POST, ["policy", "explain"]) => {
+            Box::pin(policy::explain(&admin, rights, body)).await.map(json)
+        }
+        (&Method::GET | &Method::POST, ["usage"]) => {
+            Box::pin(usage::get(&admin, head.method == Method::POST)).await.map(json)
+        }
         (&Method::GET | &Method::POST, ["scrub"]) => Ok(json((admin.scrub)(head.method.clone()).await?)),
         (&Method::POST, ["upgrade", "finish"]) => upgrade::finish(metadata, actor).await.map(json),
         (&Method::GET, ["webhook", "ca"]) => webhook::ca(metadata, trust).await.map(json),
@@ -212,7 +250,10 @@ async fn answer(
         (
             _,
             ["status" | "health" | "cache" | "policy" | "audit"]
-            | ["cache", "pins" | "warm"]
+            | ["repos" | "image" | "search"]
+            | ["image", "pulls"]
+            | ["cache", "pins" | "warm" | "registries"]
+            | ["usage"]
             | ["policy", "explain"]
             | ["scrub" | "backups" | "restore" | "recovery"]
             | ["backups" | "restore", _]

@@ -23,6 +23,7 @@ use super::request::query;
 use crate::reclaim::steps::Steps;
 use crate::reclaim::untagged::{self, Untagged};
 use crate::reclaim::{Meter, Settings};
+pub(super) use delete::first_immutable;
 pub use target::Target;
 
 /// Answers the paths below `gc`, `images` and `retention`. Cheap to clone.
@@ -38,6 +39,11 @@ impl Images {
     /// With the settings of this node.
     pub fn new(metadata: Metadata, settings: Settings, meter: Meter) -> Images {
         Images { metadata, settings, meter, untagged: Recount::new(untagged::count) }
+    }
+
+    /// What untagged manifests hold; None while that is being counted.
+    pub(super) async fn untagged(&self) -> Option<Untagged> {
+        self.untagged.get(&self.metadata, SPREAD).await
     }
 
     pub(super) async fn answer(
@@ -57,7 +63,7 @@ impl Images {
         }
         let answer = match (method.as_str(), path) {
             ("GET", "gc") => json(gc::status(steps, settings, &self.untagged).await?),
-            ("GET", "gc/untagged") => json(self.untagged.get(metadata, SPREAD).await),
+            ("GET", "gc/untagged") => json(self.untagged().await),
             ("POST", "gc/run") => json(gc::run(steps, settings, &self.meter, query(uri)?).await?),
             ("DELETE", "images") | ("POST", "images/purge") if !settings.may_delete => {
                 return Err(AdminError::Conflict(

@@ -3,6 +3,7 @@
 mod cache;
 mod labels;
 mod policy;
+mod usage;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -96,7 +97,18 @@ impl Node {
         let founder = crate::recovery::Founder::new(metadata.clone(), data, |_| ());
         let survivors =
             super::Survivors { founder: founder.clone(), peers: peers.clone(), store: store.clone() };
-        let blobs = ClusterBlobs::new(ME, store, (&metadata).into(), peers, b"secret", limits, Planted::NONE);
+        let agreed = (&metadata).into();
+        let blobs =
+            ClusterBlobs::new(ME, store.clone(), agreed, peers.clone(), b"secret", limits, Planted::NONE);
+        let observer = crate::observed::Observer {
+            metadata: metadata.clone(),
+            peers,
+            store,
+            blobs: blobs.clone(),
+            tally: Default::default(),
+            seen: Default::default(),
+            started: 0,
+        };
         let cluster = crate::cluster::directory::create(&dir.path().join("cluster")).unwrap();
         let held = Held::default();
         let asked = Arc::new(Mutex::new(Origin::Commands));
@@ -113,14 +125,19 @@ impl Node {
         );
         let admin = Admin {
             images: super::images::Images::new(metadata.clone(), Default::default(), Default::default()),
+            browse: super::browse::Browse::new(metadata.clone(), true),
             metadata: metadata.clone(),
             blobs,
             explainer,
+            observer,
+            usage: super::usage::Usage::new(Default::default()),
             policy_origin: Arc::new(move || Box::pin(std::future::ready(origin.lock().unwrap().clone()))),
             stateful_set: Arc::new(|| None),
             survivors,
             restore: super::Restore { founder, allow_founding: Arc::new(|| Box::pin(async { Ok(()) })) },
             survey: Arc::new(|_, _| Box::pin(async { Vec::new() })),
+            is_heard: Arc::new(|_| true),
+            last_status: Default::default(),
             blobs_in: Arc::new(|_| Some(0)),
             scrub: Arc::new(|_| Box::pin(async { Ok(Default::default()) })),
             holds: Arc::new(move |digests| {
@@ -135,6 +152,7 @@ impl Node {
             audit: super::audit::AuditQueries {
                 trails: crate::audit::tests::trails(&[]),
                 closing: Default::default(),
+                records_pulls: true,
             },
             warmer: Warmer::new(upstreams),
             auth: Auth::new(trow_api::auth::AuthParts {
