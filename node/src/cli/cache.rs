@@ -249,6 +249,7 @@ mod tests {
             ..layers.clone()
         };
         let all = CacheDocument {
+            stale: false,
             images: vec![layers, index],
             pins: vec!["docker.io/library/nginx:1".to_owned(), "quay.io/a:2".to_owned()],
             next: None,
