@@ -116,7 +116,7 @@ async fn changes() -> Result<()> {
     browser.open(&page(":stable")).await?;
     browser.press("Delete the image with its 2 tags").await?;
     ensure!(browser.text(".lede").await?.starts_with("Its tags 2.14.2 and stable go with it."));
-    browser.wait_for("#pulled", "most by bob", STEP).await?;
+    browser.wait_for("#pulled", "pulled once in the last 7 days, by bob", STEP).await?;
     browser.check_page("delete").await?;
     browser.press("Delete the image with its 2 tags").await?;
     ensure!(place("stable").await?.is_null() && place("2.14.2").await?.is_null());

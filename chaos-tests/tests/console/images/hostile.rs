@@ -1,7 +1,7 @@
 //! Markup in all that others write stays text.
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::browser::Browser;
+use chaos_tests::browser::{Browser, Look};
 use chaos_tests::image::MANIFEST;
 use chaos_tests::report::scenario;
 use reqwest::{Method, Url};
@@ -72,6 +72,7 @@ async fn run() -> Result<()> {
     }
     browser.open(&format!("{}images/public/app:1", site.url(0))).await?;
     browser.check_page("image-with-markup").await?;
+    longest_names_fit(&browser, &site).await?;
 
     let file = page.manifest["layers"][0]["digest"].as_str().context("a layer")?;
     let stored = [
@@ -92,6 +93,25 @@ async fn run() -> Result<()> {
     }
     failing.abort();
     site.cluster.done();
+    Ok(())
+}
+
+async fn longest_names_fit(browser: &Browser, site: &Site) -> Result<()> {
+    let (repo, tag) = (&*"w".repeat(255).leak(), "W".repeat(128));
+    let long = Pusher::admin(site, repo)?;
+    long.image("amd64", "COPY before /", &[&tag, &tag.replace('W', "M")]).await?;
+    let image = long.image("amd64", &"w".repeat(5000), &[&tag, &tag.replace('W', "X")]).await?;
+    let is_too_wide = "return document.documentElement.scrollWidth > document.documentElement.clientWidth";
+    for width in [320, 1360] {
+        browser.look(Look { width, dark: false }).await?;
+        let (by_tag, by_digest) = (format!("{repo}:{tag}"), format!("{repo}@{}", image.digest));
+        let changes = [format!("{by_tag}?do=delete-tag"), format!("{by_digest}?do=delete-image")];
+        for path in ["", "?q=www", repo, &by_tag, &changes[0], &changes[1]] {
+            browser.open(&format!("{}images/{path}", site.url(0))).await?;
+            browser.wait_for("main", "wwww", STEP).await?;
+            ensure!(browser.run(is_too_wide).await? == false, "{path} is wider than {width} pixels");
+        }
+    }
     Ok(())
 }
 

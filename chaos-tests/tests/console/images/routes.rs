@@ -27,6 +27,8 @@ async fn run() -> Result<()> {
     figures(&site, &index).await?;
     lists(&site, &base).await?;
     refuses_what_is_wrong(&bob).await?;
+    large_manifests_make_pages_shorter(&site).await?;
+    immutable_tags_offer_no_change(&site).await?;
 
     let vera = shop::user(&site, 0, "vera");
     let seen = get(&vera, "image?name=secret/plans:6.0.10").await?;
@@ -42,7 +44,7 @@ async fn run() -> Result<()> {
         repos["stale"] == true && repos["pulls_missing"].as_array().is_some_and(|it| it.len() == 2)
     })
     .await?;
-    ensure!(repos["total"] == 2 && get(&bob, "images?repo=shop/checkout").await?["stale"] == true);
+    ensure!(repos["total"] == 3 && get(&bob, "images?repo=shop/checkout").await?["stale"] == true);
     ensure!(each(&get(&bob, "image?name=shop/checkout:stable").await?["nodes"], "complete")[0].is_null());
     site.cluster.done();
     Ok(())
@@ -167,6 +169,40 @@ async fn lists(site: &Site, base: &Pushed) -> Result<()> {
         }
     }
     ensure!(get(&public.client, "repos?match=s*").await?["total"] == 2);
+    Ok(())
+}
+
+async fn large_manifests_make_pages_shorter(site: &Site) -> Result<()> {
+    let large = Pusher::admin(site, "secret/large")?;
+    let mut manifest = large.image("amd64", "COPY . /", &[]).await?.manifest;
+    for tag in ["1", "2", "3", "4", "5", "6"] {
+        manifest["annotations"] = json!({ "filler": tag.repeat(3 << 20) });
+        large.manifest(manifest.clone(), &[tag]).await?;
+    }
+    let first = get(&large.client, "images?repo=secret/large&order=name").await?;
+    ensure!(
+        each(&first["images"], "tags") == json!([["1"], ["2"], ["3"], ["4"], ["5"]]) && first["next"] == "5"
+    );
+    let rest = get(&large.client, "images?repo=secret/large&order=name&after=5").await?;
+    ensure!(each(&rest["images"], "tags") == json!([["6"]]) && rest["next"].is_null());
+    Ok(())
+}
+
+/// The console shows its buttons by `may`.
+async fn immutable_tags_offer_no_change(site: &Site) -> Result<()> {
+    let access = site.cluster.root().join("access.yaml");
+    let immutable = "immutable:\n  - { repos: [home/**], tags: [\"v*\"] }\n";
+    std::fs::write(&access, std::fs::read_to_string(&access)? + immutable)?;
+    site.trow(&["access", "set", &access.display().to_string()]).await?;
+    let home = Pusher { client: shop::user(site, 0, "bob"), repo: "home/bob/app" };
+    home.image("amd64", "COPY . /", &["v1", "latest"]).await?;
+    for (tag, is_free) in [("v1", false), ("latest", true)] {
+        let may = get(&home.client, &format!("image?name=home/bob/app:{tag}")).await?["may"].take();
+        ensure!(
+            may["move_tag"] == is_free && may["delete_tag"] == is_free && may["delete_image"] == false,
+            "{tag}: {may}"
+        );
+    }
     Ok(())
 }
 

@@ -128,9 +128,12 @@ fn before_deleting_image(visit: &Visit, name: &ImageName, detail: &DetailDocumen
             }
         }
         p {
-            @if is_index { "The images of its platforms stay, without a tag. " }
             @if !detail.attached.is_empty() { "What is attached to it stays. " }
-            "Layers that nothing else uses leave the disks later, by themselves."
+            @if is_index {
+                "The images of its platforms stay without a tag, and keep their space until they are deleted too."
+            } @else {
+                "Layers that nothing else uses leave the disks later, by themselves."
+            }
         }
     };
     let with_tags =

@@ -7,6 +7,9 @@ use crate::console::markup::{self, State, counted, number};
 use crate::console::{Visit, route};
 use crate::server::admin::document::browse::PullersDocument;
 
+/// How many names a sentence has.
+const NAMED: usize = 3;
+
 /// The document, or why there is none.
 pub(super) type Pullers = Result<PullersDocument, String>;
 
@@ -31,22 +34,28 @@ pub(super) fn section(pullers: &Pullers) -> Markup {
     }
 }
 
-/// One sentence, for the page before a change. With `of_tag` it says how many pulls were by the tag.
+/// The same in short, for the page before a change. With `of_tag` it says how many pulls were by the tag; containerd
+/// fetches by digest what it was given by tag.
 pub(super) fn sentence(pullers: &Pullers, of_tag: bool) -> Markup {
     html! {
         @if let Ok(pulls) = pullers {
-            p #pulled {
+            p.wrap #pulled {
                 @if pulls.count == 0 {
                     "No pull of the image is recorded " (period(pulls)) "."
                 } @else {
-                    "The image was pulled " (counted(pulls.count, "time", "times")) " " (period(pulls))
-                    @if of_tag { ", " (number(pulls.by_tag)) " of them fetched by this tag" }
-                    ": most by " (markup::list(&pulls.pullers.iter().take(3).map(|one| &one.who).collect::<Vec<_>>())) "."
+                    "The image was pulled " (times(pulls.count)) " " (period(pulls)) ", "
+                    @if pulls.pullers.len() > NAMED { "most often " }
+                    "by " (markup::list(&pulls.pullers.iter().take(NAMED).map(|one| &one.who).collect::<Vec<_>>())) "."
+                    @if of_tag && pulls.by_tag > 0 { " It was asked for by this tag at least " (times(pulls.by_tag)) "." }
                 }
             }
         }
         (gaps(pullers))
     }
+}
+
+fn times(count: u64) -> String {
+    if count == 1 { "once".to_owned() } else { format!("{} times", number(count)) }
 }
 
 fn period(pulls: &PullersDocument) -> String {

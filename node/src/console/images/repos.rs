@@ -130,7 +130,7 @@ fn notes(repos: &ReposDocument) -> Markup {
                 "Tags and sizes are being counted."
             }
             @if let Some(since) = recent_start(repos) {
-                " A node forgets its pulls when it stops: they are complete since " (markup::time_of(since)) "."
+                " A node forgets its pulls when it stops: they are counted in full since " (markup::time_of(since)) "."
             }
         }
         @if !repos.pulls_missing.is_empty() {

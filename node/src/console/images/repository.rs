@@ -93,7 +93,7 @@ fn main(visit: &Visit, repo: &RepoName, images: &ImagesDocument) -> Markup {
 fn table(visit: &Visit, repo: &RepoName, images: &[ImageDocument]) -> Markup {
     let columns = Columns::of(images);
     html! {
-        table {
+        table.tagged {
             thead { tr {
                 th scope="col" { @if images.iter().all(|image| image.tags.is_empty()) { "Image" } @else { "Tags" } }
                 @if columns.platforms.is_empty() { th.n scope="col" { "Size" } }
@@ -214,7 +214,7 @@ async fn figures(visit: Visit, repo: RepoName) -> Markup {
             }
             (counted(this.pulls_7d, "pull", "pulls"))
             @match repos::recent_start(&found) {
-                Some(since) => { ", complete since " (markup::time_of(since)) }
+                Some(since) => { ", counted in full since " (markup::time_of(since)) }
                 None => { " in 7 days" }
             }
             @if !found.pulls_missing.is_empty() { ", without those through " (markup::list(&found.pulls_missing)) }

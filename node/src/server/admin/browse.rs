@@ -1,6 +1,6 @@
 //! `GET repos`, `images`, `image` and `search`: what is in this registry, for whoever may pull it.
 //!
-//! - **Invariant:** no answer depends on a repository that the caller does not see.
+//! - **Invariant:** no name or figure in an answer comes from a repository that the caller does not see.
 //! - Nothing is read or counted unless somebody asks.
 
 mod count;

@@ -10,11 +10,17 @@ use crate::server::admin::document::browse::{
 };
 use crate::text::human_bytes;
 
+/// The longest tag that fits into the head of a column.
+const NAME_MAX: usize = 24;
+
 pub(super) fn platforms_and_layers(visit: &Visit, name: &ImageName, detail: &DetailDocument) -> Markup {
     let platforms = &detail.image.platforms;
     let asked = platforms.iter().find(|one| visit.field("platform") == Some(key(one).as_str()));
     let chosen = asked.or_else(|| platforms.iter().find(|one| one.inside.is_some()));
-    let before = detail.compared_with.as_ref().map(called);
+    let before = detail.compared_with.as_ref().map(|before| match called(before) {
+        name if name.len() > NAME_MAX => short(&before.digest),
+        name => name,
+    });
     let is_one_artifact = detail.image.kind != IMAGE && platforms.len() == 1;
     html! {
         @if !platforms.is_empty() && !is_one_artifact {
@@ -68,10 +74,9 @@ fn table(
                         }
                     }
                     td.n {
-                        @match (one.bytes, inside) {
-                            (Some(bytes), _) => { (markup::size(bytes)) }
-                            (None, Some(_)) => { span.soft { "not known" } }
-                            (None, None) => { span.soft { "not here" } }
+                        @match one.bytes {
+                            Some(bytes) => { (markup::size(bytes)) }
+                            None => { span.soft { "not known" } }
                         }
                     }
                     @if before.is_some() { td.n { @if let Some(new) = inside.and_then(|it| it.new_bytes) { (markup::size(new)) } } }

@@ -118,15 +118,19 @@ impl ImagesQuery {
             (total, tags) = (total + 1, tags + u64::from(!self.untagged) + matching.count() as u64);
             rows.extend(Some((image, first)).filter(|row| after.is_none_or(|after| after.is_before(row))));
         }
-        let (rows, has_more) = first_of(rows, page_size(self.n), &|a, b| self.compare(a, b));
-        let next = rows.last().filter(|_| has_more).map(|(image, tag)| match self.order {
-            Order::Newest => format!("{}:{}", image.revision, image.digest),
-            Order::Name => (*tag).to_owned(),
-        });
+        let (rows, mut has_more) = first_of(rows, page_size(self.n), &|a, b| self.compare(a, b));
         let (mut manifests, mut images, mut all_parts) = (Manifests::new(view, repo), Vec::new(), Vec::new());
-        for (listed, _) in rows {
+        let mut last = None;
+        for (listed, first_tag) in rows {
+            let read = platforms::read(&mut manifests, listed.digest)?;
+            // Large manifests make a page shorter.
+            if manifests.is_spent() && last.is_some() {
+                has_more = true;
+                break;
+            }
+            last = Some((listed, first_tag));
             // It may have been deleted since the listing was read.
-            let Some((mut image, parts)) = platforms::read(&mut manifests, listed.digest)? else { continue };
+            let Some((mut image, parts)) = read else { continue };
             let tags = listing.tags_of(listed);
             let (first, rest) =
                 (tags.iter().filter(|tag| self.matches(tag)), tags.iter().filter(|tag| !self.matches(tag)));
@@ -140,6 +144,10 @@ impl ImagesQuery {
             images.push(image);
             all_parts.push(parts);
         }
+        let next = last.filter(|_| has_more).map(|(image, tag)| match self.order {
+            Order::Newest => format!("{}:{}", image.revision, image.digest),
+            Order::Name => tag.to_owned(),
+        });
         let newest = listing.newest(view, repo)?.map(|(newest, _)| newest);
         Ok((ImagesDocument { images, total, tags, newest, next, stale: false }, all_parts))
     }

@@ -10,7 +10,7 @@ use super::natural;
 use crate::server::admin::document::browse::{IMAGE, NamedDocument};
 
 /// The bytes of manifests that one request reads.
-const BUDGET: u64 = 32 << 20;
+const BUDGET: u64 = 16 << 20;
 /// The longest text of a manifest or a configuration that is passed on, in bytes.
 const TEXT_MAX: usize = 512;
 /// How many tags name another image.
