@@ -70,6 +70,8 @@ async fn run() -> Result<()> {
         let complaints = browser.complaints().await?;
         ensure!(browser.run(HAS_RUN).await? == false && complaints.is_empty(), "{url}: {complaints:?}");
     }
+    browser.open(&format!("{}activity/?type=image.pulled", site.url(0))).await?;
+    ensure!(browser.attributes("td[title]", "title").await?.iter().any(|agent| agent == MARKUP));
     browser.open(&format!("{}images/public/app:1", site.url(0))).await?;
     browser.check_page("image-with-markup").await?;
     longest_names_fit(&browser, &site).await?;

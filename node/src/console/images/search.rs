@@ -11,7 +11,7 @@ pub(super) async fn page(visit: &Visit, text: &str) -> Result<Page, Failure> {
     let (route, title) = (route("search", &[("q", text)]), format!("Find {text}"));
     // Nothing here is live, and a search may read all tags.
     if visit.is_poll() {
-        return Ok(super::page(title, html! {}).stale(visit.why_no_change().is_some()));
+        return Ok(Page::unchanged(&title, visit));
     }
     let found: SearchDocument = visit.get(&route).await?;
     Ok(super::page(title, main(visit, text, &found)).json("GET", &route).stale(found.stale))

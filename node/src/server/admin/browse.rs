@@ -32,7 +32,7 @@ use super::metadata::CONFIRM;
 use super::request::query;
 use super::{Admin, json};
 use crate::blobs::store::blocking;
-pub use sizes::{RepoSize, Sizes};
+pub use sizes::Sizes;
 
 /// The paths whose GET is answered here.
 pub(super) const PATHS: [&str; 4] = ["repos", "images", "image", "search"];
