@@ -70,7 +70,12 @@ async fn run() -> Result<()> {
         let complaints = browser.complaints().await?;
         ensure!(browser.run(HAS_RUN).await? == false && complaints.is_empty(), "{url}: {complaints:?}");
     }
-    browser.open(&format!("{}activity/?type=image.pulled", site.url(0))).await?;
+    browser.open(&format!("{}cache/", site.url(0))).await?;
+    browser.fill("form[action*=fetch] [name=image]", "registry.example/app:2").await?;
+    browser.press("Fetch").await?;
+    browser.wait_for("#result", "It could not be fetched", STEP).await?;
+    ensure!(browser.run(HAS_RUN).await? == false, "the error of a registry ran");
+    browser.open(&format!("{}activity/?what=pulls", site.url(0))).await?;
     ensure!(browser.attributes("td[title]", "title").await?.iter().any(|agent| agent == MARKUP));
     browser.open(&format!("{}images/public/app:1", site.url(0))).await?;
     browser.check_page("image-with-markup").await?;
@@ -103,7 +108,9 @@ async fn longest_names_fit(browser: &Browser, site: &Site) -> Result<()> {
     let long = Pusher::admin(site, repo)?;
     long.image("amd64", "COPY before /", &[&tag, &tag.replace('W', "M")]).await?;
     let image = long.image("amd64", &"w".repeat(5000), &[&tag, &tag.replace('W', "X")]).await?;
-    let is_too_wide = "return document.documentElement.scrollWidth > document.documentElement.clientWidth";
+    let too_wide = "const { scrollWidth, clientWidth } = document.documentElement;
+        return scrollWidth <= clientWidth ? '' : `${scrollWidth} ` + [...document.body.querySelectorAll('*')]
+            .filter(it => it.getBoundingClientRect().right > clientWidth).map(it => it.cloneNode().outerHTML.slice(0, 40))";
     for width in [320, 1360] {
         browser.look(Look { width, dark: false }).await?;
         let (by_tag, by_digest) = (format!("{repo}:{tag}"), format!("{repo}@{}", image.digest));
@@ -111,7 +118,8 @@ async fn longest_names_fit(browser: &Browser, site: &Site) -> Result<()> {
         for path in ["", "?q=www", repo, &by_tag, &changes[0], &changes[1]] {
             browser.open(&format!("{}images/{path}", site.url(0))).await?;
             browser.wait_for("main", "wwww", STEP).await?;
-            ensure!(browser.run(is_too_wide).await? == false, "{path} is wider than {width} pixels");
+            let found = browser.run(too_wide).await?;
+            ensure!(found == "", "wider than {width} pixels: {found}, in {path}");
         }
     }
     Ok(())
