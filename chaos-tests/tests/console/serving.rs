@@ -122,6 +122,13 @@ async fn forms(site: &Site, cookie: &str, key: &str) -> Result<()> {
     ensure!(site.ask(Method::PUT, "/ui/", &[], "").await?.status == 405);
     let marked = post("/ui/login", &[], "name=%22%3E%3Cb%3E&password=x").await?;
     ensure!(marked.status == 403 && text(&marked).contains("&quot;&gt;&lt;b&gt;"), "{marked}");
+    let denied = site.trow(&["audit", "--type", "access.denied", "--who", "bob", "--output", "json"]).await?;
+    ensure!(denied.contains("POST /ui/logout"), "a refused form is not in the trail: {denied}");
+    let poll = site.ask(Method::GET, "/ui/disk/", &[("cookie", cookie), ("trow-poll", "1")], "").await?;
+    ensure!(
+        poll.status == 200 && !text(&poll).contains("answered by"),
+        "an old page would pass for a new one"
+    );
     let logins = site.trow(&["audit", "--type", "login.*", "--output", "json"]).await?;
     ensure!(logins.contains("io.trow.login.done") && logins.contains("io.trow.login.failed"), "{logins}");
     Ok(())

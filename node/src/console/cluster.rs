@@ -9,6 +9,7 @@ pub(super) mod picture;
 use http::StatusCode;
 use maud::{Markup, html};
 use trow_api::access::ClusterRight;
+use trow_raft::member::write_quorum;
 
 use super::{Failure, Page, Reply, Visit, markup};
 use crate::server::admin::document::StatusDocument;
@@ -76,13 +77,24 @@ fn lede(status: &StatusDocument, verdict: &VerdictDocument) -> Markup {
         (false, _) => "Images can still be pulled, at least by digest.",
         (true, true) => "Pushes are refused meanwhile.",
         (true, false) if verdict.severity == "healthy" => "Any node answers any pull or push.",
-        (true, false) => "Pulls and pushes go on.",
+        (true, false) if serves_all(status, verdict) => "Pulls and pushes go on.",
+        (true, false) => "",
     };
     html! {
         @for finding in &verdict.findings { (markup::sentence(finding)) " " }
         (service)
         @if let Some(ms) = verdict.settled_in_ms { " The copies take about " (human_duration(ms).replace(' ', "\u{a0}")) " more." }
     }
+}
+
+/// Whether nothing is known that fails a pull or a push: a lost blob, a disk that is filling up, or so many silent nodes
+/// that a blob may have too few owners left.
+fn serves_all(status: &StatusDocument, verdict: &VerdictDocument) -> bool {
+    let down = status.members.iter().filter(|member| member.is_down()).count();
+    let copies = (status.rf as usize).min(status.members.len());
+    let has_owners = down + write_quorum(status.rf, status.members.len()) <= copies;
+    let is_filling = verdict.findings.iter().any(|finding| finding.ends_with(" left"));
+    status.blobs.lost == 0 && has_owners && !is_filling
 }
 
 fn todo(verdict: &VerdictDocument) -> Markup {

@@ -106,7 +106,7 @@
     if (now.dataset.mode !== 'live') return say(`${page.querySelector('h1').textContent} `, asItWas, link('Load it again', ''));
     if (strangers >= 3) return hasTyped ? say('Trow was upgraded. ', asItWas, link('Load it again', '')) : location.reload();
     if (strangers > 0) return;
-    answeredAt = new Date();
+    if (page.getElementById('answered')) answeredAt = new Date();
     say();
     update(page);
   }

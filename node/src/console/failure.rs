@@ -14,6 +14,8 @@ pub(super) enum Failure {
     LogIn,
     /// The visitor lacks this right.
     Lacks(ClusterRight),
+    /// A form may have come from another site, for this reason.
+    Forged(&'static str),
     /// Anything else, with a sentence that says why.
     Other(StatusCode, String),
 }
@@ -31,6 +33,16 @@ impl Failure {
         Failure::not_found("There is no such page")
     }
 
+    /// Adds a form that the console itself has refused to the audit trail. The API records its own refusals.
+    pub(super) fn record(&self, visit: &Visit) {
+        let why = match self {
+            Failure::Lacks(right) if visit.is_post() => format!("it needs a rule with `cluster: [{right}]`"),
+            Failure::Forged(why) => (*why).to_owned(),
+            _ => return,
+        };
+        drop(visit.console().node.auth.refuse(visit.rights(), visit.head(), visit.client(), why));
+    }
+
     /// The page for it. Whoever might be let in by a login gets the form, at the same address.
     pub(super) fn page(self, visit: &Visit) -> Page {
         match self {
@@ -40,6 +52,7 @@ impl Failure {
             {
                 login::in_place(visit)
             }
+            Failure::Forged(why) => other(visit, StatusCode::FORBIDDEN, why),
             Failure::Lacks(right) => lacks(visit, right),
             // With 401 a browser would ask for a password itself.
             Failure::Other(StatusCode::UNAUTHORIZED, why) => other(visit, StatusCode::FORBIDDEN, &why),

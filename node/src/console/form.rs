@@ -18,7 +18,7 @@ use super::{Failure, Visit, markup};
 
 /// The field with the session's key.
 pub(super) const KEY: &str = "form_key";
-/// Largest form of somebody who is not logged in.
+/// Largest form of somebody who may not try a policy.
 const SMALL: usize = 64 << 10;
 /// Largest form of others: the longest policy, with each byte encoded.
 const LARGE: usize = 3 * LENGTH_MAX + SMALL;
@@ -99,7 +99,7 @@ pub(super) fn check_site(head: &Parts) -> Result<(), Failure> {
         None | Some(b"same-origin" | b"none") => Ok(()),
         Some(_) => {
             let why = "The form came from another site, so nothing was done";
-            Err(Failure::Other(StatusCode::FORBIDDEN, why.to_owned()))
+            Err(Failure::Forged(why))
         }
     }
 }
@@ -113,7 +113,7 @@ impl Visit {
         }
         let why =
             "The form is of an earlier login or of another site, so nothing was done: open the page again";
-        Err(Failure::Other(StatusCode::FORBIDDEN, why.to_owned()))
+        Err(Failure::Forged(why))
     }
 
     /// A form that is posted to `action`.

@@ -104,7 +104,7 @@ fn page(visit: &Visit, next: &str, said: Markup) -> Page {
 
 /// Whether `./` and this lead to a page of the console.
 fn is_page(address: &str) -> bool {
-    let path = address.split('?').next().unwrap_or_default();
+    let path = address.split(['?', '#']).next().unwrap_or_default();
     let climbs = |segment: &str| segment.to_ascii_lowercase().replace("%2e", ".") == "..";
     address.bytes().all(|byte| byte.is_ascii_graphic()) && !path.split(['/', '\\']).any(climbs)
 }
@@ -136,7 +136,7 @@ mod tests {
         for address in ["", "images/a/b:1?q=../x", "policy/try", "images/a..b"] {
             assert!(is_page(address), "{address}");
         }
-        for address in ["../v2/", "a/%2E%2e/b", "..\\x", "a b", "a\r\nb"] {
+        for address in ["../v2/", "..#x", "a/%2E%2e/b", "..\\x", "a b", "a\r\nb"] {
             assert!(!is_page(address), "{address}");
         }
     }

@@ -57,6 +57,11 @@ impl Page {
         Page::new(title, Markup::default()).stale(visit.why_no_change().is_some())
     }
 
+    /// Whether it answers a poll without content, so that the open page stays as old as it is.
+    pub(super) fn is_unchanged(&self) -> bool {
+        self.main.0.is_empty()
+    }
+
     /// Names the command that shows the same.
     pub(super) fn command(mut self, text: impl Into<String>) -> Page {
         self.footer.command = Some(text.into());

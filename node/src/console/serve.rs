@@ -7,6 +7,7 @@ use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
 use http::{HeaderValue, Method, StatusCode, header};
 use tower::ServiceExt as _;
+use trow_api::access::ClusterRight;
 
 use super::form::{self, Fields};
 use super::links::BASE;
@@ -68,7 +69,10 @@ async fn visit(console: Arc<Console>, request: Request) -> Response {
         Some(failure) => Err(failure),
         None => routes::answer(&visit).await,
     };
-    match reply.unwrap_or_else(|failure| failure.page(&visit).into()) {
+    match reply
+        .inspect_err(|failure| failure.record(&visit))
+        .unwrap_or_else(|failure| failure.page(&visit).into())
+    {
         Reply::Page(page) => shell::around(&visit, page).await,
         Reply::SeeOther(link) => see_other(&link),
         Reply::Raw(response) => response,
@@ -80,11 +84,13 @@ async fn read_form(arrival: &Arrival, body: Body) -> Result<Fields, Failure> {
         return Ok(Fields::default());
     }
     form::check_site(&arrival.head)?;
-    let room = arrival.session.as_ref().map(|_| &arrival.console.large_forms);
+    let may_try_policies =
+        arrival.session.is_some() && arrival.rights.decide_cluster(ClusterRight::View).is_some();
+    let room = may_try_policies.then_some(&arrival.console.large_forms);
     match Fields::read(body, room).await {
         // It may be a policy of somebody whose login has ended.
         Err(Failure::Other(StatusCode::PAYLOAD_TOO_LARGE, _))
-            if room.is_none() && arrival.path != "login" =>
+            if arrival.session.is_none() && arrival.path != "login" =>
         {
             Err(Failure::LogIn)
         }

@@ -71,7 +71,9 @@ fn beginning(visit: &Visit, page: &Page, placement: Option<&PlacementDocument>, 
         @if page.kind != Kind::Bare && visit.cluster().is_some() { (top(visit)) }
         div role="status" {
             div #said {}
-            div #stale data-live { @if page.footer.stale { (stale_notice(visit)) } }
+            @if page.footer.stale || !page.is_unchanged() {
+                div #stale data-live { @if page.footer.stale { (stale_notice(visit)) } }
+            }
         }
         (PreEscaped("<main id=\"main\">"))
         (page.main)
@@ -147,7 +149,7 @@ fn ending(visit: &Visit, page: &Page) -> String {
     let Footer { command, json, stale } = &*page.footer;
     let html = html! {
         (PreEscaped("</main>"))
-        @if page.kind != Kind::Bare {
+        @if page.kind != Kind::Bare && !page.is_unchanged() {
             footer {
                 @if let Some(command) = command { span { "The same by command: " code { (command) } } }
                 @if let Some(json) = json {

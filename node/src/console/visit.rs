@@ -22,7 +22,7 @@ pub(super) struct Arrival {
     pub(super) head: Parts,
     pub(super) session: Option<Session>,
     pub(super) path: String,
-    rights: Rights,
+    pub(super) rights: Rights,
     client: Client,
     cluster: Option<ClusterId>,
     query: Fields,
@@ -107,6 +107,14 @@ impl Visit {
     pub(super) fn host(&self) -> &str {
         let node = &self.console().node;
         node.hostname.as_deref().or(self.client().host()).unwrap_or(&node.me.client)
+    }
+
+    /// Whether the name to pull by is known to be served without TLS: the browser came to it that way, and not by a proxy.
+    pub(super) fn is_plain_http(&self) -> bool {
+        let is_proxied = ["x-forwarded-for", "x-forwarded-proto"]
+            .iter()
+            .any(|name| self.head().headers.contains_key(*name));
+        !is_proxied && !self.client().is_https() && self.client().host() == Some(self.host())
     }
 
     /// None while this node belongs to no cluster.

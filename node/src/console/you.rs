@@ -22,6 +22,7 @@ pub(super) fn answer(visit: &Visit) -> Result<Reply, Failure> {
         Caller::Issued(_) => ("It also ends if the issuer of your token is changed.", "token"),
         Caller::User(_) | Caller::Anonymous => ("A new password ends it at once.", name),
     };
+    let plain = if visit.is_plain_http() { " --tls-verify=false" } else { "" };
     let main = html! {
         h1.wrap { "You are " (name) ", until " (markup::time(ends_at.saturating_mul(1000))) "." }
         p.lede { "Then the login ends. " (ends_by) }
@@ -29,7 +30,7 @@ pub(super) fn answer(visit: &Visit) -> Result<Reply, Failure> {
         (table(&rights(visit)))
         h2 { "On the command line" }
         (markup::copy("Docker", &format!("docker login -u {} {}", markup::shell_word(user), visit.host())))
-        (markup::copy("Podman", &format!("podman login -u {} {}", markup::shell_word(user), visit.host())))
+        (markup::copy("Podman", &format!("podman login{plain} -u {} {}", markup::shell_word(user), visit.host())))
         (visit.form(&visit.link("logout", &[]), "acts", html! { button { "Log out" } }))
     };
     let page = Page::new(name, main);

@@ -11,7 +11,7 @@ use crate::server::admin::document::browse::IMAGE;
 /// How to pull an image or an artifact of this `kind`.
 pub(super) fn pull(visit: &Visit, name: &ImageName, digest: &Digest, kind: &str) -> Markup {
     let (host, full) = (visit.host(), format!("{}/{}", visit.host(), name.full()));
-    let plain = |flag: &'static str| if is_plain_http(visit) { flag } else { "" };
+    let plain = |flag: &'static str| if visit.is_plain_http() { flag } else { "" };
     let chart_version = match &name.reference {
         Reference::Tag(tag) if kind.contains("cncf.helm") => Some(tag),
         _ => None,
@@ -51,17 +51,10 @@ pub(super) fn first_push(visit: &Visit) -> Option<Markup> {
     })
 }
 
-/// Whether the name to pull by is known to be served without TLS: the browser came to it that way, and not by a proxy.
-fn is_plain_http(visit: &Visit) -> bool {
-    let is_proxied =
-        ["x-forwarded-for", "x-forwarded-proto"].iter().any(|name| visit.head().headers.contains_key(*name));
-    !is_proxied && !visit.client().is_https() && visit.client().host() == Some(visit.host())
-}
-
 fn docker_needs_tls(visit: &Visit) -> Markup {
     let is_loopback = ["localhost:", "127.", "[::1]"].iter().any(|start| visit.host().starts_with(start));
     html! {
-        @if is_plain_http(visit) && !is_loopback {
+        @if visit.is_plain_http() && !is_loopback {
             p.soft { "This is plain HTTP, so Docker needs the host among its " code { "insecure-registries" } "." }
         }
     }
