@@ -73,7 +73,7 @@ fn headline(totals: &CountsDocument) -> String {
     });
     format!(
         "{}{} in the last 24 hours.",
-        if totals.complete { "" } else { "At least " },
+        if totals.complete && totals.gaps.is_empty() { "" } else { "At least " },
         markup::list(&counts)
     )
 }
@@ -107,7 +107,7 @@ fn table(visit: &Visit, found: &EventsDocument) -> Markup {
             p.first { "The audit trail has nothing of that kind in this time." }
         }
         @if !found.complete {
-            (markup::remark(State::Warn, "The trail is long, and the search ended before the page was full. Go on with Older, or use the command below, which has no time limit."))
+            (markup::remark(State::Warn, "The trail is long, and the search ended before the page was full. The command below has no time limit."))
         }
         @if found.next.is_some() || visit.field("after").is_some() {
             (markup::pager(visit, lines.len(), None, found.next.as_deref(), "Older"))

@@ -63,6 +63,10 @@ async fn page(visit: &Visit) -> Result<Page, Failure> {
         p.lede { (lede) }
         (question_form(visit))
         @if let Some(answered) = &answered {
+            // The message of a denial does not name the namespace.
+            @if namespace.is_none() && visit.field("image").is_some_and(|text| text.contains("denied")) {
+                (markup::remark(State::Warn, "This answer is for the namespace default. Others may have other rules, so give that of your Pod."))
+            }
             (answer::sections(answered, may_view))
         } @else if visit.field("image").is_some() {
             p { (markup::state(State::Warn, "There is no image in this text.")) " Give its name, such as " code { "nginx:1.29" } "." }

@@ -1,7 +1,7 @@
 //! Markup in all that others write stays text.
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::browser::Browser;
+use chaos_tests::browser::{Browser, Look};
 use chaos_tests::image::MANIFEST;
 use chaos_tests::report::scenario;
 use reqwest::{Method, Url};
@@ -70,8 +70,16 @@ async fn run() -> Result<()> {
         let complaints = browser.complaints().await?;
         ensure!(browser.run(HAS_RUN).await? == false && complaints.is_empty(), "{url}: {complaints:?}");
     }
+    browser.open(&format!("{}cache/", site.url(0))).await?;
+    browser.fill("form[action*=fetch] [name=image]", "registry.example/app:2").await?;
+    browser.press("Fetch").await?;
+    browser.wait_for("#result", "It could not be fetched", STEP).await?;
+    ensure!(browser.run(HAS_RUN).await? == false, "the error of a registry ran");
+    browser.open(&format!("{}activity/?what=pulls", site.url(0))).await?;
+    ensure!(browser.attributes("td[title]", "title").await?.iter().any(|agent| agent == MARKUP));
     browser.open(&format!("{}images/public/app:1", site.url(0))).await?;
     browser.check_page("image-with-markup").await?;
+    longest_names_fit(&browser, &site).await?;
 
     let file = page.manifest["layers"][0]["digest"].as_str().context("a layer")?;
     let stored = [
@@ -92,6 +100,28 @@ async fn run() -> Result<()> {
     }
     failing.abort();
     site.cluster.done();
+    Ok(())
+}
+
+async fn longest_names_fit(browser: &Browser, site: &Site) -> Result<()> {
+    let (repo, tag) = (&*"w".repeat(255).leak(), "W".repeat(128));
+    let long = Pusher::admin(site, repo)?;
+    long.image("amd64", "COPY before /", &[&tag, &tag.replace('W', "M")]).await?;
+    let image = long.image("amd64", &"w".repeat(5000), &[&tag, &tag.replace('W', "X")]).await?;
+    let too_wide = "const { scrollWidth, clientWidth } = document.documentElement;
+        return scrollWidth <= clientWidth ? '' : `${scrollWidth} ` + [...document.body.querySelectorAll('*')]
+            .filter(it => it.getBoundingClientRect().right > clientWidth).map(it => it.cloneNode().outerHTML.slice(0, 40))";
+    for width in [320, 1360] {
+        browser.look(Look { width, dark: false }).await?;
+        let (by_tag, by_digest) = (format!("{repo}:{tag}"), format!("{repo}@{}", image.digest));
+        let changes = [format!("{by_tag}?do=delete-tag"), format!("{by_digest}?do=delete-image")];
+        for path in ["", "?q=www", repo, &by_tag, &changes[0], &changes[1]] {
+            browser.open(&format!("{}images/{path}", site.url(0))).await?;
+            browser.wait_for("main", "wwww", STEP).await?;
+            let found = browser.run(too_wide).await?;
+            ensure!(found == "", "wider than {width} pixels: {found}, in {path}");
+        }
+    }
     Ok(())
 }
 

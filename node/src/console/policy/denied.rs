@@ -72,14 +72,14 @@ impl Denials {
             }
             rows[at].count = rows[at].count.saturating_add(line.data.count.unwrap_or(1));
         }
-        Denials { rows, has_more: found.next.is_some(), gaps: found.gaps }
+        Denials { rows, has_more: found.next.is_some() || !found.complete, gaps: found.gaps }
     }
 
     pub(super) fn headline(&self) -> String {
         let stopped = self.rows.iter().map(|row| &row.denial).filter(|denial| denial.harmless.is_none());
         let workloads: BTreeSet<_> = stopped.map(|denial| (&denial.namespace, &denial.object)).collect();
         let counted = markup::counted(workloads.len() as u64, "workload was", "workloads were");
-        match (workloads.is_empty(), self.has_more) {
+        match (workloads.is_empty(), self.has_more || !self.gaps.is_empty()) {
             (true, false) => "Nothing was denied in the last 24 hours.".to_owned(),
             (true, true) => "Nothing was denied lately, as far as the audit trail was read.".to_owned(),
             (false, false) => format!("{counted} denied in the last 24 hours."),

@@ -55,6 +55,7 @@ pub(super) async fn page(mut scan: Scan, filter: Filter, page: Page) -> Result<E
     let Page { n, after } = page;
     // Every line from `searched` on is in `found`, or on an earlier page.
     let mut searched = after.unwrap_or(Place(u64::MAX, String::new()));
+    let begun = searched.clone();
     let (mut found, mut complete) = (BTreeMap::<Place, Vec<u8>>::new(), true);
     let mut span = if filter.wants(kind::PULLED) { FIRST_SPAN_OF_PULLS } else { FIRST_SPAN };
     let first = Place(filter.since, String::new());
@@ -79,7 +80,8 @@ pub(super) async fn page(mut scan: Scan, filter: Filter, page: Page) -> Result<E
     }
     let next = match found.len() > n {
         true => found.pop_first().and(found.keys().next().cloned()),
-        false => Some(searched).filter(|searched| *searched > first),
+        // Without any progress the next request would only repeat this one.
+        false => Some(searched).filter(|searched| *searched > first && *searched != begun),
     };
     Ok(EventsDocument {
         events: found.values().rev().filter_map(|text| serde_json::from_slice(text).ok()).collect(),

@@ -26,8 +26,9 @@ use crate::server::admin::{Admin, request};
 
 /// The largest request without a policy, in bytes.
 const REQUEST: usize = 1 << 20;
-/// The most images in a request.
+/// The most images in a request, with `cluster: [view]` and without. Each may be a question to another registry.
 const IMAGES: usize = 1000;
+const IMAGES_OF_USERS: usize = 64;
 /// How long facts about images are looked up that the rules need.
 const FACTS: Duration = Duration::from_secs(10);
 /// Seen images are judged in batches of this size, and so many batches at once.
@@ -119,9 +120,10 @@ async fn read_request(body: Body, may_view: bool) -> Result<ExplainRequest, Admi
         let why = "`seen` stands in place of `images`, `namespace` and `labels`: leave those out";
         return Err(AdminError::BadRequest(why.to_owned()));
     }
-    if !seen && (images.is_empty() || images.len() > IMAGES) {
+    let most = if may_view { IMAGES } else { IMAGES_OF_USERS };
+    if !seen && (images.is_empty() || images.len() > most) {
         return Err(AdminError::BadRequest(format!(
-            "between 1 and {IMAGES} images can be asked about at once"
+            "between 1 and {most} images can be asked about at once"
         )));
     }
     Ok(request)
