@@ -86,7 +86,7 @@
     const key = page.querySelector('[name=form_key]');
     if (key) for (const field of all('[name=form_key]')) field.value = key.value;
     const [shown, next] = [document, page].map(either => either.getElementById('newer'));
-    if (shown && next && next.dataset.mark !== shown.dataset.mark && !shown.contains(document.activeElement)) {
+    if (shown && next && ['mark', 'newest'].some(it => next.dataset[it] !== shown.dataset[it]) && !shown.contains(document.activeElement)) {
       const { mark, one, many } = shown.dataset, more = next.dataset.mark - mark;
       const words = one && more > 0 ? `${more} newer ${more === 1 ? one : many}` : 'There is something newer: show it';
       text(shown, link(words, location.pathname + location.search));

@@ -217,9 +217,10 @@ pub(super) fn newer(mark: &str) -> Markup {
     html! { p #newer data-mark=(mark) hidden {} }
 }
 
-/// The same for a list of `total` things, so that it can say how many are new.
-pub(super) fn newer_counted(total: u64, one: &str, many: &str) -> Markup {
-    html! { p #newer data-mark=(total) data-one=(one) data-many=(many) hidden {} }
+/// The same for a list of `total` things, so that it can say how many are new. `newest` tells a change that
+/// leaves the total as it is.
+pub(super) fn newer_counted(total: u64, newest: &str, one: &str, many: &str) -> Markup {
+    html! { p #newer data-mark=(total) data-newest=(newest) data-one=(one) data-many=(many) hidden {} }
 }
 
 #[cfg(test)]

@@ -118,6 +118,11 @@ async fn changes() -> Result<()> {
     ensure!(browser.text(".lede").await?.starts_with("Its tags 2.14.2 and stable go with it."));
     browser.wait_for("#pulled", "pulled once in the last 7 days, by bob", STEP).await?;
     browser.check_page("delete").await?;
+    admin.manifest(new.manifest.clone(), &["prod"]).await?;
+    browser.press("Delete the image with its 2 tags").await?;
+    ensure!(place("prod").await? == json!(new.digest), "a tag was deleted that the page did not name");
+    site.trow(&["delete", "shop/checkout:prod"]).await?;
+    browser.open(&page(&format!("@{}?do=delete-image", new.digest))).await?;
     browser.press("Delete the image with its 2 tags").await?;
     ensure!(place("stable").await?.is_null() && place("2.14.2").await?.is_null());
     let undo = browser.text(".copy code").await?;

@@ -56,6 +56,9 @@ async fn run() -> Result<()> {
     browser.press("First page").await?;
     ensure!(browser.text("tbody .tags").await? == "later");
 
+    // A whole name comes first, although more than a page of tags begin with it.
+    ci.manifest(manifest, &["pr-9"]).await?;
+    ensure!(get(&ci.client, "search?q=public/preview:pr-9").await?["tags"][0] == "public/preview:pr-9");
     browser.fill("[name=tag]", "pr-99").await?;
     browser.fill("[name=order]", "name").await?;
     browser.press("Show").await?;

@@ -146,6 +146,14 @@ async fn lists(site: &Site, base: &Pushed) -> Result<()> {
     );
     let bare = get(&public.client, "images?repo=public/base&untagged=true").await?;
     ensure!(each(&bare["images"], "digest") == json!([untagged.digest]), "{bare}");
+    let nobody = site.cluster.nodes[0].client();
+    ensure!(ask(&nobody, "images?repo=public/base&untagged=true").await?.0 == 401);
+    let mistake = public.image("amd64", "COPY password /", &["6.0.9"]).await?;
+    public.image("amd64", "COPY newer /", &["6.0.9"]).await?;
+    for (client, is_told) in [(&nobody, false), (&public.client, true)] {
+        let image = get(client, "image?name=public/base:6.0.9").await?;
+        ensure!(image.to_string().contains(&mistake.digest.hex()) == is_told, "{image}");
+    }
     ensure!(get(&public.client, "images?repo=shop/checkout&untagged=true").await?["total"] == 0);
     ensure!(
         each(&get(&public.client, "image?name=public/base:6.0.10").await?["attached"], "by")
@@ -196,6 +204,11 @@ async fn immutable_tags_offer_no_change(site: &Site) -> Result<()> {
     site.trow(&["access", "set", &access.display().to_string()]).await?;
     let home = Pusher { client: shop::user(site, 0, "bob"), repo: "home/bob/app" };
     home.image("amd64", "COPY . /", &["v1", "latest"]).await?;
+    let cookie = site.cookie("alice").await?;
+    let page = site
+        .ask(reqwest::Method::GET, "/ui/images/home/bob/app:v1?do=delete-tag", &[("cookie", &cookie)], "")
+        .await?;
+    ensure!(String::from_utf8_lossy(&page.body).contains("v1 is immutable"), "{page}");
     for (tag, is_free) in [("v1", false), ("latest", true)] {
         let may = get(&home.client, &format!("image?name=home/bob/app:{tag}")).await?["may"].take();
         ensure!(

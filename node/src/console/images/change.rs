@@ -69,6 +69,7 @@ async fn ask(visit: &Visit, name: &ImageName, change: Change) -> Result<Page, Fa
         if matches!(change, Change::PointBack(_)) { ("main", "Leave it") } else { ("danger", "Keep it") };
     let fields = html! {
         input type="hidden" name="seen" value=(detail.image.digest);
+        input type="hidden" name="tags" value=(mark_of_tags(&detail));
         (visit.change_button(&question.button, class))
         a.button href=(name.link(visit, &[])) { (back) }
     };
@@ -76,11 +77,34 @@ async fn ask(visit: &Visit, name: &ImageName, change: Change) -> Result<Page, Fa
         (trail(visit, Some(&name.repo)))
         h1 { (question.headline) }
         (question.follows)
+        (immutable_warning(visit, name, &detail, change))
         @if let Some(pulled) = &pulled { (pullers::sentence(pulled, !matches!(change, Change::DeleteImage))) }
         (markup::newer(&format!("{} {}", detail.image.digest, detail.image.tag_count)))
         (visit.form(&visit.link_here(&[]), "acts", fields))
     };
     Ok(super::page(question.headline, main).stale(detail.stale))
+}
+
+/// A text that changes when the tags of the image do.
+fn mark_of_tags(detail: &DetailDocument) -> String {
+    Digest::sha256(format!("{} {:?}", detail.image.tag_count, detail.image.tags).as_bytes()).hex()
+}
+
+/// Only an administrator gets so far with an immutable tag.
+fn immutable_warning(visit: &Visit, name: &ImageName, detail: &DetailDocument, change: Change) -> Markup {
+    let of_indexes = detail.listed_by.iter().flat_map(|parent| &parent.tags);
+    let touched: Vec<_> = match (change, &name.reference) {
+        (Change::DeleteImage, _) => detail.image.tags.iter().chain(of_indexes).collect(),
+        (_, Reference::Tag(tag)) => vec![tag],
+        _ => Vec::new(),
+    };
+    let immutable = visit.rights().rules().immutable_tags(&name.repo);
+    html! {
+        @if let Some(tag) = touched.into_iter().find(|tag| immutable.contains(tag)) {
+            @let words = format!("{tag} is immutable, and people rely on it. Once deleted, it can be pushed with other content.");
+            p.wrap #immutable { (markup::state(markup::State::Warn, words)) }
+        }
+    }
 }
 
 /// The tags of the image but the one in `name`, and how many they are.
@@ -178,7 +202,15 @@ async fn carry_out(visit: &Visit, name: &ImageName, change: Change) -> Result<Re
     let (delete, nothing) = (Request::delete(path(&name.reference)), Bytes::new());
     match change {
         Change::DeleteTag => send(visit, name, if_unmoved(delete), nothing).await?,
-        Change::DeleteImage => send(visit, name, delete, nothing).await?,
+        Change::DeleteImage => {
+            // `/v2` has no condition for this, so a tag that comes within the next moment still goes with it.
+            let now: DetailDocument = visit.get(&route("image", &[("name", &name.full())])).await?;
+            if visit.field("tags") != Some(mark_of_tags(&now).as_str()) {
+                let why = "Somebody changed the tags of the image meanwhile: look at it again";
+                return Err(Failure::Other(StatusCode::CONFLICT, why.to_owned()));
+            }
+            send(visit, name, delete, nothing).await?
+        }
         Change::PointBack(to) => {
             let (head, manifest) = send(visit, name, Request::get(path(&to)), nothing).await?.into_parts();
             // By its digest, which a push by tag would make anew with SHA-256.

@@ -34,8 +34,7 @@ pub(super) fn section(pullers: &Pullers) -> Markup {
     }
 }
 
-/// The same in short, for the page before a change. With `of_tag` it says how many pulls were by the tag; containerd
-/// fetches by digest what it was given by tag.
+/// The same in short, for the page before a change. `of_tag` is for the change of a tag.
 pub(super) fn sentence(pullers: &Pullers, of_tag: bool) -> Markup {
     html! {
         @if let Ok(pulls) = pullers {
@@ -46,7 +45,7 @@ pub(super) fn sentence(pullers: &Pullers, of_tag: bool) -> Markup {
                     "The image was pulled " (times(pulls.count)) " " (period(pulls)) ", "
                     @if pulls.pullers.len() > NAMED { "most often " }
                     "by " (markup::list(&pulls.pullers.iter().take(NAMED).map(|one| &one.who).collect::<Vec<_>>())) "."
-                    @if of_tag && pulls.by_tag > 0 { " It was asked for by this tag at least " (times(pulls.by_tag)) "." }
+                    @if of_tag { " Any of them may have come by this tag: Docker and Kubernetes look it up, and fetch by digest." }
                 }
             }
         }

@@ -75,7 +75,7 @@ fn rights(visit: &Visit, repos: &ReposDocument) -> Markup {
     html! {
         @if !visit.is_logged_in() {
             "Anybody may pull " @if repos.total == 1 { "it." } @else { "these." }
-            @if visit.rights().rules().revision().is_some() { " Log in to see those that you may." }
+            @if visit.rights().rules().revision().is_some() { " There may be more when you log in." }
         } @else if pushed == 0 {
             "You may push to none of " (which) "."
         } @else if pushed == repos.repos.len() {

@@ -9,6 +9,7 @@ use trow_raft::{Reference, RepoName};
 use super::{ImageName, artifact, pushed, repos, short, trail};
 use crate::console::markup::{self, State, counted, number};
 use crate::console::{Failure, Page, Visit, route};
+use crate::server::admin::browse::sees_untagged;
 use crate::server::admin::document::browse::{
     IMAGE, ImageDocument, ImagesDocument, PlatformDocument, ReposDocument,
 };
@@ -80,12 +81,12 @@ fn main(visit: &Visit, repo: &RepoName, images: &ImagesDocument) -> Markup {
         @if !images.images.is_empty() {
             h2 { "Images " small { @if is_untagged { "that only their digest names" } @else { "one line each, with all tags that mean it" } } }
         }
-        (markup::newer_counted(images.total, "image", "images"))
+        (markup::newer_counted(images.total, &format!("{:?}", images.newest), "image", "images"))
         @if !images.images.is_empty() { (table(visit, repo, &images.images)) }
         (markup::pager(visit, images.images.len(), Some(images.total), images.next.as_deref(), if by_name { "Next" } else { "Older" }))
         p.acts {
             @if is_untagged { a href=(here(&[])) { "Images with tags" } }
-            @else { a href=(here(&[("untagged", "true")])) { "Images without a tag" } }
+            @else if sees_untagged(visit.rights(), repo) { a href=(here(&[("untagged", "true")])) { "Images without a tag" } }
         }
     }
 }

@@ -14,8 +14,9 @@ use crate::server::admin::document::browse::{DetailDocument, LayerDocument};
 
 /// The largest file, which is in memory until it is sent.
 const FILE_MAX: u64 = 16 << 20;
-/// How many are at once.
-static AT_ONCE: Semaphore = Semaphore::const_new(4);
+/// How many are at once, for visitors with a login and for others. A client that does not read keeps its turn for a while.
+static WITH_LOGIN: Semaphore = Semaphore::const_new(4);
+static WITHOUT_LOGIN: Semaphore = Semaphore::const_new(2);
 
 /// A file that gives its turn to the next when it is dropped.
 struct Sending {
@@ -54,7 +55,7 @@ pub(super) async fn layer(visit: &Visit, name: &ImageName) -> Result<Reply, Fail
     let busy = |_| {
         Failure::Other(StatusCode::TOO_MANY_REQUESTS, "Too many files are being saved: try again".to_owned())
     };
-    let turn = AT_ONCE.try_acquire().map_err(busy)?;
+    let turn = if visit.is_logged_in() { &WITH_LOGIN } else { &WITHOUT_LOGIN }.try_acquire().map_err(busy)?;
     let request = Request::get(format!("/v2/{}/blobs/{digest}", name.repo)).body(Bytes::new());
     let bytes =
         visit.call(request.map_err(|error| Failure::bad_request(error.to_string()))?).await?.into_body();

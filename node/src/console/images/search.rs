@@ -71,7 +71,6 @@ fn places(visit: &Visit, found: &FoundDigest) -> Markup {
             @for repo in found.repos.iter().filter(|repo| !has_image(repo.as_str())) {
                 tr { th.wrap scope="row" {
                     a.name href=(repo_link(visit, repo)) { (markup::repo_name(repo.as_str())) }
-                    " " span.soft { "in none of its images" }
                 } }
             }
         } }

@@ -1,6 +1,7 @@
 //! `GET repos`, `images`, `image` and `search`: what is in this registry, for whoever may pull it.
 //!
-//! - **Invariant:** no name or figure in an answer comes from a repository that the caller does not see.
+//! - **Invariant:** no name or figure in an answer comes from a repository that the caller does not see. Only
+//!   `signed_by` goes by the digest alone, as the policy does.
 //! - Nothing is read or counted unless somebody asks.
 
 mod count;
@@ -45,6 +46,8 @@ const TEXT_MAX: usize = 1024;
 const PATIENCE: Duration = Duration::from_millis(500);
 /// How many threads read at once. Anonymous callers can ask, and must leave the processors to pulls.
 const READERS: usize = 2;
+/// How many requests of callers without a name are worked on at once. Others never wait behind more of them.
+const STRANGERS: usize = 4;
 
 /// What is kept between requests. Cheap to clone.
 #[derive(Clone)]
@@ -53,6 +56,7 @@ pub struct Browse {
     /// `registry.delete`.
     may_delete: bool,
     readers: Arc<Semaphore>,
+    strangers: Arc<Semaphore>,
     listings: kept::KeptListings,
     counter: count::Counter,
     pulls: pulls::SharedPulls,
@@ -69,6 +73,8 @@ struct Viewer {
 enum Refused {
     /// The caller does not see this repository; or none at all.
     Hidden(Option<RepoName>),
+    /// It may only pull from this one.
+    Untagged(RepoName),
     Failed(AdminError),
 }
 
@@ -76,7 +82,8 @@ impl Browse {
     /// `may_delete` is `registry.delete`.
     pub fn new(metadata: Metadata, may_delete: bool) -> Browse {
         let (listings, counter, pulls) = Default::default();
-        Browse { metadata, may_delete, readers: Arc::new(Semaphore::new(READERS)), listings, counter, pulls }
+        let [readers, strangers] = [READERS, STRANGERS].map(|count| Arc::new(Semaphore::new(count)));
+        Browse { metadata, may_delete, readers, strangers, listings, counter, pulls }
     }
 
     /// The sizes of all repositories; none while the first count runs. With `again`, a count that is less than five minutes
@@ -115,6 +122,10 @@ impl Viewer {
         !repo.is_cached() && (self.sees_all || self.rights.may(Verb::Pull, repo))
     }
 
+    fn sees_untagged(&self, repo: &RepoName) -> bool {
+        sees_untagged(&self.rights, repo)
+    }
+
     fn check(&self, repo: &RepoName) -> Result<(), Refused> {
         if self.sees(repo) { Ok(()) } else { Err(Refused::Hidden(Some(repo.clone()))) }
     }
@@ -149,6 +160,12 @@ pub(super) async fn serve(admin: &Admin, path: &str, head: &Parts) -> Response {
     match answer(admin, &viewer, path, head).await {
         Ok(response) => response,
         Err(Refused::Failed(error)) => error.into_response(),
+        Err(Refused::Untagged(repo)) => {
+            let why = format!(
+                "the untagged images of {repo} are listed only for those who may push or delete there"
+            );
+            admin.auth.refuse(&viewer.rights, head, &client, why).into_response()
+        }
         Err(Refused::Hidden(repo)) => {
             let (who, what) =
                 (viewer.rights.caller().name(), repo.as_ref().map_or("any repository", RepoName::as_str));
@@ -162,6 +179,7 @@ async fn answer(admin: &Admin, viewer: &Viewer, path: &str, head: &Parts) -> Res
     if !(viewer.sees_all || viewer.rights.has_name() || viewer.rights.may_below(Verb::Pull, "")) {
         return Err(Refused::Hidden(None));
     }
+    let _turn = if viewer.rights.has_name() { None } else { admin.browse.strangers.acquire().await.ok() };
     let uri = &head.uri;
     Ok(match path {
         "repos" => json(repos::list(admin, viewer, query(uri)?).await?),
@@ -169,6 +187,13 @@ async fn answer(admin: &Admin, viewer: &Viewer, path: &str, head: &Parts) -> Res
         "image" => json(image::get(admin, viewer, query(uri)?).await?),
         _ => json(search::search(&admin.browse, viewer, query(uri)?).await?),
     })
+}
+
+/// Whether the caller is told the digests of images without a tag. `/v2` lists none, so removing a tag hides what was
+/// pushed by mistake from those who only pull.
+pub fn sees_untagged(rights: &Rights, repo: &RepoName) -> bool {
+    let may_change = [Verb::Create, Verb::Delete].into_iter().any(|verb| rights.may(verb, repo));
+    may_change || rights.decide_cluster(ClusterRight::View).is_some()
 }
 
 fn page_size(n: Option<usize>) -> usize {

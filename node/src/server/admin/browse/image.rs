@@ -17,7 +17,7 @@ use super::{Refused, Viewer, first_of, kept, natural};
 use crate::server::admin::Admin;
 use crate::server::admin::blob::rfc3339;
 use crate::server::admin::document::browse::{
-    ChangesDocument, DetailDocument, MoveDocument, PlatformDocument,
+    ChangesDocument, DetailDocument, MoveDocument, NamedDocument, PlatformDocument,
 };
 use crate::server::admin::error::AdminError;
 use crate::server::admin::images::{Target, first_immutable};
@@ -58,6 +58,7 @@ pub(super) async fn get(
     let (browse, repo) = (&admin.browse, query.name.repo.clone());
     viewer.check(&repo)?;
     let (reference, may_pull) = (query.reference()?, viewer.rights.may(Verb::Pull, &repo));
+    let has_name = viewer.rights.has_name();
     let (stale, viewer, may_delete) = (browse.is_stale().await, viewer.clone(), browse.may_delete);
     let known =
         browse.read(move |view| read(Manifests::new(view, &repo), &viewer, &reference, may_delete)).await?;
@@ -67,7 +68,8 @@ pub(super) async fn get(
         .filter_map(|part| part.config)
         .chain(earlier.iter().filter_map(Part::config_for_platform));
     let configs = platforms::configs(&admin.blobs, wanted.collect(), LAYERS_MAX);
-    let (configs, nodes) = tokio::join!(configs, owners.ask(&admin.holds));
+    let nodes = async { if has_name { owners.ask(&admin.holds).await } else { Vec::new() } };
+    let (configs, nodes) = tokio::join!(configs, nodes);
     let platform = |part: &Part| PlatformDocument {
         inside: layers::inside(part, &earlier, &configs, &repos),
         ..part.document(&configs)
@@ -104,19 +106,23 @@ fn read(
     let tags = view.tags_of(repo, &digest)?;
     image.tag_count = tags.len() as u64;
     image.tags = first_of(tags, TAGS_MAX, &|a, b| natural::compare(a.as_str(), b.as_str())).0;
-    let moves = moves(&manifests, row.as_ref())?;
+    let is_told = |other: &NamedDocument| !other.tags.is_empty() || viewer.sees_untagged(repo);
+    let mut moves = moves(&manifests, row.as_ref())?;
+    moves.retain(|one| is_told(&one.place));
     let before =
         moves.iter().find(|one| one.exists && one.place.digest != digest).map(|one| one.place.digest);
     let before = if before.is_none() { tagged_before(&manifests, &digest)? } else { before };
     let earlier = before.map(|before| platforms::read(&mut manifests, before)).transpose()?.flatten();
     let annotations = manifest.body.iter().flat_map(|body| &body.annotations).flatten().take(ANNOTATIONS_MAX);
     let parents = view.parents(repo, &digest)?.into_iter().take(PARENTS_MAX);
+    let mut listed_by = parents.map(|parent| manifests.named(parent)).collect::<Result<Vec<_>, _>>()?;
+    listed_by.retain(is_told);
     let owners = Owners::read(&manifests, &manifest)?;
     let document = DetailDocument {
         image,
         annotations: annotations.map(|(name, value)| (cut(name), cut(value))).collect(),
         compared_with: before.map(|before| manifests.named(before)).transpose()?,
-        listed_by: parents.map(|parent| manifests.named(parent)).collect::<Result<_, _>>()?,
+        listed_by,
         subject: manifest.row.subject.map(|subject| manifests.named(subject)).transpose()?,
         attached: attached::read(&mut manifests, &digest, &manifest)?,
         moves,

@@ -58,6 +58,9 @@ pub(super) async fn list(
     let (browse, target) = (&admin.browse, query.repo.clone());
     viewer.check(&target.repo)?;
     let after = query.check()?;
+    if query.untagged && !viewer.sees_untagged(&target.repo) {
+        return Err(Refused::Untagged(target.repo));
+    }
     let stale = browse.is_stale().await;
     if !browse.metadata.local().repo_exists(&target.repo)? {
         return Err(target.unknown().into());

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use serde::Deserialize;
-use trow_raft::{Digest, RepoName, StateError, View};
+use trow_raft::{Digest, RepoName, StateError, Tag, View};
 
 use super::listing::is_attachment;
 use super::manifests::Manifests;
@@ -55,6 +55,11 @@ pub(super) async fn search(
         if !wanted.names.is_empty() {
             names(view, &viewer, &wanted, &mut found)?;
         }
+        if let Some(image) = named_exactly(view, &viewer, &wanted, query.q.trim())? {
+            found.tags.retain(|other| *other != image);
+            found.tags.insert(0, image);
+            found.tags.truncate(PAGE);
+        }
         Ok(found)
     });
     Ok(read.await?)
@@ -84,6 +89,23 @@ impl Wanted {
             digits: digits(&text),
         }
     }
+}
+
+/// The image whose whole name `text` is, however many other tags have its tag in them.
+fn named_exactly(
+    view: &View,
+    viewer: &Viewer,
+    wanted: &Wanted,
+    text: &str,
+) -> Result<Option<String>, StateError> {
+    let tag = text.rsplit_once(':').filter(|_| wanted.is_image).and_then(|(_, tag)| tag.parse::<Tag>().ok());
+    let Some(tag) = tag else { return Ok(None) };
+    for repo in wanted.names.iter().filter_map(|name| name.parse::<RepoName>().ok()) {
+        if viewer.sees(&repo) && view.tag(&repo, &tag)?.is_some() {
+            return Ok(Some(format!("{repo}:{tag}")));
+        }
+    }
+    Ok(None)
 }
 
 fn names(
@@ -146,7 +168,7 @@ fn digests(view: &View, viewer: &Viewer, digits: &str, found: &mut SearchDocumen
         }?;
         found.complete &= count <= PAGE;
         for (digest, repos) in places {
-            found.digests.push(describe(view, digest, repos, is_manifest)?);
+            found.digests.push(describe(view, viewer, digest, repos, is_manifest)?);
         }
     }
     Ok(())
@@ -154,6 +176,7 @@ fn digests(view: &View, viewer: &Viewer, digits: &str, found: &mut SearchDocumen
 
 fn describe(
     view: &View,
+    viewer: &Viewer,
     digest: Digest,
     repos: Vec<RepoName>,
     is_manifest: bool,
@@ -175,6 +198,9 @@ fn describe(
             if tag.is_none() {
                 tag = manifests.named(named)?.tags.into_iter().next();
             }
+        }
+        if tag.is_none() && !is_manifest && !viewer.sees_untagged(repo) {
+            continue;
         }
         images.push(tag.map_or_else(|| format!("{repo}@{manifest}"), |tag| format!("{repo}:{tag}")));
     }

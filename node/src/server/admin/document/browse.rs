@@ -165,7 +165,7 @@ pub struct DetailDocument {
     pub attached: Vec<AttachedDocument>,
     /// Where the tag pointed before, the newest first.
     pub moves: Vec<MoveDocument>,
-    /// The nodes that should have some of its blobs.
+    /// The nodes that should have some of its blobs; only for callers with a name.
     pub nodes: Vec<HoldingDocument>,
     /// How many of its blobs and manifests the registry does not have.
     pub missing: u64,
@@ -243,7 +243,7 @@ pub struct PullersDocument {
     pub hours: u64,
     /// How often the manifest was sent.
     pub count: u64,
-    /// How often it was asked for by the tag in the name.
+    /// How often it was fetched by the tag in the name. Docker and containerd look a tag up and fetch by digest.
     pub by_tag: u64,
     /// The 50 who pulled it most.
     pub pullers: Vec<PullerDocument>,
