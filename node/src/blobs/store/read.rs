@@ -101,7 +101,7 @@ async fn next((blob, left): Reading) -> Result<Option<(Bytes, Reading)>, ReadErr
         return Ok(None);
     }
     let number = left.start / CHUNK as u64;
-    if number % TURN == 0 && number > 0 {
+    if number.is_multiple_of(TURN) && number > 0 {
         tokio::task::yield_now().await;
     }
     let (chunk, until) = (blob.bytes_of(number), left.end);

@@ -26,9 +26,12 @@ pub(super) struct Pulls {
     pub(super) missing: Vec<String>,
 }
 
-/// The last answer with its time. Cheap to clone.
+/// An answer, and when it came.
+type Answer = (Instant, Arc<Pulls>);
+
+/// The last answer. Cheap to clone.
 #[derive(Clone, Default)]
-pub(super) struct SharedPulls(Arc<Mutex<Option<(Instant, Arc<Pulls>)>>>);
+pub(super) struct SharedPulls(Arc<Mutex<Option<Answer>>>);
 
 impl SharedPulls {
     pub(super) async fn get(&self, trails: &Trails) -> Result<Arc<Pulls>, StateError> {
