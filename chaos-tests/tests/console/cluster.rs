@@ -134,20 +134,19 @@ async fn members() -> Result<()> {
     browser.check_page("nodes").await?;
     browser.press("Remove n3").await?;
     ensure!(browser.text("main").await?.contains("n3 answers, so it can hand its copies over first"));
-    browser.press("let it leave").await?;
-    ensure!(browser.text("main").await?.contains("Too few nodes stay for 3 copies"));
-    browser.check_page("leave").await?;
-    browser.press("Let n3 leave").await?;
+    browser.press("Remove n3").await?;
     headline(&browser, "Each image is on 2 disks alone: add 1 node.").await?;
 
     browser.press("Let a node leave, or remove one").await?;
-    browser.press("Remove n2").await?;
-    browser.press("Remove n2").await?;
+    browser.press("Let n2 leave").await?;
+    ensure!(browser.text("main").await?.contains("Too few nodes stay for 3 copies"));
+    browser.check_page("leave").await?;
+    browser.press("Let n2 leave").await?;
     headline(&browser, "Each image is on one disk alone: add 2 nodes.").await?;
     browser.reload().await?;
     let lately = browser.text("table.log").await?;
     ensure!(
-        lately.contains("n3 began to leave by admin") && lately.contains("n2 was removed by admin"),
+        lately.contains("n2 began to leave by admin") && lately.contains("n3 was removed by admin"),
         "{lately}"
     );
     let trail =
