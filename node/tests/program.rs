@@ -367,6 +367,18 @@ fn removed_node_joins_again_under_a_new_id() {
 }
 
 #[test]
+fn the_leader_of_two_voters_is_not_removed() {
+    let dir = tempfile::tempdir().unwrap();
+    let dev = Dev::start(dir.path(), 2);
+    dev.cli(0, &["cluster", "wait", "--for", "settled", "--timeout", "120s"]).expect(0);
+    let status = dev.status(0);
+    let leader = status["leader"].as_str().unwrap();
+    let refused = dev.cli(0, &["cluster", "remove", leader]);
+    assert!(refused.expect(1).err.contains(&format!("trow cluster drain {leader}")));
+    assert_eq!(dev.status(1)["members"].as_array().unwrap().len(), 2);
+}
+
+#[test]
 fn three_nodes_shrink_to_one_with_their_data() {
     let dir = tempfile::tempdir().unwrap();
     let dev = Dev::start(dir.path(), 3);

@@ -50,6 +50,13 @@ async fn check_quorum_without(
     }
     let up = stay.iter().filter(|voter| answered(voter)).count();
     if up * 2 > stay.len() {
+        // A removed leader stops before it has changed the voters, so the next one is elected by those of now.
+        if metadata.leadership().leader == Some(member.id) && up * 2 <= stay.len() + 1 {
+            return Err(AdminError::Conflict(format!(
+                "{0} leads, and the others are too few to elect a leader without it: let it leave with `trow cluster drain {0}`",
+                member.name
+            )));
+        }
         return Ok(());
     }
     let gone = |member: &Member| {
