@@ -190,9 +190,10 @@ fn what_is_kept_is_never_older_than_what_was_acknowledged() {
                 }
             });
         }
-        for (turn, batch) in batches.into_iter().enumerate() {
+        for batch in batches {
             // However the threads are scheduled, there are reads between any two changes.
-            while race.reads.load(Ordering::Relaxed) < 20 * turn as u64 {
+            let before = race.reads.load(Ordering::Relaxed);
+            while race.reads.load(Ordering::Relaxed) < before + 20 {
                 assert!(in_time(), "the readers stand still");
                 std::thread::yield_now();
             }
