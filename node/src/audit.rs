@@ -18,6 +18,7 @@ pub mod nodes;
 mod pull_line;
 pub mod pull_tally;
 pub mod query;
+mod queued_pull;
 mod repeats;
 mod request_files;
 mod request_queue;

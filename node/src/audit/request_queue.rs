@@ -11,14 +11,16 @@ use trow_raft::ClusterId;
 
 use super::line::{self, Data, Line, cut, kind};
 use super::repeats::Repeats;
-use super::{lock, pull_line};
+use super::{lock, pull_line, queued_pull};
 
 /// The longest texts of clients, in bytes.
 pub(super) const NAME_MAX: usize = 512;
 const HEADER_MAX: usize = 160;
 const REASON_MAX: usize = 512;
-/// The most bytes that wait: some 35,000 pulls.
+/// The most bytes that wait: some 70,000 pulls.
 pub(super) const QUEUE_MAX: usize = 16 << 20;
+/// No line is longer.
+const LINE_ROOM: usize = 32 << 10;
 /// With so many the writer is woken.
 const QUEUE_MUCH: usize = 256 << 10;
 
@@ -28,8 +30,8 @@ pub(super) struct RequestQueue {
     next_id: AtomicU64,
     /// The lines, and how many found no room.
     queued: Mutex<(Vec<u8>, u64)>,
-    /// Empty; the next lines go here.
-    spare: Mutex<Vec<u8>>,
+    /// Both empty: room for the next lines, and for their text.
+    spare: Mutex<(Vec<u8>, Vec<u8>)>,
     repeats: Mutex<Repeats>,
 }
 
@@ -51,14 +53,13 @@ impl RequestQueue {
 
     /// Returns whether the writer should be woken.
     pub(super) fn record(&self, cluster: ClusterId, event: &RequestEvent<'_>, now: u64) -> bool {
-        let (kind, mut data) = describe(event, &self.node);
         let request = request_id::current().map(|id| id.to_header());
         let request = request.as_ref().and_then(|id| id.to_str().ok()).unwrap_or_default();
         if event.kind == RequestKind::Pulled {
-            data.request = request.into();
             let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-            return self.push_text(pull_line::write(cluster, id, now, &data).as_bytes());
+            return self.push_with(|to| queued_pull::put(to, [cluster.0, id, now], request, event));
         }
+        let (kind, data) = describe(event, &self.node);
         let mut line = Line::new(cluster, self.id(), kind, now, data).about_image();
         if let Some(reviewed) = event.reviewed {
             describe_review(&mut line, &reviewed);
@@ -87,28 +88,45 @@ impl RequestQueue {
     pub(super) fn push(&self, line: &Line<'_>) -> bool {
         let mut text = Vec::with_capacity(640);
         line.write(&mut text);
-        self.push_text(&text)
+        self.push_with(|to| to.extend_from_slice(&text))
     }
 
-    fn push_text(&self, text: &[u8]) -> bool {
+    fn push_with(&self, append: impl FnOnce(&mut Vec<u8>)) -> bool {
         let (lines, dropped) = &mut *lock(&self.queued);
         let before = lines.len();
-        match before + text.len() <= QUEUE_MAX {
-            true => lines.extend_from_slice(text),
-            false => *dropped += 1,
+        if before + LINE_ROOM <= QUEUE_MAX {
+            append(lines);
+        } else {
+            *dropped += 1;
         }
         before < QUEUE_MUCH && lines.len() >= QUEUE_MUCH
     }
 
     /// Gives `write` the lines, and how many were dropped after them. Their memory is used again.
     pub(super) fn take(&self, write: impl FnOnce(&[u8], u64)) {
-        let mut spare = lock(&self.spare);
-        let (mut lines, dropped) =
-            std::mem::replace(&mut *lock(&self.queued), (std::mem::take(&mut *spare), 0));
-        write(&lines, dropped);
+        let (spare, text) = &mut *lock(&self.spare);
+        let (mut lines, dropped) = std::mem::replace(&mut *lock(&self.queued), (std::mem::take(spare), 0));
+        self.format(&lines, text);
+        write(text, dropped);
+        text.clear();
+        text.shrink_to(4 * QUEUE_MUCH);
         lines.clear();
         lines.shrink_to(2 * QUEUE_MUCH);
         *spare = lines;
+    }
+
+    /// Makes lines of the pulls in `queued`, which has all other lines as their text.
+    fn format(&self, mut queued: &[u8], text: &mut Vec<u8>) {
+        while !queued.is_empty() {
+            if let Some(([cluster, id, time], request, event)) = queued_pull::take(&mut queued) {
+                let data = Data { request: request.into(), ..describe(&event, &self.node).1 };
+                text.extend_from_slice(pull_line::write(ClusterId(cluster), id, time, &data).as_bytes());
+            } else {
+                let end = memchr::memchr(b'\n', queued).map_or(queued.len(), |at| at + 1);
+                text.extend_from_slice(&queued[..end]);
+                queued = &queued[end..];
+            }
+        }
     }
 
     fn id(&self) -> String {

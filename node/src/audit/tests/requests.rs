@@ -58,7 +58,7 @@ async fn a_flood_of_requests_becomes_gaps_and_pushes_out_no_change() {
     let (node, long) = (Node::with(AuditSettings { max_size: 1 << 20, ..SETTINGS }), "x".repeat(512));
     node.push(0, 1);
     let event = RequestEvent { who: Some(&long), repository: Some(&long), ..pull() };
-    let sent = QUEUE_MAX as u64 / 1536;
+    let sent = QUEUE_MAX as u64 / 1024;
     (0..sent).for_each(|_| node.audit.record(&event));
     node.write();
     assert!(node.size("requests") <= 512 << 10);
