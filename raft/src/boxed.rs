@@ -1,7 +1,6 @@
 //! Starting tasks without compiling tokio's code for tasks anew for each of them.
 //!
-//! That code is large, and `tokio::spawn` makes four copies of it for every type of future. Boxed futures share theirs,
-//! which takes a tenth off the time of a build.
+//! That code is large, and `tokio::spawn` makes four copies of it for every type of future. Boxed futures share theirs.
 
 use futures::future::BoxFuture;
 use tokio::task::{JoinHandle, JoinSet};

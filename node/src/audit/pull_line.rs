@@ -1,4 +1,7 @@
-//! The line of a pull. It is the text of a [`Line`](super::line::Line), put together directly in a third of the time.
+//! The line of a pull. It is the text of a [`Line`](super::line::Line), put together without serde, since pulls are
+//! nearly all lines.
+//!
+//! Always holds: both ways give the same bytes. A field that pulls gain must be added here too.
 
 use std::fmt::Write as _;
 

@@ -1,5 +1,5 @@
-//! A pull in the queue, before it is a line. The request only copies its texts: the writer formats many in a row, which
-//! takes a fraction of the time.
+//! A pull in the queue, before it is a line. The request only copies its texts: the writer formats many in a row, while
+//! the code for that is in the processor's cache.
 //!
 //! It is a zero, with which no line begins, three numbers, and each text after its length. It never leaves the process.
 

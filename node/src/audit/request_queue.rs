@@ -17,7 +17,7 @@ use super::{lock, pull_line, queued_pull};
 pub(super) const NAME_MAX: usize = 512;
 const HEADER_MAX: usize = 160;
 const REASON_MAX: usize = 512;
-/// The most bytes that wait: some 70,000 pulls.
+/// The most bytes that wait: some 70,000 pulls. Their lines take about twice as much while they are written.
 pub(super) const QUEUE_MAX: usize = 16 << 20;
 /// No line is longer.
 const LINE_ROOM: usize = 32 << 10;

@@ -150,7 +150,7 @@ impl Rounds {
     }
 
     /// Adds the reads that wait. Up to `turns` times, requests that have arrived and are not read yet go first and join too:
-    /// a round costs the cluster as much as ten reads.
+    /// a round costs the cluster much more than a read.
     async fn gather(&mut self, waiters: &mut Vec<Waiter>, turns: usize) {
         for _ in 0..turns {
             let before = self.waiters.len();

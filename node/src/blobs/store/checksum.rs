@@ -1,7 +1,9 @@
 //! Checksums of a blob's chunks, and the format of the sidecar file that has them.
 //!
-//! They are made when a blob of more than one chunk is written. With them every chunk is checked when it is read, also for a range, at almost
-//! no cost. If a sidecar is missing or invalid, the blob is hashed again and the sidecar is made anew. So only a valid
+//! They are made when a blob of more than one chunk is written. With them every chunk is checked when it is read, also for
+//! a range, at almost no cost.
+//!
+//! If a sidecar is missing or invalid, the blob is hashed again and the sidecar is made anew. So only a valid
 //! sidecar can prove that a blob is damaged.
 //!
 //! ```text
