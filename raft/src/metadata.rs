@@ -48,7 +48,7 @@ use futures::future::BoxFuture;
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 
-pub use crate::consensus::network::{Connect, ConnectError};
+pub use crate::consensus::network::{Connect, ConnectError, Direct, DirectConnection};
 pub use crate::consensus::successor::SuccessorError;
 pub use crate::state::View;
 pub use error::{InitializeError, JoinError, OpenError, ProposeError, Unconfirmed};
@@ -163,6 +163,11 @@ impl Metadata {
     /// The tonic service for the peer listener, which must insert [`PeerId`] into requests.
     pub fn service(&self) -> RaftServer<Service> {
         self.0.service.clone().server()
+    }
+
+    /// The same service for direct connections, see [`Service::answer`].
+    pub fn direct_service(&self) -> Service {
+        self.0.service.clone()
     }
 
     /// Stops consensus, writes a checkpoint of the state and closes the log. Afterwards the handle only

@@ -4,12 +4,13 @@
 //! addresses. Always holds: both ends of a connection have proven their node id by their key, and that they know the join
 //! secret. A node of another cluster and a removed node are told so, and get nothing else.
 //!
-//! A connection is opened in `dial.rs` and accepted in `listener.rs`. `discovery.rs` finds nodes, and `poll.rs` asks the
-//! members how they are.
+//! A connection is opened in `dial.rs` and accepted in `listener.rs`; `direct.rs` is a short cut for consensus. `discovery.rs`
+//! finds nodes, and `poll.rs` asks the members how they are.
 
 mod control;
 mod counted_stream;
 mod dial;
+mod direct;
 pub mod discovery;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzzing;
@@ -39,7 +40,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
-use trow_raft::metadata::{Connect, ConnectError, Silence};
+use trow_raft::metadata::{Connect, ConnectError, Direct, Silence};
 use trow_raft::{ClusterId, Member, NodeId};
 
 pub use hello::{BootstrapState, HelloAnswer};
@@ -87,6 +88,7 @@ struct Inner {
     hooks: ArcSwapOption<Hooks>,
     /// A gRPC channel for each peer and kind of traffic.
     channels: Mutex<HashMap<(NodeId, Kind), Channel>>,
+    direct: direct::Pools,
     http: http::Client,
     /// Whether this node was removed from the cluster.
     removed: watch::Sender<bool>,
@@ -117,6 +119,7 @@ impl Peers {
             closing,
         });
         Peers(Arc::new(Inner {
+            direct: direct::Pools::new(Arc::clone(&local)),
             http: http::client(&local),
             local,
             join: settings.join,
@@ -164,6 +167,12 @@ impl Peers {
             let channel = peers.channel(node, Kind::Raft);
             Box::pin(async move { channel })
         })
+    }
+
+    /// How it reaches a peer with the calls that clients wait for, whenever that is possible at once.
+    pub fn direct(&self) -> Direct {
+        let pools = self.0.direct.clone();
+        Arc::new(move |node| pools.take(node))
     }
 
     fn channel(&self, node: NodeId, kind: Kind) -> Result<Channel, ConnectError> {

@@ -54,6 +54,7 @@ pub(super) async fn open(
         log_limit: config.raft.log_limit.0,
         planted,
         connect: peers.connect(),
+        direct: peers.direct(),
         silence: peers.silence_fn(),
         annotate: Arc::new(peers::annotate),
         find: discovery::find(&peers),

@@ -28,7 +28,11 @@ pub(super) fn start(listener: TcpListener, cluster: &Cluster, content: &Content)
     let blobs =
         blobs.merge(scrub::peers::router(content.scrub.clone())).merge(content.survivors.peer_router());
     let blobs = blobs.merge(content.observer.peer_router());
-    let routes = PeerRoutes { raft, blobs: blobs.merge(audit.clone().peer_router()) };
+    let routes = PeerRoutes {
+        raft,
+        direct: Some(metadata.direct_service()),
+        blobs: blobs.merge(audit.clone().peer_router()),
+    };
     let closing = CancellationToken::new();
     let task = boxed::spawn(listener::serve(listener, peers.clone(), routes, closing.clone()));
     PeerServer { task, closing }

@@ -119,6 +119,11 @@ impl LogStore {
         self.memory.is_used()
     }
 
+    /// The vote on disk. Consensus answers nobody under a later one before it is here.
+    pub(crate) fn vote(&self) -> Option<Vote> {
+        self.memory.vote()
+    }
+
     /// One past the highest index that is durable; changes with each commit.
     pub(crate) fn flushed(&self) -> watch::Receiver<u64> {
         self.memory.flushed()
@@ -222,7 +227,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<_> = entries.into_iter().collect();
-        if let Some(prefetcher) = self.prefetcher.get() {
+        // A single entry holds up no others, and waking the thread would take longer than reading its rows.
+        if let Some(prefetcher) = self.prefetcher.get().filter(|_| entries.len() > 1) {
             prefetcher.prefetch(&entries);
         }
         let entries: Vec<_> =

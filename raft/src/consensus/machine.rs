@@ -33,8 +33,10 @@ use super::state_files::{FilesError, StateFiles};
 use super::too_old::too_old;
 use super::types::{Encoded, Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use super::wire;
+use crate::boxed;
 use crate::changes::Changes;
 use crate::codec;
+use crate::command::Command;
 use crate::disk::fatal;
 use crate::disk::reserve::Reserve;
 use crate::id::NodeId;
@@ -45,6 +47,9 @@ use crate::state::{ApplyEntry, Import, ImportError, State, View};
 /// A batch has at most this many entries, and about this many bytes.
 const BATCH: usize = 512;
 const BATCH_BYTES: usize = 4 << 20;
+/// See [`quick`]: so many entries, each of so many bytes.
+const QUICK_ENTRIES: usize = 8;
+const QUICK_BYTES: usize = 8 << 10;
 /// When this many bytes of changes wait for a checkpoint to begin, the next batch waits for it as well. Those of a
 /// checkpoint that is being written are in memory besides.
 const PENDING_MAX: usize = 32 << 20;
@@ -277,7 +282,7 @@ impl Machine {
         let has_rows = state.freeze();
         drop(changing);
         let machine = self.clone();
-        let write = tokio::spawn(async move {
+        let write = boxed::spawn(async move {
             let _saving = saving;
             if has_rows && !machine.0.planted.is(Variant::C5CheckpointAhead) {
                 let mut flushed = machine.0.flushed.clone();
@@ -311,27 +316,15 @@ impl Machine {
         while self.unsaved() > PENDING_MAX && self.checkpoint().await.is_some() {}
         let last = entries.last().map_or(0, RaftEntry::index);
         let changing = self.0.changing.lock().await;
-        let machine = self.clone();
-        let applied = tokio::task::spawn_blocking(move || {
-            let begin = Instant::now();
-            let entries: Vec<ApplyEntry> = entries.iter().map(to_apply).collect();
-            let envelopes = entries.iter().filter_map(|entry| entry.envelope.as_ref());
-            let commands = envelopes.map(|envelope| &envelope.command);
-            let after = machine.journal_position();
-            let applied = machine.0.changes.during(commands, || machine.state().apply_recorded(&entries));
-            let (applied, records) = match applied {
-                Ok(applied) => applied,
-                Err(error) if error.is_too_old() => too_old(&error),
-                Err(error) => fatal("write of the state", &error),
-            };
-            machine.tell_journal(after, records);
-            machine.note_hash();
-            machine.0.cost.add(entries.len(), begin.elapsed());
-            applied.iter().map(|applied| Encoded(codec::encode_applied(applied))).collect::<Vec<_>>()
-        });
-        let outcomes = match applied.await {
-            Ok(outcomes) => outcomes,
-            Err(error) => fatal("apply", &error),
+        let begin = Instant::now();
+        let outcomes = match quick(&entries) {
+            Some(entries) => self.apply_now(begin, &entries),
+            None => {
+                let machine = self.clone();
+                let apply =
+                    move || machine.apply_now(Instant::now(), &Vec::from_iter(entries.iter().map(to_apply)));
+                tokio::task::spawn_blocking(apply).await.unwrap_or_else(|error| fatal("apply", &error))
+            }
         };
         drop(changing);
         self.0.applied.send_replace(last);
@@ -341,6 +334,37 @@ impl Machine {
             }
         }
     }
+
+    /// Returns the outcomes. Reads the state's file.
+    fn apply_now(&self, begin: Instant, entries: &[ApplyEntry]) -> Vec<Encoded> {
+        let commands = entries.iter().filter_map(|entry| Some(&entry.envelope.as_ref()?.command));
+        let after = self.journal_position();
+        let (applied, records) =
+            match self.0.changes.during(commands, || self.state().apply_recorded(entries)) {
+                Ok(applied) => applied,
+                Err(error) if error.is_too_old() => too_old(&error),
+                Err(error) => fatal("write of the state", &error),
+            };
+        self.tell_journal(after, records);
+        self.note_hash();
+        self.0.cost.add(entries.len(), begin.elapsed());
+        applied.iter().map(|applied| Encoded(codec::encode_applied(applied))).collect()
+    }
+}
+
+/// The entries, if they are applied sooner than another thread wakes up: a few small pushes. Those read no more rows than a
+/// few pulls do, which read on the same threads.
+fn quick(entries: &[Entry]) -> Option<Vec<ApplyEntry>> {
+    let is_small =
+        |entry: &Entry| entry.payload.envelope.as_ref().is_some_and(|bytes| bytes.0.len() <= QUICK_BYTES);
+    if entries.len() > QUICK_ENTRIES || !entries.iter().all(is_small) {
+        return None;
+    }
+    let entries: Vec<ApplyEntry> = entries.iter().map(to_apply).collect();
+    let mut commands = entries.iter().flat_map(|entry| &entry.envelope).map(|envelope| &envelope.command);
+    commands
+        .all(|command| matches!(command, Command::CommitBlob { .. } | Command::PutManifest { .. }))
+        .then_some(entries)
 }
 
 fn to_apply(entry: &Entry) -> ApplyEntry {

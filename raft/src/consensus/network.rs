@@ -1,4 +1,4 @@
-//! Calls of consensus to the other members, over gRPC.
+//! Calls of consensus to the other members, over gRPC or a direct connection (`calls`).
 //!
 //! Every call has a deadline. A peer that cannot be reached is an error and never grants a vote, or a node
 //! that is cut off could win a Pre-Vote. Entries are sent as the bytes that the log holds.
@@ -28,9 +28,12 @@ use crate::proto::raft as pb;
 use crate::proto::raft::raft_client::RaftClient;
 
 mod acknowledged;
+mod calls;
 mod send_snapshot;
 
 pub(crate) use acknowledged::Acknowledged;
+pub(crate) use calls::Transports;
+pub use calls::{Direct, DirectConnection};
 
 type C = TypeConfig;
 type Snapshot = openraft::alias::SnapshotOf<C, SnapshotData>;
@@ -58,7 +61,7 @@ pub(crate) async fn client(connect: &Connect, node: NodeId) -> Result<RaftClient
 /// Makes a [`Peer`] for each member.
 pub(crate) struct Network {
     pub me: NodeId,
-    pub connect: Connect,
+    pub transports: Transports,
     pub meter: Meter,
     pub acknowledged: Acknowledged,
 }
@@ -70,7 +73,7 @@ impl RaftNetworkFactory<C> for Network {
         Peer {
             me: self.me,
             target: NodeId(target),
-            connect: self.connect.clone(),
+            transports: self.transports.clone(),
             meter: self.meter.clone(),
             acknowledged: self.acknowledged.clone(),
             failed: 0,
@@ -82,7 +85,7 @@ impl RaftNetworkFactory<C> for Network {
 pub(crate) struct Peer {
     me: NodeId,
     target: NodeId,
-    connect: Connect,
+    transports: Transports,
     meter: Meter,
     acknowledged: Acknowledged,
     /// Consecutive snapshots that were refused or interrupted.
@@ -99,9 +102,18 @@ impl Peer {
     where
         F: Future<Output = Result<tonic::Response<T>, Status>>,
     {
-        let work = async { call(client(&self.connect, self.target).await?).await };
+        let work = async { call(client(&self.transports.connect, self.target).await?).await };
+        self.within(action, limit, work).await.map(tonic::Response::into_inner)
+    }
+
+    async fn within<T>(
+        &self,
+        action: RPCTypes,
+        limit: Duration,
+        work: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, RPCError<C>> {
         match tokio::time::timeout(limit, work).await {
-            Ok(Ok(reply)) => Ok(reply.into_inner()),
+            Ok(Ok(reply)) => Ok(reply),
             Ok(Err(status)) => Err(rpc_error(&status)),
             Err(_) => Err(self.timed_out(action, limit).into()),
         }
@@ -198,7 +210,7 @@ impl RaftNetworkV2<C> for Peer {
             entries: rpc.entries.iter().map(wire::encode_entry).collect(),
             commit: rpc.leader_commit.as_ref().map(wire::log_id_to),
         };
-        let call = |mut client: RaftClient<Channel>| async move { client.append(request).await };
+        let call = async { self.transports.to(self.target).await?.append(request).await };
         // A batch of large entries may take longer than a heartbeat.
         let limit = if rpc.entries.is_empty() {
             option.hard_ttl()
@@ -206,7 +218,7 @@ impl RaftNetworkV2<C> for Peer {
             option.hard_ttl().max(Duration::from_secs(5))
         };
         let before = self.acknowledged.upto(self.target, &rpc.vote);
-        let reply = self.call(RPCTypes::AppendEntries, limit, call).await?;
+        let reply = self.within(RPCTypes::AppendEntries, limit, call).await?;
         let answer = append_reply_from(reply, &rpc).map_err(malformed)?;
         self.acknowledged
             .judge(self.target, &rpc, before, &answer)

@@ -3,13 +3,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tonic::metadata::MetadataMap;
+use tonic::{Extensions, Request, Response};
 
+use super::Annotate;
 use super::leader_role::{LeaderRole, Proposed, ReadRefused};
 use super::newcomers::Newcomers;
 use super::raft_status::RaftStatus;
-use super::{Annotate, Connect};
+use crate::consensus::log_store::LogStore;
 use crate::consensus::machine::Machine;
-use crate::consensus::network::client;
+use crate::consensus::network::{Transports, client};
+use crate::consensus::wire;
 use crate::id::NodeId;
 use crate::proto::raft as pb;
 
@@ -20,7 +24,8 @@ pub(super) struct LeaderClient {
     pub(super) here: Arc<LeaderRole>,
     pub(super) newcomers: Arc<Newcomers>,
     pub(super) machine: Machine,
-    pub(super) connect: Connect,
+    pub(super) log: LogStore,
+    pub(super) transports: Transports,
     pub(super) annotate: Annotate,
 }
 
@@ -53,7 +58,7 @@ impl LeaderClient {
         let call = async {
             match (leader == self.me, purpose) {
                 (true, Purpose::Change) => self.here.write(envelope).await,
-                (true, Purpose::Join) => self.newcomers.admit(envelope).await,
+                (true, Purpose::Join) => Box::pin(self.newcomers.admit(envelope)).await,
                 (false, _) => self.forward(leader, envelope, purpose).await,
             }
         };
@@ -68,13 +73,23 @@ impl LeaderClient {
 
     async fn forward(&self, leader: NodeId, envelope: Bytes, purpose: Purpose) -> Proposed {
         use pb::propose_reply::Result as R;
-        // An error here means that nothing was sent.
-        let Ok(mut client) = client(&self.connect, leader).await else { return Proposed::Forward };
+        let mut headers = MetadataMap::new();
+        (self.annotate)(&mut headers);
+        // Without a way to the leader nothing is sent.
         let reply = match purpose {
-            Purpose::Change => client.propose(self.annotated(pb::ProposeRequest { envelope })).await,
-            Purpose::Join => client.join(self.annotated(pb::JoinRequest { envelope })).await,
+            Purpose::Change => {
+                let Ok(transport) = self.transports.to(leader).await else { return Proposed::Forward };
+                transport.propose(pb::ProposeRequest { envelope }, headers).await
+            }
+            Purpose::Join => {
+                let Ok(mut client) = client(&self.transports.connect, leader).await else {
+                    return Proposed::Forward;
+                };
+                let request = Request::from_parts(headers, Extensions::new(), pb::JoinRequest { envelope });
+                Box::pin(client.join(request)).await.map(Response::into_inner)
+            }
         };
-        match reply.map(|reply| reply.into_inner().result) {
+        match reply.map(|reply| reply.result) {
             Ok(Some(R::Applied(bytes))) => Proposed::Applied(bytes),
             Ok(Some(R::Forward(_))) => Proposed::Forward,
             Ok(Some(R::Unknown(why))) => Proposed::Unknown(why),
@@ -85,12 +100,6 @@ impl LeaderClient {
                 Proposed::Unknown(format!("the leader {}: {}", self.name_of(leader), status.message()))
             }
         }
-    }
-
-    fn annotated<T>(&self, message: T) -> tonic::Request<T> {
-        let mut request = tonic::Request::new(message);
-        (self.annotate)(request.metadata_mut());
-        request
     }
 
     /// Asks the leader up to which entry a read must see. None without an answer.
@@ -106,9 +115,9 @@ impl LeaderClient {
                 }
             };
         }
-        let mut client = client(&self.connect, leader).await.ok()?;
-        let reply = client.read_index(pb::ReadIndexRequest {}).await.ok()?;
-        match reply.into_inner().result? {
+        let request = pb::ReadIndexRequest { vote: self.log.vote().as_ref().map(wire::vote_to) };
+        let reply = self.transports.to(leader).await.ok()?.read_index(request).await.ok()?;
+        match reply.result? {
             pb::read_index_reply::Result::Index(index) => Some(ReadAnswer::Confirmed(index)),
             pb::read_index_reply::Result::NoQuorum(_) => Some(ReadAnswer::NoQuorum),
             pb::read_index_reply::Result::Forward(_) => None,

@@ -17,7 +17,7 @@ use super::numbers::Numbers;
 use crate::codec;
 use crate::command::{Command, SYSTEM};
 use crate::consensus::Raft;
-use crate::consensus::types::{Encoded, LogId, Membership, Payload, TypeConfig};
+use crate::consensus::types::{Encoded, LogId, Membership, Payload, TypeConfig, Vote};
 use crate::id::NodeId;
 use crate::limits::PROPOSALS_IN_FLIGHT;
 use crate::request::ClientRequest;
@@ -136,6 +136,34 @@ impl LeaderRole {
         let payload = Payload { envelope: envelope.map(Encoded), membership: None };
         let unchanged = [Precondition::LastMembershipLogId { last_membership_log_id: before }];
         in_time(self.raft.append_membership(membership, payload, unchanged)).await
+    }
+
+    /// As [`LeaderRole::confirm_read`], for the reads of `asker`, which had `vote` after they had arrived.
+    ///
+    /// If that is this leader's vote, it is all that the answer to a heartbeat would say. Where the two are a quorum, as of
+    /// three voters, nobody else is asked: no later leader was elected before the reads without one of them.
+    pub(super) async fn confirm_read_of(&self, asker: NodeId, vote: Vote) -> Result<u64, ReadRefused> {
+        // This is how openraft gives the index without a round. Nothing rests on the lease.
+        if self.is_quorum_with(asker, &vote)
+            && let Ok(linearizer) = self.raft.get_read_linearizer(ReadPolicy::LeaseRead).await
+            && linearizer.read_log_id().log_id().leader_id == vote.leader_id
+            && self.is_quorum_with(asker, &vote)
+        {
+            return Ok(linearizer.read_log_id().index());
+        }
+        self.confirm_read().await
+    }
+
+    /// Whether `vote` is the one by which this node leads, and it and `other` are a quorum.
+    fn is_quorum_with(&self, other: NodeId, vote: &Vote) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let is_majority = |voters: &BTreeSet<u64>| {
+            2 * voters.iter().filter(|id| [metrics.id, other.0].contains(id)).count() > voters.len()
+        };
+        metrics.vote == *vote
+            && vote.leader_id.node_id == metrics.id
+            && metrics.membership_config.membership().get_joint_config().iter().all(is_majority)
     }
 
     /// Confirms with a quorum that this node leads. Whoever has applied the returned index sees everything

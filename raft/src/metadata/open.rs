@@ -29,7 +29,7 @@ use crate::consensus::Raft;
 use crate::consensus::align;
 use crate::consensus::log_store::LogStore;
 use crate::consensus::machine::Machine;
-use crate::consensus::network::{Acknowledged, Network};
+use crate::consensus::network::{Acknowledged, Network, Transports};
 use crate::consensus::prefetch::Prefetcher;
 use crate::controller;
 use crate::disk::reserve::Reserve;
@@ -51,9 +51,10 @@ pub(super) async fn open(settings: Settings) -> Result<Metadata, OpenError> {
     let config = Arc::new(config(&settings)?);
     let Storage { log, machine, reserve, boot } = open_storage(&settings).await?;
     let (me, planted) = (settings.id, settings.planted);
+    let transports = Transports { connect: settings.connect.clone(), direct: settings.direct.clone() };
     let network = Network {
         me,
-        connect: settings.connect.clone(),
+        transports: transports.clone(),
         meter: machine.meter().clone(),
         acknowledged: Acknowledged::default(),
     };
@@ -81,7 +82,8 @@ pub(super) async fn open(settings: Settings) -> Result<Metadata, OpenError> {
         here: leader.clone(),
         newcomers: newcomers.clone(),
         machine: machine.clone(),
-        connect: settings.connect.clone(),
+        log: log.clone(),
+        transports,
         annotate: settings.annotate.clone(),
     });
     let proposer = Proposer::new(

@@ -33,7 +33,8 @@ impl RaftStatus {
 
     /// Waits until consensus knows another leader than `leader`.
     pub(super) async fn leader_replaced(&self, leader: NodeId) {
-        let mut metrics = self.0.metrics();
+        // These change with the leader, and not with every entry.
+        let mut metrics = self.0.server_metrics();
         loop {
             if metrics.borrow_watched().current_leader.is_some_and(|now| now != leader.0) {
                 return;

@@ -10,6 +10,7 @@ use openraft::raft::{AppendEntriesResponse, VoteRequest};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
+use super::PeerId;
 use super::gate::Gate;
 use super::leader_role::{LeaderRole, Proposed, ReadRefused};
 use super::newcomers::Newcomers;
@@ -22,9 +23,12 @@ use crate::consensus::incoming::{self, Forged};
 use crate::consensus::machine::Machine;
 use crate::consensus::network::{append_reply_to, vote_reply_to};
 use crate::consensus::types::TypeConfig;
+use crate::consensus::wire;
 use crate::id::NodeId;
 use crate::limits::RPC_MAX;
 use crate::proto::raft as pb;
+use crate::proto::raft::direct_call::Call;
+use crate::proto::raft::direct_reply::Reply;
 use crate::proto::raft::raft_server::{Raft, RaftServer};
 
 /// The service of one node.
@@ -50,6 +54,20 @@ impl Service {
     /// As a tonic service, with the message limits of the protocol.
     pub(super) fn server(self) -> RaftServer<Service> {
         RaftServer::new(self).max_decoding_message_size(RPC_MAX).max_encoding_message_size(RPC_MAX)
+    }
+
+    /// Answers a call that came on a direct connection, as if it had come over gRPC.
+    pub async fn answer(&self, from: PeerId, call: Call) -> Result<Reply, Status> {
+        fn sent<T>(from: PeerId, message: T) -> Request<T> {
+            let mut request = Request::new(message);
+            request.extensions_mut().insert(from);
+            request
+        }
+        Ok(match call {
+            Call::Append(call) => Reply::Append(self.append(sent(from, call)).await?.into_inner()),
+            Call::Propose(call) => Reply::Propose(self.propose(sent(from, call)).await?.into_inner()),
+            Call::ReadIndex(call) => Reply::ReadIndex(self.read_index(sent(from, call)).await?.into_inner()),
+        })
     }
 
     fn vote_request(
@@ -180,8 +198,13 @@ impl Raft for Service {
         request: Request<pb::ReadIndexRequest>,
     ) -> Result<Response<pb::ReadIndexReply>, Status> {
         use pb::read_index_reply::Result as R;
-        self.gate.member(&request)?;
-        let result = match self.leader.confirm_read().await {
+        let peer = self.gate.member(&request)?;
+        let confirmed = match wire::vote_from(request.into_inner().vote) {
+            Ok(vote) => self.leader.confirm_read_of(peer, vote).await,
+            // Earlier versions send none.
+            Err(_) => self.leader.confirm_read().await,
+        };
+        let result = match confirmed {
             Ok(index) => R::Index(index),
             Err(ReadRefused::Forward) => R::Forward(self.leader_id()),
             Err(ReadRefused::NoQuorum(why)) => R::NoQuorum(why),

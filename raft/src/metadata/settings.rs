@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tonic::metadata::MetadataMap;
 
-use crate::consensus::network::{Connect, ConnectError};
+use crate::consensus::network::{Connect, ConnectError, Direct};
 use crate::id::NodeId;
 use crate::journal::Journal;
 use crate::member::Member;
@@ -59,6 +59,8 @@ pub struct Settings {
     pub planted: Planted,
     /// How to reach a peer.
     pub connect: Connect,
+    /// How to reach it faster, with the calls that clients wait for.
+    pub direct: Direct,
     /// How long a peer has been silent.
     pub silence: Silence,
     /// What is added to a proposal that is forwarded to the leader.
@@ -92,6 +94,7 @@ impl Settings {
                 let why = "this node was configured without peers".to_owned();
                 Box::pin(async move { Err(ConnectError { node, why }) })
             }),
+            direct: Arc::new(|_| None),
             silence: Arc::new(|_| None),
             annotate: Arc::new(|_| ()),
             find: Arc::new(|members| {

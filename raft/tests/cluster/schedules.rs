@@ -10,6 +10,7 @@ use crate::common::{Cluster, Node, eventually, push, repo, tick};
 use tokio::task::JoinHandle;
 #[cfg(debug_assertions)]
 use trow_raft::Variant;
+use trow_raft::proto::raft::{self as pb, raft_client::RaftClient};
 use trow_raft::{Digest, NodeId, Planted, ProposeError};
 
 const LONG: Duration = Duration::from_secs(10);
@@ -126,6 +127,52 @@ async fn h10(planted: Planted) -> Result<(), String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn h3_a_read_joins_only_a_round_that_starts_after_it() {
     h3(Planted::NONE).await.unwrap();
+}
+
+/// Whether the leader of `count` nodes confirms a follower's read while no heartbeat gets through, if the follower says
+/// that its vote is `terms_ahead` of the leader's. An earlier version says nothing.
+async fn is_confirmed_without_heartbeats(count: u64, terms_ahead: Option<u64>) -> bool {
+    let cluster = Cluster::new(count).await;
+    let leader = cluster.leader().await;
+    let follower = cluster.nodes.iter().find(|node| node.id != leader).expect("a follower");
+    // From now on the lease runs, on which nothing may rest.
+    cluster.node(leader).metadata.read(LONG).await.expect("a quorum");
+    cluster.nodes.iter().for_each(|node| cluster.net.fault(leader, node.id, "Append", Fault::Refused));
+    let confirmed = match terms_ahead {
+        Some(0) => follower.metadata.read(Duration::from_millis(250)).await.is_ok(),
+        ahead => {
+            let term = cluster.node(leader).metadata.leadership().term;
+            let vote = ahead.map(|ahead| pb::Vote { term: term + ahead, node: leader.0, committed: true });
+            let mut client =
+                RaftClient::new(cluster.net.connect(follower.id)(leader).await.expect("it is up"));
+            let reply = client.read_index(pb::ReadIndexRequest { vote }).await.expect("an answer");
+            matches!(reply.into_inner().result, Some(pb::read_index_reply::Result::Index(_)))
+        }
+    } && cluster
+        .nodes
+        .iter()
+        .all(|node| node.metadata.leadership().leader.is_none_or(|now| now == leader));
+    cluster.net.heal();
+    cluster.stop().await;
+    confirmed
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn h3_a_follower_and_its_leader_confirm_a_read_among_three() {
+    // On a busy machine the lease may be over before the read arrives, and then a round is needed.
+    for _ in 0..8 {
+        if is_confirmed_without_heartbeats(3, Some(0)).await {
+            return;
+        }
+    }
+    panic!("the leader always waits for a heartbeat");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn h3_they_do_not_among_five_or_without_the_same_vote() {
+    for (count, terms_ahead) in [(5, Some(0)), (3, Some(1)), (3, None)] {
+        assert!(!is_confirmed_without_heartbeats(count, terms_ahead).await, "{count} nodes, {terms_ahead:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

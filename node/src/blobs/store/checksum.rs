@@ -14,6 +14,8 @@
 //! 24 4n  CRC-32C of each chunk
 //! ```
 
+use crc_fast::{CrcAlgorithm, Digest as Crc, crc32_iscsi as crc32c};
+
 use super::CHUNK;
 
 const MAGIC: &[u8; 8] = b"TROWCRC\x01";
@@ -35,7 +37,7 @@ impl Checksums {
     /// Whether `bytes` are chunk number `index` of the blob.
     pub(super) fn matches(&self, index: u64, bytes: &[u8]) -> bool {
         let known = usize::try_from(index).ok().and_then(|index| self.chunks.get(index));
-        known.is_some_and(|crc| *crc == crc32c::crc32c(bytes))
+        known.is_some_and(|crc| *crc == crc32c(bytes))
     }
 
     /// How long the sidecar of a blob of `length` bytes is.
@@ -82,15 +84,20 @@ fn u32_at(file: &[u8], at: usize) -> Option<u32> {
 
 /// The CRC of a sidecar without the four bytes that hold it.
 fn own_crc(file: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(&file[..12]), &file[16..])
+    crc32c(&[&file[..12], &file[16..]].concat())
 }
 
 /// Computes [`Checksums`] of bytes that arrive in any pieces.
-#[derive(Default)]
 pub(super) struct ChecksumBuilder {
     length: u64,
     chunks: Vec<u32>,
-    current: u32,
+    current: Crc,
+}
+
+impl Default for ChecksumBuilder {
+    fn default() -> Self {
+        ChecksumBuilder { length: 0, chunks: Vec::new(), current: Crc::new(CrcAlgorithm::Crc32Iscsi) }
+    }
 }
 
 impl ChecksumBuilder {
@@ -98,10 +105,10 @@ impl ChecksumBuilder {
         while !bytes.is_empty() {
             let into = (self.length % CHUNK as u64) as usize;
             let (now, later) = bytes.split_at(bytes.len().min(CHUNK - into));
-            self.current = crc32c::crc32c_append(self.current, now);
+            self.current.update(now);
             self.length += now.len() as u64;
             if into + now.len() == CHUNK {
-                self.chunks.push(std::mem::take(&mut self.current));
+                self.chunks.push(self.current.finalize_reset() as u32);
             }
             bytes = later;
         }
@@ -109,7 +116,7 @@ impl ChecksumBuilder {
 
     pub(super) fn finish(mut self) -> Checksums {
         if !self.length.is_multiple_of(CHUNK as u64) {
-            self.chunks.push(self.current);
+            self.chunks.push(self.current.finalize() as u32);
         }
         Checksums { length: self.length, chunks: self.chunks }
     }
@@ -137,6 +144,16 @@ mod tests {
             }
             assert!(!sums.matches(bytes.chunks(CHUNK).count() as u64, b""));
             assert_eq!(Checksums::decode(&sums.encode()), Some(sums));
+        }
+    }
+
+    /// The examples of RFC 3720, appendix B.4.
+    #[test]
+    fn the_checksum_is_crc_32c() {
+        let rising: Vec<u8> = (0..32).collect();
+        for (bytes, crc) in [(&[0; 32][..], 0x8a91_36aa), (&[0xff; 32], 0x62a8_ab43), (&rising, 0x46dd_794e)]
+        {
+            assert_eq!(of(bytes, 5).chunks, [crc]);
         }
     }
 

@@ -73,8 +73,11 @@ impl Node {
             }),
         );
         let closing = CancellationToken::new();
-        let routes =
-            PeerRoutes { raft: tonic::service::Routes::new(metadata.service()), blobs: Router::new() };
+        let routes = PeerRoutes {
+            raft: tonic::service::Routes::new(metadata.service()),
+            direct: Some(metadata.direct_service()),
+            blobs: Router::new(),
+        };
         let serving = tokio::spawn(serve(listener, peers.clone(), routes, closing.clone()));
         Node { peers, metadata, dir, closing, serving }
     }

@@ -5,9 +5,24 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use hyper_util::client::legacy::connect::{Connected, Connection};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, BufReader, ReadBuf};
+use tokio::net::TcpStream;
 
 use super::traffic::{Direction, Kind, Traffic};
+
+/// The socket under TLS.
+pub(super) type Socket = BufReader<TcpStream>;
+
+/// Prepares a connection for TLS, which would read a large blob in system calls of 4 KiB.
+pub(super) fn socket(tcp: TcpStream) -> Socket {
+    let _ = tcp.set_nodelay(true);
+    BufReader::with_capacity(128 << 10, tcp)
+}
+
+/// Either end of a connection between peers.
+pub(super) trait PeerIo: AsyncBufRead + AsyncWrite + Unpin {}
+
+impl<S: AsyncBufRead + AsyncWrite + Unpin> PeerIo for S {}
 
 /// Counts the bytes of `S` as `kind`.
 pub(super) struct CountedStream<S> {
@@ -32,6 +47,17 @@ impl<S: AsyncRead + Unpin> AsyncRead for CountedStream<S> {
         let result = Pin::new(&mut self.stream).poll_read(cx, buf);
         self.traffic.add(self.kind, Direction::In, buf.filled().len() - before);
         result
+    }
+}
+
+impl<S: AsyncBufRead + Unpin> AsyncBufRead for CountedStream<S> {
+    fn poll_fill_buf(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<&[u8]>> {
+        Pin::new(&mut self.get_mut().stream).poll_fill_buf(cx)
+    }
+
+    fn consume(mut self: Pin<&mut Self>, bytes: usize) {
+        self.traffic.add(self.kind, Direction::In, bytes);
+        Pin::new(&mut self.stream).consume(bytes);
     }
 }
 

@@ -15,7 +15,7 @@ use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
 use trow_raft::NodeId;
 
-use super::counted_stream::CountedStream;
+use super::counted_stream::{CountedStream, Socket, socket};
 use super::greeting::{EXPORTER, Greeting, GreetingError, Session};
 use super::local::LocalNode;
 use super::tls;
@@ -87,7 +87,7 @@ pub enum DialError {
     },
 }
 
-pub(super) type PeerStream = CountedStream<TlsStream<TcpStream>>;
+pub(super) type PeerStream = CountedStream<TlsStream<Socket>>;
 
 /// An open connection, and the node that it has proven to lead to.
 pub(super) struct PeerConnection {
@@ -96,7 +96,7 @@ pub(super) struct PeerConnection {
 }
 
 /// Connects to `node` at the first of its addresses where it is found.
-async fn node(local: &LocalNode, node: NodeId, kind: Kind) -> Result<PeerConnection, DialError> {
+pub(super) async fn node(local: &LocalNode, node: NodeId, kind: Kind) -> Result<PeerConnection, DialError> {
     let mut last = DialError::NoAddress(node);
     for address in local.table.addresses(node) {
         match address_as(local, &address, Some(node), kind).await {
@@ -131,11 +131,10 @@ async fn open(
     let at = || address.to_owned();
     let tcp = TcpStream::connect(address).await;
     let tcp = tcp.map_err(|source| DialError::Connect { address: at(), source })?;
-    let _ = tcp.set_nodelay(true);
     let tls_error = |source| DialError::Tls { address: at(), source };
     let name = tls::server_name(node).ok_or_else(|| tls_error(std::io::Error::other("no server name")))?;
     let connector = TlsConnector::from(Arc::clone(&local.tls.client));
-    let mut stream = connector.connect(name, tcp).await.map_err(|error| {
+    let mut stream = connector.connect(name, socket(tcp)).await.map_err(|error| {
         if tls::is_of_another_ca(&error) {
             return DialError::OtherDirectory { address: at() };
         }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::body::Body;
-use http::{Request, Response, StatusCode};
+use http::{HeaderMap, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
@@ -22,18 +22,22 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tonic::Status;
 use tower::ServiceExt as _;
-use tracing::Instrument as _;
+use tracing::{Instrument as _, Span};
+use trow_raft::metadata::Service;
+use trow_raft::proto::raft::direct_call::Call;
+use trow_raft::proto::raft::direct_reply::Reply;
 use trow_raft::{NodeId, PeerId};
 
-use super::counted_stream::CountedStream;
+use super::counted_stream::{CountedStream, Socket, socket};
 use super::dial::{CONNECTION_WINDOW, STREAM_WINDOW};
 use super::greeting::{EXPORTER, Greeting, GreetingError, Session};
 use super::hooks::Hooks;
 use super::local::LocalNode;
 use super::refusals::Refusals;
 use super::traffic::Kind;
-use super::{Peers, control, gate, request_context, tls};
+use super::{Peers, control, direct, gate, request_context, tls};
 use crate::text::with_causes;
 
 /// TLS takes at most this long.
@@ -47,6 +51,8 @@ const DRAIN: Duration = Duration::from_secs(8);
 pub struct PeerRoutes {
     /// Consensus, as tonic routes.
     pub raft: tonic::service::Routes,
+    /// Consensus on direct connections. Without it the port answers as an earlier version does.
+    pub direct: Option<Service>,
     /// Blobs and uploads, over HTTP/1.1.
     pub blobs: Router,
 }
@@ -66,12 +72,16 @@ enum Refused {
     Greeting(#[from] GreetingError),
 }
 
-struct Grpc(Router);
+/// What answers consensus and control.
+struct Services {
+    grpc: Router,
+    direct: Option<Service>,
+}
 
 /// Serves peers on `listener` until `closing`. Requests that are under way then may finish, within a limited time.
 pub async fn serve(listener: TcpListener, peers: Peers, routes: PeerRoutes, closing: CancellationToken) {
     let grpc = routes.raft.add_service(control::service(peers.clone())).prepare().into_axum_router();
-    let (grpc, blobs) = (Arc::new(Grpc(grpc)), routes.blobs);
+    let (services, blobs) = (Arc::new(Services { grpc, direct: routes.direct }), routes.blobs);
     let unproven = Arc::new(Semaphore::new(UNPROVEN_MAX));
     let (tracker, refusals) = (TaskTracker::new(), Arc::new(Refusals::default()));
     loop {
@@ -80,8 +90,8 @@ pub async fn serve(listener: TcpListener, peers: Peers, routes: PeerRoutes, clos
             accepted = accept(&listener, &unproven) => accepted,
         };
         let Some((tcp, from, permit)) = accepted else { continue };
-        let (local, grpc, blobs, closing) =
-            (Arc::clone(&peers.0.local), Arc::clone(&grpc), blobs.clone(), closing.clone());
+        let (local, services, blobs, closing) =
+            (Arc::clone(&peers.0.local), Arc::clone(&services), blobs.clone(), closing.clone());
         let (refusals, hooks) = (Arc::clone(&refusals), peers.0.hooks.load_full());
         tracker.spawn(async move {
             let proven = prove(&local, hooks, tcp).await;
@@ -90,7 +100,7 @@ pub async fn serve(listener: TcpListener, peers: Peers, routes: PeerRoutes, clos
                 Ok((stream, node, greeting)) => {
                     let stream = CountedStream::new(stream, greeting.kind, local.traffic.clone());
                     let caller = Caller { local, node, greeting, from, refusals };
-                    caller.serve(stream, &grpc, blobs, closing).await;
+                    caller.serve(stream, &services, blobs, closing).await;
                 }
                 // Something has only looked whether the port is open, or a node has stopped meanwhile.
                 Err(Refused::Gone) => tracing::debug!(%from, "a connection to the peer port ended before it began"),
@@ -139,10 +149,10 @@ async fn prove(
     local: &LocalNode,
     hooks: Option<Arc<Hooks>>,
     tcp: TcpStream,
-) -> Result<(TlsStream<TcpStream>, NodeId, Greeting), Refused> {
-    let _ = tcp.set_nodelay(true);
+) -> Result<(TlsStream<Socket>, NodeId, Greeting), Refused> {
     let acceptor = TlsAcceptor::from(Arc::clone(&local.tls.server));
-    let stream = tokio::time::timeout(HANDSHAKE, acceptor.accept(tcp)).await.map_err(|_| Refused::Slow)?;
+    let stream =
+        tokio::time::timeout(HANDSHAKE, acceptor.accept(socket(tcp))).await.map_err(|_| Refused::Slow)?;
     let mut stream = stream.map_err(|error| match error.kind() {
         ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => Refused::Gone,
         _ if tls::is_for_another_node(&error) => Refused::Misdirected,
@@ -173,14 +183,23 @@ struct Caller {
 impl Caller {
     async fn serve(
         self,
-        stream: CountedStream<TlsStream<TcpStream>>,
-        grpc: &Grpc,
+        mut stream: CountedStream<TlsStream<Socket>>,
+        services: &Services,
         blobs: Router,
         closing: CancellationToken,
     ) {
-        let io = TokioIo::new(stream);
         let (node, kind) = (self.node, self.greeting.kind);
-        let router = if kind == Kind::Blob { blobs } else { grpc.0.clone() };
+        if let Some(raft) = services.direct.as_ref().filter(|_| kind == Kind::Raft)
+            && closing.run_until_cancelled(direct::is_direct(&mut stream)).await == Some(true)
+        {
+            let answer = |path, headers, call| self.answer_directly(raft, path, headers, call);
+            if let Err(error) = direct::serve(stream, closing, answer).await {
+                tracing::debug!(%node, cause = %error, "direct connection ended");
+            }
+            return;
+        }
+        let io = TokioIo::new(stream);
+        let router = if kind == Kind::Blob { blobs } else { services.grpc.clone() };
         let service = service_fn(move |request| self.clone().answer(router.clone(), request));
         let result = if kind == Kind::Blob {
             let connection = http1::Builder::new().timer(TokioTimer::new()).serve_connection(io, service);
@@ -219,15 +238,10 @@ impl Caller {
         router: Router,
         mut request: Request<Incoming>,
     ) -> Result<Response<Body>, Infallible> {
-        if let Err(denied) = gate::admit(&self.local, self.node, self.greeting, request.uri().path()) {
-            let why = format!("{} refuses {}: {denied}", self.local.me.id, self.node);
-            if self.refusals.is_new(self.from.ip(), &why) {
-                // A node that joins may ask before this one knows of it, and one that left may come back.
-                tracing::info!(node = %self.node, from = %self.from, cause = %denied, "a request of a node that does not belong to the cluster was refused; it passes once the node has joined");
-            }
+        if let Err(why) = self.admit(request.uri().path()) {
             let mut refusal = match self.greeting.kind {
                 Kind::Blob => Response::new(Body::from(why)),
-                _ => return Ok(tonic::Status::permission_denied(why).into_http()),
+                _ => return Ok(Status::permission_denied(why).into_http()),
             };
             *refusal.status_mut() = StatusCode::FORBIDDEN;
             return Ok(refusal);
@@ -235,14 +249,42 @@ impl Caller {
         request.extensions_mut().insert(PeerId(self.node));
         let span =
             request_context::span(request.headers(), self.node, self.greeting.kind, request.uri().path());
-        let answer = router.oneshot(request.map(Body::new));
-        let Some(span) = span else { return answer.await };
-        let started = Instant::now();
-        let answer = async {
-            let answer = answer.await;
-            tracing::debug!(ms = started.elapsed().as_millis() as u64, "answered a peer");
-            answer
-        };
-        answer.instrument(span).await
+        traced(span, router.oneshot(request.map(Body::new))).await
     }
+
+    async fn answer_directly(
+        &self,
+        raft: &Service,
+        path: &str,
+        headers: HeaderMap,
+        call: Call,
+    ) -> Result<Reply, Status> {
+        self.admit(path).map_err(Status::permission_denied)?;
+        let span = request_context::span(&headers, self.node, self.greeting.kind, path);
+        traced(span, raft.answer(PeerId(self.node), call)).await
+    }
+
+    /// Checks that the caller may ask for `path` now. The error is what it is told.
+    fn admit(&self, path: &str) -> Result<(), String> {
+        gate::admit(&self.local, self.node, self.greeting, path).map_err(|denied| {
+            let why = format!("{} refuses {}: {denied}", self.local.me.id, self.node);
+            if self.refusals.is_new(self.from.ip(), &why) {
+                // A node that joins may ask before this one knows of it, and one that left may come back.
+                tracing::info!(node = %self.node, from = %self.from, cause = %denied, "a request of a node that does not belong to the cluster was refused; it passes once the node has joined");
+            }
+            why
+        })
+    }
+}
+
+/// Waits for `answer`, in the span of the client's request that it is for, if there is one.
+async fn traced<T>(span: Option<Span>, answer: impl Future<Output = T>) -> T {
+    let Some(span) = span else { return answer.await };
+    let started = Instant::now();
+    let answer = async {
+        let answer = answer.await;
+        tracing::debug!(ms = started.elapsed().as_millis() as u64, "answered a peer");
+        answer
+    };
+    answer.instrument(span).await
 }

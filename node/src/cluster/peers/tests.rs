@@ -1,5 +1,6 @@
 //! What the peer port answers to members, to strangers, and to nodes that are not who they say, over real sockets.
 
+mod direct;
 mod forged;
 
 use std::collections::BTreeSet;
@@ -55,7 +56,7 @@ impl World {
         dir: &Arc<ClusterDir>,
         leaf: impl FnOnce(&Identity) -> Option<Leaf>,
     ) -> Node {
-        self.serving(name, cluster, dir, leaf, |_| tonic::service::Routes::default()).await
+        self.serving(name, cluster, dir, leaf, |_| (tonic::service::Routes::default(), None)).await
     }
 
     /// As [`World::node_of`]; its consensus is what `raft` makes for its id.
@@ -65,7 +66,7 @@ impl World {
         cluster: Option<ClusterId>,
         dir: &Arc<ClusterDir>,
         leaf: impl FnOnce(&Identity) -> Option<Leaf>,
-        raft: impl FnOnce(NodeId) -> tonic::service::Routes,
+        raft: impl FnOnce(NodeId) -> (tonic::service::Routes, Option<trow_raft::metadata::Service>),
     ) -> Node {
         let data_dir = self.temp.path().join(name);
         std::fs::create_dir_all(&data_dir).unwrap();
@@ -108,7 +109,8 @@ impl World {
         let blobs = Router::new()
             .route("/who", get(|Extension(PeerId(id)): Extension<PeerId>| async move { id.to_string() }))
             .route("/echo", post(|body: Body| async move { body }));
-        let routes = PeerRoutes { raft: raft(member.id), blobs };
+        let (raft, direct) = raft(member.id);
+        let routes = PeerRoutes { raft, direct, blobs };
         let closing = CancellationToken::new();
         tokio::spawn(serve(listener, peers.clone(), routes, closing.clone()));
         Node { peers, member, closing }

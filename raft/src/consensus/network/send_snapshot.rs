@@ -65,7 +65,8 @@ impl Peer {
         snapshot: Snapshot,
         idle: Duration,
     ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
-        let client = client(&self.connect, self.target).await.map_err(|status| rpc_error(&status))?;
+        let client =
+            client(&self.transports.connect, self.target).await.map_err(|status| rpc_error(&status))?;
         // Otherwise the state would be exported again and again for a member that is down.
         self.answers(client.clone()).await?;
         let SnapshotData::Rows(export) = snapshot.snapshot else {

@@ -12,21 +12,21 @@ use trow_raft::command::LEVEL;
 
 use super::*;
 
-const BOUND: Duration = Duration::from_secs(10);
+pub(super) const BOUND: Duration = Duration::from_secs(10);
 /// What an HTTP/2 connection begins with.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const RAFT: &str = "/trow.raft.v1.Raft/";
 
 /// A cluster of one node, and a member that sends what it likes.
-struct Scene {
-    victim: Node,
-    member: Node,
+pub(super) struct Scene {
+    pub(super) victim: Node,
+    pub(super) member: Node,
     metadata: Metadata,
     _world: World,
 }
 
 impl Scene {
-    async fn new() -> Scene {
+    pub(super) async fn new() -> Scene {
         let world = World::new();
         let (dir, log) = (Arc::clone(&world.cluster), world.temp.path().join("raft"));
         let mut opened = None;
@@ -41,9 +41,9 @@ impl Scene {
                     let metadata = tokio::task::block_in_place(|| {
                         tokio::runtime::Handle::current().block_on(open).unwrap()
                     });
-                    let service = metadata.service();
+                    let (service, direct) = (metadata.service(), metadata.direct_service());
                     opened = Some(metadata);
-                    tonic::service::Routes::new(service)
+                    (tonic::service::Routes::new(service), Some(direct))
                 },
             )
             .await;
@@ -64,7 +64,7 @@ impl Scene {
     }
 
     /// Sends bytes after the greeting; what comes until the node closes.
-    async fn say(&self, bytes: &[u8]) -> Vec<u8> {
+    pub(super) async fn say(&self, bytes: &[u8]) -> Vec<u8> {
         let mut stream = self.dial(Kind::Raft).await;
         // A reset is a way to close as well.
         let sent = async { stream.write_all(bytes).await.is_ok() && stream.flush().await.is_ok() };
@@ -103,7 +103,7 @@ impl Scene {
     }
 
     /// Consensus still works.
-    async fn goes_on(&self) {
+    pub(super) async fn goes_on(&self) {
         let applied = self.metadata.propose("test", trow_raft::Command::Tick { elapsed: 1 }).await.unwrap();
         assert!(self.metadata.read(BOUND).await.unwrap().applied().unwrap() >= applied.index);
         assert_eq!(self.call(&format!("{RAFT}ReadIndex"), &[0; 5]).await, tonic::Code::PermissionDenied);

@@ -1,0 +1,56 @@
+//! Direct connections: the calls of consensus that clients wait for, without gRPC.
+//!
+//! A direct connection begins as one for consensus. In the place of HTTP/2's preface the dialler then says [`PREFACE`], and
+//! the listener says it back. An earlier version does not, and gets all calls over gRPC. After that one call is made at
+//! a time: a `DirectCall` goes one way and a `DirectReply` the other, each after its length in four bytes.
+//!
+//! The task that calls writes and reads the socket itself, and so does the one that answers. Over gRPC a call passes
+//! through half a dozen tasks. `pool` has the calling side, `answer` the other.
+
+mod answer;
+mod pool;
+
+use std::io;
+
+use bytes::{BufMut as _, BytesMut};
+use prost::Message;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use trow_raft::limits::RPC_MAX;
+
+pub(super) use answer::{is_direct, serve};
+pub(super) use pool::Pools;
+
+/// HTTP/2's preface begins with another letter.
+pub(super) const PREFACE: &[u8; 8] = b"direct/1";
+
+async fn say(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
+    stream.write_all(bytes).await?;
+    stream.flush().await
+}
+
+async fn expect_preface(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<()> {
+    let mut said = [0; PREFACE.len()];
+    stream.read_exact(&mut said).await?;
+    if said == *PREFACE { Ok(()) } else { Err(io::Error::other("it does not know direct connections")) }
+}
+
+async fn send(stream: &mut (impl AsyncWrite + Unpin), message: impl Message) -> io::Result<()> {
+    let length = checked(message.encoded_len())?;
+    let mut frame = Vec::with_capacity(size_of::<u32>() + length);
+    frame.put_u32(length as u32);
+    message.encode(&mut frame)?;
+    say(stream, &frame).await
+}
+
+async fn receive<M: Message + Default>(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<M> {
+    let mut bytes = BytesMut::zeroed(checked(stream.read_u32().await? as usize)?);
+    stream.read_exact(&mut bytes).await?;
+    Ok(M::decode(bytes.freeze())?)
+}
+
+fn checked(length: usize) -> io::Result<usize> {
+    if length > RPC_MAX {
+        return Err(io::Error::other(format!("a message has {length} bytes, and may have {RPC_MAX}")));
+    }
+    Ok(length)
+}

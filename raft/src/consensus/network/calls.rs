@@ -1,0 +1,98 @@
+//! The calls that clients wait for: Append, Propose and ReadIndex.
+//!
+//! They take a direct connection if one is free, which costs much less than gRPC. Otherwise they go over gRPC, which
+//! every version speaks. No call is sent both ways, and a failure means the same on both.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use tonic::metadata::MetadataMap;
+use tonic::transport::Channel;
+use tonic::{Extensions, Request, Status};
+
+use super::{Connect, client};
+use crate::id::NodeId;
+use crate::proto::raft as pb;
+use crate::proto::raft::direct_call::Call;
+use crate::proto::raft::direct_reply::Reply;
+use crate::proto::raft::raft_client::RaftClient;
+
+/// Gives an open connection to a peer that is proven to be that peer, if one is free. It never waits.
+pub type Direct = Arc<dyn Fn(NodeId) -> Option<DirectConnection> + Send + Sync>;
+
+/// Makes one call, with these headers.
+pub type DirectConnection =
+    Box<dyn FnOnce(Call, MetadataMap) -> BoxFuture<'static, Result<Reply, Status>> + Send>;
+
+/// The ways to the other members.
+#[derive(Clone)]
+pub(crate) struct Transports {
+    pub connect: Connect,
+    pub direct: Direct,
+}
+
+/// The way that one call takes.
+pub(crate) enum Transport {
+    Direct(DirectConnection),
+    Grpc(RaftClient<Channel>),
+}
+
+impl Transports {
+    /// Chooses the way to `node`. Nothing is sent yet.
+    pub(crate) async fn to(&self, node: NodeId) -> Result<Transport, Status> {
+        match (self.direct)(node) {
+            Some(connection) => Ok(Transport::Direct(connection)),
+            None => client(&self.connect, node).await.map(Transport::Grpc),
+        }
+    }
+}
+
+// The futures of gRPC are large, so they are boxed.
+impl Transport {
+    pub(crate) async fn append(self, request: pb::AppendRequest) -> Result<pb::AppendReply, Status> {
+        match self {
+            Transport::Grpc(mut client) => Ok(Box::pin(client.append(request)).await?.into_inner()),
+            Transport::Direct(call) => match call(Call::Append(request), MetadataMap::new()).await? {
+                Reply::Append(reply) => Ok(reply),
+                other => Err(failure(other)),
+            },
+        }
+    }
+
+    pub(crate) async fn propose(
+        self,
+        request: pb::ProposeRequest,
+        headers: MetadataMap,
+    ) -> Result<pb::ProposeReply, Status> {
+        match self {
+            Transport::Grpc(mut client) => {
+                let request = Request::from_parts(headers, Extensions::new(), request);
+                Ok(Box::pin(client.propose(request)).await?.into_inner())
+            }
+            Transport::Direct(call) => match call(Call::Propose(request), headers).await? {
+                Reply::Propose(reply) => Ok(reply),
+                other => Err(failure(other)),
+            },
+        }
+    }
+
+    pub(crate) async fn read_index(
+        self,
+        request: pb::ReadIndexRequest,
+    ) -> Result<pb::ReadIndexReply, Status> {
+        match self {
+            Transport::Grpc(mut client) => Ok(Box::pin(client.read_index(request)).await?.into_inner()),
+            Transport::Direct(call) => match call(Call::ReadIndex(request), MetadataMap::new()).await? {
+                Reply::ReadIndex(reply) => Ok(reply),
+                other => Err(failure(other)),
+            },
+        }
+    }
+}
+
+fn failure(reply: Reply) -> Status {
+    match reply {
+        Reply::Failure(pb::Failure { code, message }) => Status::new(code.into(), message),
+        _ => Status::internal("the reply is to another kind of call"),
+    }
+}
