@@ -118,6 +118,11 @@ async fn fails(cluster: &mut Cluster, sync: Sync, acked: &mut Vec<Acked>) -> Res
     let digest = content.digest();
 
     let mut upload = location(&client.start_upload(REPO).await?).context("Location")?;
+    // These have no file yet when their last request comes. Theirs is the next after that of another upload.
+    if matches!(sync, Sync::SmallBlob | Sync::WriteBack) {
+        let other = location(&client.start_upload(REPO).await?).context("Location")?;
+        ensure!(client.patch(&other, Content::random(300_000)).await?.status == 202, "PATCH fails");
+    }
     if sync != Sync::WriteBack {
         let patched = client.patch(&upload, content).await?;
         ensure!(patched.status == 202, "PATCH: {}", patched.status);
@@ -162,9 +167,8 @@ fn paths(data_dir: &Path, sync: Sync, digest: &Digest) -> Result<Vec<PathBuf>> {
         numbers.max().context("nothing is staged")
     };
     Ok(match sync {
-        Sync::StagedBlob | Sync::SmallBlob | Sync::WriteBack => {
-            vec![data_dir.join("staging").join(newest()?.to_string())]
-        }
+        Sync::StagedBlob => vec![data_dir.join("staging").join(newest()?.to_string())],
+        Sync::SmallBlob | Sync::WriteBack => vec![data_dir.join("staging").join((newest()? + 1).to_string())],
         Sync::StagedSidecar => {
             let newest = newest()?;
             (newest + 1..newest + 4).map(|number| data_dir.join("staging").join(number.to_string())).collect()

@@ -51,7 +51,11 @@ pub(super) async fn open(
         queue: VecDeque::new(),
         round: 0,
     };
-    let mut reader = ResumingReader::new(holders, *digest, size, range);
+    // Boxed, or each read from memory would copy a future that has room for this.
+    Box::pin(first_byte_and_rest(ResumingReader::new(holders, *digest, size, range))).await
+}
+
+async fn first_byte_and_rest(mut reader: ResumingReader<Holders>) -> Result<ByteStream, ReadBlobError> {
     // The first byte is fetched before anything is promised: until then the client can try another node as
     // well.
     match reader.next().await {

@@ -179,6 +179,8 @@ impl Removal {
             } else {
                 let _ = timeout_at(full_at, applied.changed()).await;
                 next = next.max(Instant::now() + GATHER);
+                // Nothing is removed before then, so the changes until then are looked at together.
+                sleep(GATHER).await;
             }
         }
     }

@@ -45,6 +45,9 @@ use work::{RETRY, Work};
 const FULL: Duration = Duration::from_secs(3600);
 /// Partitions compared before other work gets its turn.
 const PARTITIONS: usize = 32;
+/// The least time between two comparisons of single blobs. The first after a pause begins at once, and those of a burst
+/// share a change of thread.
+const GATHER: Duration = Duration::from_millis(10);
 /// How long each further owner leaves it to the ones before it to settle a blob.
 const SETTLE_TURN: Duration = Duration::from_secs(2);
 
@@ -92,23 +95,31 @@ impl Repair {
     pub async fn run(mut self) {
         let mut applied = self.agreed.applied.clone();
         let mut damaged = self.store.damaged();
-        let mut full_at = Instant::now();
+        let (mut full_at, mut compare_at) = (Instant::now(), Instant::now());
         loop {
-            applied.mark_unchanged();
             if full_at <= Instant::now() {
                 self.work.position = self.agreed.changes.position();
                 self.work.partitions.extend(PartitionId::all());
                 full_at = Instant::now() + FULL;
             }
-            self.note_changes();
-            self.compare().await;
+            if compare_at <= Instant::now() {
+                applied.mark_unchanged();
+                self.note_changes();
+                let has_blobs = !self.work.blobs.is_empty();
+                self.compare().await;
+                if has_blobs && self.work.partitions.is_empty() {
+                    compare_at = Instant::now() + GATHER;
+                }
+            }
             self.start_fetching();
             self.start_settling();
             self.start_reporting();
             self.meter.queue.set(self.work.missing.len() as i64);
-            let wake = self.work.next_due().map_or(full_at, |due| due.min(full_at));
+            let gathers = compare_at > Instant::now();
+            let due = if gathers { Some(compare_at) } else { self.work.next_due() };
+            let wake = due.map_or(full_at, |due| due.min(full_at));
             tokio::select! {
-                changed = applied.changed() => if changed.is_err() { return },
+                changed = applied.changed(), if !gathers => if changed.is_err() { return },
                 digest = damaged.recv() => match digest {
                     Ok(digest) => { self.work.blobs.insert(digest); }
                     Err(RecvError::Lagged(_)) => full_at = Instant::now(),

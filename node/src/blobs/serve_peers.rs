@@ -61,7 +61,12 @@ async fn blob(
         return reply.body(Body::empty()).map_err(|error| Fault::unavailable(error).into());
     }
     let length = range.end - range.start;
-    let body = store.open_blob(&digest, Some(range)).await.map_err(|error| match error {
+    // A node that passes a pull on always names a range.
+    let body = match headers.contains_key(header::RANGE) {
+        true => store.open_blob(&digest, Some(range)).await,
+        false => store.open_to_copy(&digest).await,
+    };
+    let body = body.map_err(|error| match error {
         ReadError::NotHere | ReadError::Damaged { .. } => Fault::Unknown,
         ReadError::Store(error) => Fault::unavailable(error),
     })?;

@@ -228,7 +228,7 @@ impl Sim {
 
     /// Holds `bytes` on the node.
     pub async fn hold(&self, number: u64, bytes: &Bytes) -> Held {
-        let mut staged = self.store(number).stage(None).await.unwrap();
+        let mut staged = self.store(number).stage(None).unwrap();
         staged.write(bytes.clone()).await.unwrap();
         staged.hold(&Digest::sha256(bytes)).await.unwrap()
     }

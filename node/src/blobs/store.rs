@@ -25,6 +25,7 @@ mod ledger;
 mod locks;
 mod no_wait;
 mod opening;
+mod page_cache;
 mod quarantine;
 mod read;
 mod sidecar;
@@ -166,9 +167,8 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError::NoSpace`] when the disk is full up to the headroom.
-    pub async fn stage(&self, expected: Option<Algorithm>) -> Result<Staged, StoreError> {
-        let inner = Arc::clone(&self.inner);
-        blocking(move || Staged::create(inner, expected, None)).await
+    pub fn stage(&self, expected: Option<Algorithm>) -> Result<Staged, StoreError> {
+        Staged::new(Arc::clone(&self.inner), expected, None)
     }
 
     /// As [`Store::stage`], for a blob that will be cached. `size` is its size in bytes, if that is known. Room is made for
@@ -182,8 +182,7 @@ impl Store {
         size: Option<u64>,
     ) -> Result<Staged, StoreError> {
         let reserved = self.inner.space.reserve(size).await?;
-        let inner = Arc::clone(&self.inner);
-        blocking(move || Staged::create(inner, expected, reserved)).await
+        Staged::new(Arc::clone(&self.inner), expected, reserved)
     }
 
     /// Opens a blob for reading `range`, cut to its size, or all of it.
@@ -192,7 +191,16 @@ impl Store {
     /// [`ReadError::NotHere`] if it is not here or damaged.
     pub async fn open_blob(&self, digest: &Digest, range: Option<Range<u64>>) -> Result<BlobBody, ReadError> {
         self.inner.cached.touch(digest);
-        read::open(Arc::clone(&self.inner), *digest, range).await
+        read::open(Arc::clone(&self.inner), *digest, range, read::Purpose::Pull).await
+    }
+
+    /// As [`Store::open_blob`], for all of a blob of which another node makes a copy.
+    ///
+    /// # Errors
+    /// As [`Store::open_blob`].
+    pub async fn open_to_copy(&self, digest: &Digest) -> Result<BlobBody, ReadError> {
+        self.inner.cached.touch(digest);
+        read::open(Arc::clone(&self.inner), *digest, None, read::Purpose::Copy).await
     }
 
     /// The bytes of a blob of `size` bytes, at most [`SMALL`], from disk. From then on it is in [`Store::small`].

@@ -6,6 +6,7 @@ mod hostile;
 mod leave;
 pub(crate) mod net;
 mod reads;
+mod short_cut;
 mod slow;
 mod takeover;
 mod uploads;

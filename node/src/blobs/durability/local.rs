@@ -44,7 +44,7 @@ impl LocalHolder {
 
     async fn fetch(&self, source: NodeId, digest: &Digest) -> Result<Finished, Fault> {
         let fetched = self.peers.fetch(source, digest, None).await.map_err(peer_fault)?;
-        let mut staged = self.store.stage(Some(digest.algorithm())).await.map_err(store_fault)?;
+        let mut staged = self.store.stage(Some(digest.algorithm())).map_err(store_fault)?;
         let mut body = fetched.body;
         while let Some(bytes) = body.try_next().await.map_err(Fault::unavailable)? {
             staged.write(bytes).await.map_err(store_fault)?;

@@ -25,7 +25,7 @@
 //! DELETE /upload                                    end it, here and on its mirrors
 //! POST /mirror                   ?reset             become a mirror of an upload     → Length
 //! PATCH /mirror                  ?at                append at the mirror             → Length
-//! POST /mirror/hold              ?digest,length     hold it                          → Finished
+//! POST /mirror/hold              ?digest,length,at  append the rest, if any; hold it → Finished
 //! DELETE /mirror                                    drop it
 //! ```
 

@@ -238,7 +238,7 @@ async fn cached_files_stay_until_they_are_durable_elsewhere_and_garbage_goes() {
     let sim = Sim::new(5, 3, &[1, 2, 3], Planted::NONE);
     let (cached, cached_digest) = blob("cached");
     let (garbage, garbage_digest) = blob("garbage");
-    let mut staged = sim.store(4).stage(None).await.unwrap();
+    let mut staged = sim.store(4).stage(None).unwrap();
     staged.write(cached.clone()).await.unwrap();
     staged.cache(&cached_digest).await.unwrap();
     sim.hold(4, &garbage).await;

@@ -83,7 +83,7 @@ async fn from(
         err => Failure::Source(err.to_string()),
     };
     let mut body = (others.fetch)(node, digest).await.map_err(Failure::Source)?;
-    let mut staged = store.stage(Some(digest.algorithm())).await.map_err(|err| store_failed(err.into()))?;
+    let mut staged = store.stage(Some(digest.algorithm())).map_err(|err| store_failed(err.into()))?;
     while let Some(bytes) = body.next().await {
         let bytes = bytes.map_err(|err| Failure::Source(err.to_string()))?;
         limit.take(bytes.len()).await;

@@ -149,7 +149,7 @@ impl Request {
         for node in to_hold(&[], &[], &members, &|node| world.silence(node), &|_| false, below(u64::MAX)) {
             let bytes = bytes.clone();
             let hold = move |store: Store| async move {
-                let mut staged = store.stage(Some(digest.algorithm())).await.unwrap();
+                let mut staged = store.stage(Some(digest.algorithm())).unwrap();
                 staged.write(bytes).await.unwrap();
                 Ok(staged.hold(&digest).await.unwrap().evidence(node))
             };

@@ -88,6 +88,9 @@ fn install<'a>(
         sync::directory(&dir)?;
     }
     inner.changes.note_blob(digest);
-    inner.index.set_verified(digest);
+    // Without a row in the index the file's own time counts, which for a new small blob is now.
+    if before.is_some() || sums.length() > SMALL {
+        inner.index.set_verified(digest);
+    }
     Ok(lock)
 }

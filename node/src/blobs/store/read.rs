@@ -10,6 +10,7 @@ use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -23,12 +24,14 @@ use super::check::{Opened, is_bad_disk, open_locked, open_without_waiting};
 use super::checksum::Checksums;
 use super::error::{ReadError, StoreError};
 use super::quarantine::quarantine;
-use super::{CHUNK, Inner, blocking, no_wait};
+use super::{CHUNK, Inner, blocking, no_wait, page_cache};
 
 /// Once a read had to wait, the disk is asked for so many bytes ahead of the client.
 const AHEAD: u64 = 2 << 20;
 /// After so many chunks a download lets other requests have the thread.
 const TURN: u64 = 8;
+/// A read for a copy releases the kernel's memory in steps of so many bytes.
+const RELEASE: u64 = 16 << 20;
 
 /// The bytes of a blob, or of a range of it, in pieces of at most [`CHUNK`] bytes.
 ///
@@ -45,11 +48,21 @@ impl Stream for BlobBody {
     }
 }
 
+/// What a blob is read for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// A client pulls it, so others may follow.
+    Pull,
+    /// Another node makes a copy. What has to come from the disk for that does not stay in memory.
+    Copy,
+}
+
 /// Opens a blob for reading `range`, cut to the blob's size, or all of it.
 pub(super) async fn open(
     inner: Arc<Inner>,
     digest: Digest,
     range: Option<Range<u64>>,
+    purpose: Purpose,
 ) -> Result<BlobBody, ReadError> {
     let opened = match open_without_waiting(&inner, &digest) {
         Some(opened) => opened,
@@ -74,7 +87,8 @@ pub(super) async fn open(
         }
         Opened::Chunked(file, sums) => {
             let range = cut(sums.length());
-            stream::try_unfold((Arc::new(OpenBlob { inner, digest, file, sums }), range), next).boxed()
+            let blob = OpenBlob { inner, digest, file, sums, purpose, was_cold: AtomicBool::new(false) };
+            stream::try_unfold((Arc::new(blob), range), next).boxed()
         }
     };
     Ok(BlobBody { chunks })
@@ -112,6 +126,13 @@ async fn next((blob, left): Reading) -> Result<Option<(Bytes, Reading)>, ReadErr
             blocking(move || blob.read(number, until)).await?
         }
     };
+    if chunk.end.is_multiple_of(RELEASE)
+        && blob.purpose == Purpose::Copy
+        && blob.was_cold.swap(false, Ordering::Relaxed)
+    {
+        let blob = Arc::clone(&blob);
+        blocking(move || page_cache::release(&blob.file, chunk.end - RELEASE..chunk.end)).await;
+    }
     let end = left.end.min(chunk.end);
     let bytes = buffer.into_bytes((left.start - chunk.start) as usize..(end - chunk.start) as usize);
     Ok(Some((bytes, (blob, end..left.end))))
@@ -122,6 +143,9 @@ struct OpenBlob {
     digest: Digest,
     file: File,
     sums: Checksums,
+    purpose: Purpose,
+    /// Whether a chunk had to be waited for since the last release.
+    was_cold: AtomicBool,
 }
 
 impl OpenBlob {
@@ -141,6 +165,7 @@ impl OpenBlob {
     /// Chunk `number`, checked. The reader goes on `until` that byte. Blocks.
     fn read(&self, number: u64, until: u64) -> Result<Buffer, ReadError> {
         let Range { start, end } = self.bytes_of(number);
+        self.was_cold.store(true, Ordering::Relaxed);
         if let Some(ahead) = NonZeroU64::new(until.saturating_sub(end).min(AHEAD)) {
             let _ = fadvise(&self.file, end, Some(ahead), Advice::WillNeed);
         }

@@ -1,6 +1,6 @@
 //! A blob that is still arriving.
 //!
-//! The bytes are gathered into batches of [`BATCH`]. While one batch is hashed and written, on a blocking thread each, the
+//! The bytes are gathered into batches, see [`BATCH`]. While one batch is hashed and written, on a blocking thread each, the
 //! next one is gathered. So an upload takes two batches of memory, and is as fast as the slowest of these steps.
 
 mod file;
@@ -29,6 +29,8 @@ use write_back::WriteBack;
 
 /// How many bytes are hashed and written at once.
 const BATCH: usize = 256 << 10;
+/// As the blob grows, so do its batches, to a sixteenth of it and at most so many bytes: each takes two changes of thread.
+const BATCH_MAX: usize = 1 << 20;
 /// A blob of so few bytes may stay in memory until it is held, see [`Staged::secure`].
 const IN_MEMORY: u64 = 8 << 10;
 
@@ -36,7 +38,8 @@ const IN_MEMORY: u64 = 8 << 10;
 /// process. After an error it cannot be used any more.
 pub struct Staged {
     inner: Arc<Inner>,
-    file: StagedFile,
+    /// None as long as all bytes are in memory. A small blob then takes one change of thread in all, when it is held.
+    file: Option<StagedFile>,
     /// Bytes appended.
     len: u64,
     /// Bytes that are in the file, and bytes that the batch under way adds to it.
@@ -46,6 +49,8 @@ pub struct Staged {
     gathered_len: usize,
     state: State,
     write_back: WriteBack,
+    /// Somebody reads the file while it is written.
+    is_read_along: bool,
     reserved: Option<Reserved>,
     origin: Option<RepoName>,
 }
@@ -60,15 +65,15 @@ enum State {
 }
 
 impl Staged {
-    /// `reserved` is room that was made for it. Blocks.
-    pub(super) fn create(
+    /// `reserved` is room that was made for it.
+    pub(super) fn new(
         inner: Arc<Inner>,
         expected: Option<Algorithm>,
         reserved: Option<Reserved>,
     ) -> Result<Staged, StoreError> {
         inner.space.require(BATCH as u64)?;
         Ok(Staged {
-            file: inner.write_times.time(|| StagedFile::create(inner.layout.new_staged()))?,
+            file: None,
             inner,
             len: 0,
             written: 0,
@@ -77,6 +82,7 @@ impl Staged {
             gathered_len: 0,
             state: State::Idle(Box::new(StreamHasher::new(expected))),
             write_back: WriteBack::default(),
+            is_read_along: false,
             reserved,
             origin: None,
         })
@@ -95,13 +101,19 @@ impl Staged {
         if bytes.is_empty() {
             return Ok(());
         }
-        if self.gathered_len >= BATCH {
+        if self.gathered_len >= self.batch() {
             self.start_batch().await?;
         }
         self.len += bytes.len() as u64;
         self.gathered_len += bytes.len();
         self.gathered.push(bytes);
         Ok(())
+    }
+
+    fn batch(&self) -> usize {
+        // Whoever reads along waits for each batch.
+        let most = if self.is_read_along { BATCH } else { BATCH_MAX };
+        (self.written / 16).clamp(BATCH as u64, most as u64) as usize
     }
 
     /// Waits until all appended bytes are in the file, though not fsynced.
@@ -133,9 +145,20 @@ impl Staged {
         self.inner.space.require(self.len)
     }
 
+    /// Waits for the sync that is under way, so that a test does not depend on the disk's speed.
+    #[cfg(test)]
+    pub(super) async fn wait_for_write_back(&mut self) {
+        self.write_back.finish().await;
+    }
+
     /// Bytes appended so far.
     pub fn len(&self) -> u64 {
         self.len
+    }
+
+    /// All bytes so far, if none has left memory.
+    pub fn in_memory(&self) -> Option<&[Bytes]> {
+        (self.gathered_len as u64 == self.len).then_some(&self.gathered)
     }
 
     /// Bytes that are in the file and can be read there.
@@ -144,8 +167,24 @@ impl Staged {
     }
 
     /// Reads the file while more is written.
-    pub fn reader(&self) -> StagedReader {
-        self.file.reader()
+    ///
+    /// # Errors
+    /// The file cannot be made.
+    pub async fn reader(&mut self) -> Result<StagedReader, StoreError> {
+        self.is_read_along = true;
+        Ok(self.file().await?.reader())
+    }
+
+    /// The file, which is made if there is none yet.
+    async fn file(&mut self) -> Result<&StagedFile, StoreError> {
+        let file = match self.file.take() {
+            Some(file) => file,
+            None => {
+                let inner = Arc::clone(&self.inner);
+                blocking(move || create_file(&inner)).await?
+            }
+        };
+        Ok(self.file.insert(file))
     }
 
     /// Reads at most `max` bytes from `offset`; none at the end.
@@ -155,7 +194,7 @@ impl Staged {
     pub async fn read(&mut self, offset: u64, max: usize) -> Result<Bytes, StoreError> {
         self.flush().await?;
         let len = self.len.saturating_sub(offset).min(max as u64) as usize;
-        self.reader().read(offset, len).await
+        self.file().await?.reader().read(offset, len).await
     }
 
     /// Whether the bytes so far have the digest. [`Staged::hold`] and [`Staged::cache`] check this too.
@@ -169,7 +208,7 @@ impl Staged {
         let computed = match hasher.digest(algorithm) {
             Some(computed) => computed,
             None => {
-                let path = self.file.path.clone();
+                let path = self.file().await?.path.clone();
                 blocking(move || digest_of(&path, algorithm)).await?
             }
         };
@@ -214,11 +253,12 @@ impl Staged {
         let State::Idle(mut hasher) = std::mem::replace(&mut self.state, State::Broken) else {
             return Err(self.broken().into());
         };
-        let Staged { inner, file, gathered, gathered_len, write_back, .. } = self;
+        let Staged { inner, file, gathered, gathered_len, mut write_back, .. } = self;
         write_back.finish().await;
         #[allow(clippy::result_large_err, reason = "two digests, once per blob")]
         let work = move || {
             inner.space.require(gathered_len as u64)?;
+            let file = file.map_or_else(|| create_file(&inner), Ok)?;
             file::append(&file.file, &gathered).map_err(|err| StoreError::io("write", &file.path, err))?;
             hasher.update(&gathered);
             let computed = match hasher.digest(digest.algorithm()) {
@@ -239,6 +279,7 @@ impl Staged {
     /// Starts to hash and write what was gathered, once the batch before is done.
     async fn start_batch(&mut self) -> Result<(), StoreError> {
         self.finish_batch().await?;
+        let file = Arc::clone(&self.file().await?.file);
         let State::Idle(mut hasher) = std::mem::replace(&mut self.state, State::Broken) else {
             return Err(self.broken());
         };
@@ -248,8 +289,7 @@ impl Staged {
         }
         let batch = Arc::new(std::mem::take(&mut self.gathered));
         self.writing = std::mem::take(&mut self.gathered_len) as u64;
-        let (file, times, pieces) =
-            (Arc::clone(&self.file.file), self.inner.write_times.clone(), Arc::clone(&batch));
+        let (times, pieces) = (self.inner.write_times.clone(), Arc::clone(&batch));
         let writing = tokio::task::spawn_blocking(move || times.time(|| file::append(&file, &pieces)));
         let hashing = tokio::task::spawn_blocking(move || {
             hasher.update(&batch);
@@ -262,12 +302,12 @@ impl Staged {
     /// Waits for the batch under way. If the call is cancelled it can be repeated: a task's result is in the state before
     /// its handle is dropped.
     async fn finish_batch(&mut self) -> Result<(), StoreError> {
-        if let State::Busy(_, writing) = &mut self.state {
+        if let (State::Busy(_, writing), Some(file)) = (&mut self.state, &self.file) {
             let written = joined(writing).await;
             let busy = std::mem::replace(&mut self.state, State::Broken);
-            written.map_err(|err| StoreError::io("write", &self.file.path, err))?;
+            written.map_err(|err| StoreError::io("write", &file.path, err))?;
             self.written += std::mem::take(&mut self.writing);
-            self.write_back.wrote(&self.file, self.written);
+            self.write_back.wrote(file, self.written, self.is_read_along);
             if let State::Busy(hashing, _) = busy {
                 self.state = State::Hashing(hashing);
             }
@@ -283,8 +323,14 @@ impl Staged {
 
     fn broken(&self) -> StoreError {
         let why = io::Error::other("an earlier write of it failed");
-        StoreError::io("go on with", &self.file.path, why)
+        let path = self.file.as_ref().map_or_else(|| self.inner.layout.staging(), |file| file.path.clone());
+        StoreError::io("go on with", &path, why)
     }
+}
+
+/// Blocks.
+fn create_file(inner: &Inner) -> Result<StagedFile, StoreError> {
+    inner.write_times.time(|| StagedFile::create(inner.layout.new_staged()))
 }
 
 /// The digest of a file under an algorithm that was not expected. Blocks.

@@ -2,6 +2,7 @@
 
 mod cached;
 mod crash;
+mod large;
 mod opening;
 mod small;
 
@@ -25,7 +26,7 @@ fn content(length: usize) -> Bytes {
 }
 
 async fn put(store: &Store, bytes: &Bytes) -> Held {
-    let mut staged = store.stage(None).await.unwrap();
+    let mut staged = store.stage(None).unwrap();
     for piece in bytes.chunks(10_000) {
         staged.write(bytes.slice_ref(piece)).await.unwrap();
     }
@@ -94,7 +95,7 @@ async fn content_with_another_digest_is_refused_and_leaves_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let claimed = Digest::sha256(b"what was promised");
-    let mut staged = store.stage(None).await.unwrap();
+    let mut staged = store.stage(None).unwrap();
     staged.write(Bytes::from_static(b"what came")).await.unwrap();
     match staged.hold(&claimed).await {
         Err(HoldError::DigestMismatch { claimed: said, computed }) => {
@@ -115,11 +116,11 @@ async fn sha512_is_verified_with_and_without_a_hint() {
     let store = open(dir.path());
     for (hint, text) in [(None, "one"), (Some(Algorithm::Sha512), "two")] {
         let digest = Digest::of(Algorithm::Sha512, text.as_bytes());
-        let mut staged = store.stage(hint).await.unwrap();
+        let mut staged = store.stage(hint).unwrap();
         staged.write(Bytes::from(text)).await.unwrap();
         staged.hold(&digest).await.unwrap();
         assert_eq!(read(&store, &digest, None).await.0, text.as_bytes());
-        let mut staged = store.stage(hint).await.unwrap();
+        let mut staged = store.stage(hint).unwrap();
         staged.write(Bytes::from_static(b"other")).await.unwrap();
         assert!(matches!(staged.hold(&digest).await, Err(HoldError::DigestMismatch { .. })));
     }
@@ -129,7 +130,7 @@ async fn sha512_is_verified_with_and_without_a_hint() {
 async fn a_cancelled_write_appended_all_or_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
-    let mut staged = store.stage(None).await.unwrap();
+    let mut staged = store.stage(None).unwrap();
     let bytes = content(40 * CHUNK);
     let mut expected = Vec::new();
     for piece in bytes.chunks(100_001) {
@@ -344,7 +345,7 @@ async fn a_full_disk_refuses_writes_serves_reads_and_recovers() {
     let mut staged = Vec::new();
     let full = 'fill: loop {
         assert!(staged.len() < 24, "24 MiB hold 24 times 4 MiB");
-        let mut file = match store.stage(None).await {
+        let mut file = match store.stage(None) {
             Ok(file) => file,
             Err(err) => break err,
         };

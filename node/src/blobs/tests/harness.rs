@@ -272,7 +272,7 @@ impl Nodes {
         let digest = Digest::sha256(bytes);
         let mut evidence = vec![];
         for node in on {
-            let mut staged = self.store(*node).stage(None).await.unwrap();
+            let mut staged = self.store(*node).stage(None).unwrap();
             staged.write(bytes.clone()).await.unwrap();
             evidence.push(staged.hold(&digest).await.unwrap().evidence(NodeId(*node)));
         }

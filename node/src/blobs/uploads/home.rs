@@ -9,6 +9,7 @@
 mod feed;
 mod mirrors;
 mod receive;
+mod short_cut;
 mod slow_mirrors;
 
 use std::sync::Arc;
@@ -24,8 +25,9 @@ use super::issuer::TicketIssuer;
 use super::sessions::{Content, Session, SessionStatus, Sessions, State};
 use super::ticket::{Ticket, UploadId};
 use crate::blobs::fault::{hold_fault, store_fault};
+use crate::blobs::peers::PeerError;
 use crate::blobs::peers::wire::{Claimed, Fault, Finished};
-use crate::blobs::store::Store;
+use crate::blobs::store::{Held, HoldError, Store};
 use crate::failpoint::{self, Point};
 pub use mirrors::Mirrors;
 pub use receive::Receiver;
@@ -55,7 +57,7 @@ impl Home {
     pub async fn begin(&self, repo: &RepoName, hint: Option<Algorithm>) -> Result<Claimed, Fault> {
         let status = SessionStatus::new(1, self.me);
         let who = (UploadId::random(), repo, hint);
-        let session = self.sessions.stage(&self.store, who, status, self.issuer.expiry()).await?;
+        let session = self.sessions.stage(&self.store, who, status, self.issuer.expiry())?;
         let mut state = session.lock().await?;
         if let Err(fault) = self.mirrors.catch_up(&session, &mut state).await {
             // Those that did become its mirrors need not wait for its expiry.
@@ -138,9 +140,20 @@ impl Home {
         if begin > have {
             return Err(Fault::OutOfOrder { have });
         }
+        let short = match begin == have && short_cut::is_possible(&session, &state) {
+            true => short_cut::read_short(body).await,
+            false => Err(body),
+        };
+        let (this, digest) = (Arc::clone(self), *digest);
+        let body = match short {
+            Ok(rest) => {
+                let held = async move { this.finish_short(&session, &mut state, &digest, rest).await };
+                return task::to_the_end(held, Fault::unavailable).await;
+            }
+            Err(body) => body,
+        };
         self.receive(&session, &mut state, body, have - begin).await?;
         failpoint::reached(Point::WholeWritten).await;
-        let (this, digest) = (Arc::clone(self), *digest);
         let held = async move { this.hold(&session, &mut state, &digest).await };
         task::to_the_end(held, Fault::unavailable).await
     }
@@ -154,7 +167,20 @@ impl Home {
             return Err(Fault::Unknown);
         };
         let size = staged.len();
-        let (here, at_mirrors) = tokio::join!(staged.hold(digest), self.mirrors.hold(session, digest, size));
+        let (here, at_mirrors) =
+            tokio::join!(staged.hold(digest), self.mirrors.hold(session, digest, size, None));
+        self.close(session, state, digest, here, at_mirrors)
+    }
+
+    /// Closes the session by what came of holding its bytes, and gives the evidence.
+    fn close(
+        &self,
+        session: &Session,
+        state: &mut State,
+        digest: &Digest,
+        here: Result<Held, HoldError>,
+        at_mirrors: Vec<(NodeId, Result<Finished, PeerError>)>,
+    ) -> Result<Finished, Fault> {
         let held = match here {
             Ok(held) => held,
             Err(error) => {
@@ -162,8 +188,9 @@ impl Home {
                 return Err(hold_fault(error));
             }
         };
+        let size = held.size;
         state.content = Content::Held { digest: *digest, size };
-        session.update(|status| status.closed = true);
+        session.update(|status| (status.length, status.closed) = (size, true));
         self.sessions.note_closed(session.id);
         self.mirrors.discard_leftovers(session, state);
         let mut evidence = vec![held.evidence(self.me)];

@@ -58,7 +58,7 @@ impl Mirror {
     pub async fn open(&self, repo: &RepoName, ticket: &Ticket, reset: bool) -> Result<Length, Fault> {
         let session = match self.sessions.get(ticket.id, repo) {
             Ok(session) => session,
-            Err(_) => return self.begin(repo, ticket).await,
+            Err(_) => return self.begin(repo, ticket),
         };
         obeys(&session, ticket)?;
         let mut state = session.interrupt().await?;
@@ -73,15 +73,15 @@ impl Mirror {
             // Another home may have got other bytes, so that those here prove nothing.
             _ => {
                 state.content = Content::Gone;
-                self.begin(repo, ticket).await
+                self.begin(repo, ticket)
             }
         }
     }
 
-    async fn begin(&self, repo: &RepoName, ticket: &Ticket) -> Result<Length, Fault> {
+    fn begin(&self, repo: &RepoName, ticket: &Ticket) -> Result<Length, Fault> {
         let status = SessionStatus::new(ticket.term, ticket.home);
         let who = (ticket.id, repo, ticket.hint);
-        let session = self.sessions.stage(&self.store, who, status, ticket.expiry).await?;
+        let session = self.sessions.stage(&self.store, who, status, ticket.expiry)?;
         self.sessions.insert_mirror(session)?;
         Ok(Length { length: 0 })
     }

@@ -101,9 +101,13 @@ async fn mirror_hold(
     State(uploads): State<Arc<Uploads>>,
     Query(query): Query<UploadQuery>,
     headers: HeaderMap,
+    body: Body,
 ) -> JsonReply<Finished> {
     let (repo, ticket) = upload_of(&uploads, &headers)?;
     let (digest, length) = query.digest.zip(query.length).ok_or(Fault::Unknown)?;
+    if let Some(at) = query.at {
+        uploads.mirror.append(&repo, &ticket, at, drain_on_drop(body)).await?;
+    }
     Ok(Json(uploads.mirror.hold(&repo, &ticket, &digest, length).await?))
 }
 

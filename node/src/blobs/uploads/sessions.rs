@@ -57,11 +57,11 @@ impl Sessions {
         Sessions { usage: Usage::new(limits), table: Mutex::default() }
     }
 
-    /// A new session with an empty file in `store`. It is not in the table yet.
+    /// A new session whose bytes go to `store`. It is not in the table yet.
     ///
     /// # Errors
     /// The limits or the disk.
-    pub async fn stage(
+    pub fn stage(
         &self,
         store: &Store,
         (id, repo, hint): (UploadId, &RepoName, Option<Algorithm>),
@@ -69,7 +69,7 @@ impl Sessions {
         expiry: u64,
     ) -> Result<Arc<Session>, Fault> {
         let reservation = self.usage.reserve()?;
-        let staged = store.stage(hint).await.map_err(store_fault)?;
+        let staged = store.stage(hint).map_err(store_fault)?;
         let content = Content::Open { staged: Box::new(staged), reservation };
         Ok(Session::new((id, repo.clone(), hint), status, content, expiry))
     }

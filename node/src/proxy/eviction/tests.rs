@@ -61,7 +61,7 @@ impl Node {
     async fn keep(&self, number: u64) -> Digest {
         let bytes = content(number);
         let digest = Digest::sha256(&bytes);
-        let mut staged = self.store().stage(None).await.unwrap();
+        let mut staged = self.store().stage(None).unwrap();
         staged.write(bytes).await.unwrap();
         staged.cache(&digest).await.unwrap();
         tick().await;

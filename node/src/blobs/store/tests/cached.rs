@@ -10,7 +10,7 @@ use super::{content, open, path, put, read, sidecar};
 use crate::blobs::store::{Acknowledged, CHUNK, CachedTotals, HoldError, Store};
 
 async fn keep(store: &Store, bytes: &Bytes) -> Digest {
-    let mut staged = store.stage(None).await.unwrap();
+    let mut staged = store.stage(None).unwrap();
     staged.write(bytes.clone()).await.unwrap();
     let digest = Digest::sha256(bytes);
     assert_eq!(staged.cache(&digest).await.unwrap(), bytes.len() as u64);
@@ -49,7 +49,7 @@ async fn a_kept_file_is_whole_and_promised_to_nobody() {
 async fn bytes_with_another_digest_are_not_kept() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
-    let mut staged = store.stage(None).await.unwrap();
+    let mut staged = store.stage(None).unwrap();
     staged.write(Bytes::from_static(b"what came")).await.unwrap();
     let claimed = Digest::sha256(b"what was promised");
     assert!(matches!(staged.cache(&claimed).await, Err(HoldError::DigestMismatch { .. })));
@@ -150,7 +150,7 @@ async fn by_which_name_it_came_is_known_until_the_file_goes_or_the_index_is_lost
     let mut digests = Vec::new();
     for length in 1..=4 {
         let bytes = content(length);
-        let mut staged = store.stage(None).await.unwrap();
+        let mut staged = store.stage(None).unwrap();
         staged.write(bytes.clone()).await.unwrap();
         staged.set_origin((length > 1).then(|| name.clone()));
         let digest = Digest::sha256(&bytes);

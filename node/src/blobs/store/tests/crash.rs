@@ -24,7 +24,7 @@ const MOST: u32 = 40;
 async fn child_that_pushes() {
     let Ok(dir) = env::var(CHILD) else { return };
     let store = Store::open(Path::new(&dir), Planted::NONE).unwrap();
-    let mut staged = store.stage(None).await.unwrap();
+    let mut staged = store.stage(None).unwrap();
     staged.write(Bytes::from_static(CONTENT)).await.unwrap();
     staged.hold(&Digest::sha256(CONTENT)).await.unwrap();
     println!("acknowledged");
@@ -102,7 +102,7 @@ async fn a_push_killed_at_any_fsync_leaves_a_whole_blob_or_none() {
                 assert_eq!(runtime.block_on(store.verify(&digest)).unwrap(), Some(true), "fsync {k}");
             }
             let held = runtime.block_on(async {
-                let mut staged = store.stage(None).await.unwrap();
+                let mut staged = store.stage(None).unwrap();
                 staged.write(Bytes::from_static(CONTENT)).await.unwrap();
                 staged.hold(&digest).await.unwrap()
             });

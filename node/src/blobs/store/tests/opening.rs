@@ -21,7 +21,7 @@ async fn a_store_is_read_before_it_is_finished_and_promises_nothing_until_then()
     assert!((0..=u8::MAX).all(|bucket| !store.is_counted(bucket)), "the start looked at the files");
     assert_eq!(store.has(&digest), Some(5000));
     assert_eq!(read(&store, &digest, None).await.0, bytes);
-    let mut staged = store.stage(None).await.unwrap();
+    let mut staged = store.stage(None).unwrap();
     staged.write(other.clone()).await.unwrap();
     let confirmed = tokio::spawn({
         let store = store.clone();
@@ -50,7 +50,7 @@ async fn what_is_cached_is_not_judged_by_before_the_index_was_read() {
     let bytes = Bytes::from_static(b"cached");
     let digest = Digest::sha256(&bytes);
     let store = open(dir.path());
-    let mut staged = store.stage(None).await.unwrap();
+    let mut staged = store.stage(None).unwrap();
     staged.write(bytes).await.unwrap();
     staged.cache(&digest).await.unwrap();
     drop(store);

@@ -20,7 +20,7 @@ use crate::blobs::peers::wire::{Fault, Finished};
 use crate::blobs::peers::{PeerBlobs, PeerError};
 use crate::blobs::store::Staged;
 use crate::blobs::uploads::issuer::TicketIssuer;
-use crate::blobs::uploads::mirror::client;
+use crate::blobs::uploads::mirror::client::{self, Rest};
 use crate::blobs::uploads::request::Upload;
 use crate::blobs::uploads::sessions::{Content, Session, Sessions, State};
 
@@ -192,17 +192,20 @@ impl Mirrors {
         }
     }
 
-    /// Makes every mirror verify the `size` bytes of the session and hold them. Returns what each answers.
+    /// Makes every mirror verify the `size` bytes of the session and hold them. Returns what each answers. `rest` is what
+    /// they do not have yet.
     pub async fn hold(
         &self,
         session: &Session,
         digest: &Digest,
         size: u64,
+        rest: Option<Rest>,
     ) -> Vec<(NodeId, Result<Finished, PeerError>)> {
         let ticket = self.issuer.issue(session);
         let upload = Upload { repo: &session.repo, ticket: &ticket };
+        let rest = &rest;
         let hold = |mirror| async move {
-            let held = client::hold(&self.peers, mirror, upload, digest, size);
+            let held = client::hold(&self.peers, mirror, upload, digest, size, rest.clone());
             let held = self.slow.wait(session, mirror, size, held).await;
             (mirror, held.unwrap_or_else(|| Err(Fault::unavailable(SLOW).into())))
         };

@@ -1,6 +1,7 @@
 //! The requests of an upload's home to its mirrors.
 
 use axum::body::Body;
+use bytes::Bytes;
 use http::Method;
 use trow_raft::{Digest, NodeId};
 
@@ -37,7 +38,17 @@ pub async fn append(
     peers.ask(node, LONG, upload.request(Method::PATCH, "/mirror", &query), body).await
 }
 
-/// Makes a mirror verify and hold what it has, which must be `length` bytes.
+/// The last bytes of an upload.
+#[derive(Clone)]
+pub struct Rest {
+    /// Where they begin.
+    pub at: u64,
+    /// They may be none.
+    pub bytes: Bytes,
+}
+
+/// Makes a mirror append `rest`, and verify and hold what it has then, which must be `length` bytes. A mirror of an
+/// earlier version appends nothing.
 ///
 /// # Errors
 /// It does not hold them, or did not answer.
@@ -47,9 +58,11 @@ pub async fn hold(
     upload: Upload<'_>,
     digest: &Digest,
     length: u64,
+    rest: Option<Rest>,
 ) -> Result<Finished, PeerError> {
-    let query = UploadQuery { digest: Some(*digest), length: Some(length), ..UploadQuery::default() };
-    peers.ask(node, LONG, upload.request(Method::POST, "/mirror/hold", &query), Body::empty()).await
+    let (at, body) = rest.map_or((None, Body::empty()), |rest| (Some(rest.at), rest.bytes.into()));
+    let query = UploadQuery { at, digest: Some(*digest), length: Some(length), ..UploadQuery::default() };
+    peers.ask(node, LONG, upload.request(Method::POST, "/mirror/hold", &query), body).await
 }
 
 /// Makes a node drop what it has of the upload.

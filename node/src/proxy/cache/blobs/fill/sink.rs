@@ -75,9 +75,13 @@ impl<'a> Sink<'a> {
             return Ok(());
         }
         let algorithm = self.fill.digest.algorithm();
-        match self.local.store.stage_cached(Some(algorithm), Some(self.fill.size)).await {
-            Ok(staged) => {
-                self.fill.show_file(staged.reader());
+        let staged = async {
+            let mut staged = self.local.store.stage_cached(Some(algorithm), Some(self.fill.size)).await?;
+            Ok((staged.reader().await?, staged))
+        };
+        match staged.await {
+            Ok((file, staged)) => {
+                self.fill.show_file(file);
                 self.target = Some(Target::File(staged));
             }
             Err(StoreError::NoSpace) => self.open_window(Hasher::new(algorithm)),
@@ -132,8 +136,9 @@ impl<'a> Sink<'a> {
     /// Switches to the memory window, because the file is full. Readers can still read what is in the file.
     /// Buffered bytes that were not written must be sent again.
     pub async fn go_on_in_window(&mut self) -> Result<(), PullError> {
-        let Some(Target::File(staged)) = self.target.take() else { return Err(PullError::Failed) };
-        let (file, written) = (staged.reader(), staged.written());
+        let Some(Target::File(mut staged)) = self.target.take() else { return Err(PullError::Failed) };
+        let file = staged.reader().await.map_err(|error| self.store_failed(&error))?;
+        let written = staged.written();
         drop(staged);
         let mut hash = Hasher::new(self.fill.digest.algorithm());
         let mut at = 0;

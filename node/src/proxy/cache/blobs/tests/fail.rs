@@ -212,7 +212,7 @@ async fn offline_nobody_is_asked_and_what_is_here_is_given() {
     let cluster = Cluster::with(2, true).await;
     let (here, away) = (content(22, MIB), content(23, MIB));
     let (here, away) = (cluster.has(&here), cluster.has(&away));
-    let mut staged = cluster.nodes.store(1).stage(None).await.unwrap();
+    let mut staged = cluster.nodes.store(1).stage(None).unwrap();
     staged.write(content(22, MIB)).await.unwrap();
     staged.set_origin(Some(name("app").as_stored().clone()));
     staged.cache(&here).await.unwrap();

@@ -40,8 +40,8 @@ async fn run(size: usize, steps: Vec<Step>) {
     let bytes: Bytes = content(size as u64, size);
     let digest = trow_raft::Digest::sha256(&bytes);
     let fill = Fill::new(name("app"), digest, size as u64);
-    let mut staged = store.stage(None).await.unwrap();
-    fill.show_file(staged.reader());
+    let mut staged = store.stage(None).unwrap();
+    fill.show_file(staged.reader().await.unwrap());
     let (mut came, mut paused) = (0, 0);
     let mut readers = vec![];
     for step in steps {

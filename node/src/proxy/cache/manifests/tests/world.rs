@@ -371,7 +371,7 @@ impl World {
     /// Puts the blob on the node's disk, as cached and come by that name.
     pub async fn cache(&self, node: u64, content: &str, origin: &RepoName) {
         let digest = Digest::sha256(content.as_bytes());
-        let mut staged = self.nodes[&NodeId(node)].local_blobs.store.stage(None).await.unwrap();
+        let mut staged = self.nodes[&NodeId(node)].local_blobs.store.stage(None).unwrap();
         staged.write(Bytes::copy_from_slice(content.as_bytes())).await.unwrap();
         staged.set_origin(Some(origin.clone()));
         staged.cache(&digest).await.unwrap();

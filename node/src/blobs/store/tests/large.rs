@@ -1,0 +1,51 @@
+//! A blob that is longer than what stays in the kernel's memory.
+
+use std::fs::File;
+use std::path::Path;
+
+use futures::TryStreamExt as _;
+use rustix::fs::{Advice, fadvise};
+use trow_raft::Digest;
+
+use super::super::no_wait;
+use super::super::page_cache::KEPT;
+use super::{content, open, path, read};
+
+/// About how many bytes of a file are in memory, by one byte of each MiB.
+fn in_memory(path: &Path) -> u64 {
+    let file = File::open(path).unwrap();
+    fadvise(&file, 0, None, Advice::Random).unwrap();
+    let mebibytes = 0..file.metadata().unwrap().len() >> 20;
+    (mebibytes.filter_map(|at| no_wait::read(&file, &mut [0], at << 20)).count() as u64) << 20
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn neither_its_push_nor_a_copy_fills_the_memory_and_it_is_whole() {
+    // Not in the usual place, which may be a file system in memory.
+    let dir = tempfile::tempdir_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
+    let (store, piece) = (open(dir.path()), content(1_000_003));
+    let bytes = piece.repeat(200);
+    let (digest, length) = (Digest::sha256(&bytes), bytes.len() as u64);
+    let mut staged = store.stage(None).unwrap();
+    for written in 1..=200 {
+        staged.write(piece.clone()).await.unwrap();
+        if written % 20 == 0 {
+            staged.wait_for_write_back().await;
+        }
+    }
+    staged.hold(&digest).await.unwrap();
+    let file = path(dir.path(), &digest);
+    let most = KEPT + (length - KEPT) / 2;
+    let after_push = in_memory(&file);
+    assert!(after_push < most, "{after_push} bytes");
+
+    fadvise(File::open(&file).unwrap(), 0, None, Advice::DontNeed).unwrap();
+    let copied = store.open_to_copy(&digest).await.unwrap().try_fold(0, async |at, chunk| {
+        assert!(chunk == bytes[at..at + chunk.len()], "at {at}");
+        Ok(at + chunk.len())
+    });
+    assert_eq!(copied.await.unwrap(), bytes.len());
+    let after_copy = in_memory(&file);
+    assert!(after_copy < most, "{after_copy} bytes");
+    assert!(read(&store, &digest, None).await.0 == bytes);
+}
