@@ -3,6 +3,7 @@
 //! It belongs to the request's span, which has the id, method, path and caller. The query is left out, since upload
 //! tokens are in it, and so are headers.
 
+use std::borrow::Cow;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Instant;
@@ -41,7 +42,10 @@ pub(crate) struct AccessLine {
 const PATH_MAX: usize = 512;
 
 /// Makes `path` safe to log. A client can send up to 64 KiB, with line ends and terminal control characters.
-pub(crate) fn printable(path: &str) -> String {
+pub(crate) fn printable(path: &str) -> Cow<'_, str> {
+    if path.len() <= PATH_MAX && path.bytes().fold(true, |plain, byte| plain & byte.is_ascii_graphic()) {
+        return path.into();
+    }
     let mut shown = String::with_capacity(path.len().min(PATH_MAX));
     for byte in path.bytes().take(PATH_MAX) {
         match byte {
@@ -52,7 +56,7 @@ pub(crate) fn printable(path: &str) -> String {
     if path.len() > PATH_MAX {
         shown.push_str("...");
     }
-    shown
+    shown.into()
 }
 
 impl LoggedBody {
@@ -111,7 +115,7 @@ mod tests {
     fn a_path_in_the_log_is_one_short_word_of_ascii() {
         assert_eq!(printable("/v2/team/app/manifests/v1?"), "/v2/team/app/manifests/v1?");
         assert_eq!(printable("/v2/\u{9b}2J\u{202e} x\n"), "/v2/%C2%9B2J%E2%80%AE%20x%0A");
-        let long = printable(&"/é".repeat(30_000));
+        let long = printable(&"/é".repeat(30_000)).into_owned();
         assert!(long.ends_with("...") && long.len() < 3 * PATH_MAX + 4, "{} bytes", long.len());
         assert!(long.bytes().all(|byte| byte.is_ascii_graphic()));
     }

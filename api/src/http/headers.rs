@@ -20,6 +20,9 @@ pub(crate) const NAMESPACE: HeaderName = HeaderName::from_static("oci-namespace"
 /// The id of an upload session, which Docker's clients log.
 pub(crate) const UPLOAD_ID: HeaderName = HeaderName::from_static("docker-upload-uuid");
 
+/// The reply to a pull has at most so many headers, as a rule.
+pub(crate) const USUAL: usize = 12;
+
 /// Adds a header. Its value is made of parsed parts and so should be visible ASCII.
 pub(crate) fn put(response: &mut Response, name: HeaderName, text: &str) {
     match HeaderValue::from_str(text) {

@@ -66,7 +66,8 @@ async fn observe(State(common): State<Arc<Common>>, request: Request, next: Next
     };
     let (caller, registry) = (tracing::field::Empty, tracing::field::Empty);
     let path_shown = printable(request.uri().path());
-    let span = tracing::info_span!("request", request_id = %id, %method, path = path_shown, registry, caller);
+    let span =
+        tracing::info_span!("request", request_id = %id, %method, path = &*path_shown, registry, caller);
     (common.adopt)(&span, request.headers());
     let under = span.clone();
     let work = async {

@@ -52,7 +52,7 @@ pub(super) async fn head(
     };
     let found = reader.by_digest(look).await?;
     let (size, needs_renewal) = found.value.ok_or_else(|| unknown(repo, digest, found.log_index))?;
-    if needs_renewal && !link_grace.renew(repo, digest).await {
+    if needs_renewal && !Box::pin(link_grace.renew(repo, digest)).await {
         return Err(Error::new(
             Problem::Unavailable,
             "the cluster is too busy to keep this blob for the manifest that names it; try again",

@@ -89,7 +89,7 @@ impl MetadataReader {
                 };
             }
             // The quorum has newer entries, which are on their way here.
-            Err(Unconfirmed::Behind) => return self.confirm(MISS_WAIT - NAME_WAIT, look).await,
+            Err(Unconfirmed::Behind) => return Box::pin(self.confirm(MISS_WAIT - NAME_WAIT, look)).await,
             Err(Unconfirmed::NoQuorum { since }) => since,
         };
         if self.without_quorum == WithoutQuorum::Refuse {
@@ -101,7 +101,7 @@ impl MetadataReader {
         if let Some(found) = self.local(&look)? {
             return Ok(Lookup { warning: Some(stale_since(since)), ..found });
         }
-        self.confirm(MISS_WAIT - NAME_WAIT, look).await
+        Box::pin(self.confirm(MISS_WAIT - NAME_WAIT, look)).await
     }
 
     /// Looks up content by its digest.
@@ -126,7 +126,8 @@ impl MetadataReader {
         if let Some(found) = self.local(&look)? {
             return Ok(found);
         }
-        self.confirm(MISS_WAIT.saturating_sub(began.elapsed()), look).await
+        // Boxed, or each hit would copy a future that has room for a miss.
+        Box::pin(self.confirm(MISS_WAIT.saturating_sub(began.elapsed()), look)).await
     }
 
     /// Looks up something once a quorum has confirmed that everything acknowledged before this call is here.

@@ -76,15 +76,19 @@ impl ChangeFiles {
             self.loss = Some(QUEUE_FULL.to_owned());
         }
         let mut can_write = self.write_gap();
-        // Entry by entry, so that no file grows far beyond its size.
-        for record in batch.records.iter().filter(|record| record.index > known) {
-            let mut lines = Vec::new();
+        let mut records = batch.records.iter().filter(|record| record.index > known).peekable();
+        let mut lines = Vec::new();
+        while let Some(record) = records.next() {
             change_lines::write(cluster, record, &mut lines);
+            if lines.len() < self.files.piece() && records.peek().is_some() {
+                continue;
+            }
             self.files.print(cluster, &lines);
             can_write = can_write && self.append(cluster, &lines, record.index);
             if !can_write {
                 self.files.meter.lost.inc_by(count_lines(&lines));
             }
+            lines.clear();
         }
         if can_write && batch.through > known {
             self.append(cluster, &[], batch.through);

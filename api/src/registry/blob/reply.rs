@@ -56,6 +56,7 @@ pub(crate) fn reply(status: StatusCode, digest: &Digest, length: u64, body: Body
     let mut response = Response::new(body);
     *response.status_mut() = status;
     let all = response.headers_mut();
+    all.reserve(headers::USUAL);
     all.insert(CONTENT_LENGTH, HeaderValue::from(length));
     // Whatever the blob is, a browser must not execute it.
     all.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));

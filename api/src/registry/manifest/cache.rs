@@ -138,6 +138,7 @@ impl ManifestCache {
 
 impl CachedManifest {
     pub(crate) fn put_headers(&self, all: &mut HeaderMap) {
+        all.reserve(headers::USUAL);
         all.insert(CONTENT_LENGTH, HeaderValue::from(self.size));
         all.insert(CONTENT_TYPE, self.media_type.clone());
         all.insert(ETAG, self.etag.clone());

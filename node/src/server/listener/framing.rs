@@ -11,6 +11,11 @@
 //! Everything else that is wrong is left to hyper, which answers with a bare 400 or 431. Bytes that make no sense are not
 //! followed any more.
 
+/// What HTTP/2 begins with.
+const HTTP2: &[u8] = b"PRI ";
+/// Most heads have fewer bytes.
+const USUAL_HEAD: usize = 1024;
+
 /// Where in a request a connection is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Position {
@@ -127,6 +132,11 @@ impl Framing {
                     self.state =
                         if left == skip { State::ChunkEnd } else { State::Chunk { left: left - skip } };
                 }
+                State::Head { line } if let plain @ 1.. = self.plain(&bytes[at..]) => {
+                    self.head.extend_from_slice(&bytes[at..at + plain]);
+                    self.state = State::Head { line: line + plain };
+                    at += plain;
+                }
                 _ => {
                     self.byte(bytes[at]).map_err(|(why, head)| BadHead { from: head_from, why, head })?;
                     at += 1;
@@ -134,6 +144,15 @@ impl Framing {
             }
         }
         Ok(())
+    }
+
+    /// How many of these bytes only make the present line of a head longer.
+    fn plain(&self, bytes: &[u8]) -> usize {
+        if self.head.len() < HTTP2.len() {
+            return 0;
+        }
+        let line = memchr::memchr2(b'\r', b'\n', bytes).unwrap_or(bytes.len());
+        line.min(self.head_max.saturating_sub(self.head.len()))
     }
 
     fn byte(&mut self, byte: u8) -> Result<(), (HeadProblem, Vec<u8>)> {
@@ -171,6 +190,9 @@ impl Framing {
     }
 
     fn head_byte(&mut self, line: usize, byte: u8) -> Result<(), (HeadProblem, Vec<u8>)> {
+        if self.head.is_empty() {
+            self.head.reserve(USUAL_HEAD);
+        }
         self.head.push(byte);
         self.state = match byte {
             b'\n' if line == 0 => {
@@ -182,7 +204,7 @@ impl Framing {
                 return Err((HeadProblem::TooLarge, std::mem::take(&mut self.head)));
             }
             b'\r' => State::Head { line },
-            _ if self.head == b"PRI " => {
+            _ if self.head == HTTP2 => {
                 self.head = Vec::new();
                 State::Opaque
             }
