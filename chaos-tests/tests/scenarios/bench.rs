@@ -74,7 +74,9 @@ async fn run() -> Result<()> {
     );
     let machine = &report["machine"];
     ensure!(
-        positive(&machine["sha256_gb_per_second"]) && positive(&machine["durable_write_ms"]),
+        ["sha256_gb_per_second", "durable_write_ms", "durable_file_ms", "durable_files_per_second"]
+            .iter()
+            .all(|limit| positive(&machine[limit])),
         "{machine}"
     );
     ensure!(report["unknown"] == json!([]), "{}", report["unknown"]);

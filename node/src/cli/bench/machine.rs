@@ -1,9 +1,10 @@
-//! What limits every registry on this machine: the speed of hashing, and the time of a durable write.
+//! What limits every registry on this machine: the speed of hashing, and what durable writes take.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::hint::black_box;
 use std::io::{self, Write as _};
 use std::path::Path;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
@@ -15,6 +16,8 @@ use super::figures::{GB, median};
 /// How often each limit is measured, unless that takes longer than [`TIME`].
 const SAMPLES: usize = 200;
 const TIME: Duration = Duration::from_secs(1);
+/// So many threads make durable files at once.
+pub(super) const WRITERS: usize = 8;
 
 /// The limits of the machine that `trow bench` runs on.
 #[derive(Debug, Serialize)]
@@ -27,17 +30,26 @@ pub struct Machine {
     pub disk: Option<String>,
     /// The median time to append 4 KiB to a file there and sync it.
     pub durable_write_ms: Option<f64>,
+    /// The median time to make a new file of 4 KiB there as a node does for a blob: write, sync, rename, sync the directory.
+    pub durable_file_ms: Option<f64>,
+    /// How many such files eight threads make in a second. Each copy of a blob is one.
+    pub durable_files_per_second: Option<f64>,
 }
 
 impl Machine {
     /// Measures them. Blocks.
     pub(super) fn measure(disk: Option<&Path>) -> Result<Machine, BenchError> {
         let write = disk.map(|dir| durable_write_seconds(dir).map_err(BenchError::disk(dir))).transpose()?;
+        let files =
+            |writers| disk.map(|dir| durable_files(dir, writers).map_err(BenchError::disk(dir))).transpose();
+        let rate = |times: Vec<f64>| times.len() as f64 / times.iter().sum::<f64>();
         Ok(Machine {
             cores: std::thread::available_parallelism().ok().map(usize::from),
             sha256_gb_per_second: hashed_bytes_per_second() / GB,
             disk: disk.map(|dir| dir.display().to_string()),
             durable_write_ms: write.map(|seconds| seconds * 1000.0),
+            durable_file_ms: files(1)?.map(|times| median(times.concat()) * 1000.0),
+            durable_files_per_second: files(WRITERS)?.map(|times| times.into_iter().map(rate).sum()),
         })
     }
 }
@@ -64,6 +76,29 @@ fn durable_write_seconds(dir: &Path) -> io::Result<f64> {
     let mut file = tempfile::NamedTempFile::new_in(dir)?;
     let times = times(&mut || file.write_all(&[7; 4096]).and_then(|()| file.as_file().sync_data()))?;
     Ok(median(times))
+}
+
+/// The seconds that each file takes, for each of the `writers`.
+fn durable_files(dir: &Path, writers: usize) -> io::Result<Vec<Vec<f64>>> {
+    let staging = tempfile::tempdir_in(dir)?;
+    let write = |writer: usize| {
+        let (staged, own) =
+            (staging.path().join(format!("{writer}.new")), staging.path().join(writer.to_string()));
+        fs::create_dir(&own)?;
+        let mut made = 0;
+        times(&mut || {
+            made += 1;
+            let mut file = File::create_new(&staged)?;
+            file.write_all(&[7; 4096])?;
+            file.sync_all()?;
+            fs::rename(&staged, own.join(made.to_string()))?;
+            File::open(&own)?.sync_all()
+        })
+    };
+    thread::scope(|scope| {
+        let threads: Vec<_> = (0..writers).map(|writer| scope.spawn(move || write(writer))).collect();
+        threads.into_iter().map(|thread| thread.join().expect("it does not panic")).collect()
+    })
 }
 
 /// The seconds that each of many calls takes.

@@ -1,7 +1,7 @@
 //! The reports, for people.
 
 use super::figures::{Figures, seconds_per_gb};
-use super::machine::Machine;
+use super::machine::{Machine, WRITERS};
 use super::metrics::NodeCost;
 use super::report::{FillReport, PeerRow, Report, Row};
 use crate::cli::table::Table;
@@ -88,14 +88,18 @@ fn line(
     ]
 }
 
-fn limits(machine: &Machine) -> [String; 2] {
+fn limits(machine: &Machine) -> Vec<String> {
     let speed = machine.sha256_gb_per_second;
     let cores = machine.cores.map_or(String::new(), |cores| format!(" of {cores}"));
     let write = match (&machine.disk, machine.durable_write_ms) {
         (Some(disk), Some(ms)) => format!("one durable write of 4 KiB in {disk}: {ms:.2} ms"),
         _ => "one durable write of 4 KiB: not measured without --disk".to_owned(),
     };
-    [format!("SHA-256 on one core{cores}: {speed:.3} GB/s, or {:.2} s/GB", 1.0 / speed), write]
+    let file = machine.durable_file_ms.zip(machine.durable_files_per_second).map(|(ms, rate)| {
+        format!("one durable new file of 4 KiB: {ms:.2} ms; {rate:.0} a second by {WRITERS} threads")
+    });
+    let hash = format!("SHA-256 on one core{cores}: {speed:.3} GB/s, or {:.2} s/GB", 1.0 / speed);
+    [hash, write].into_iter().chain(file).collect()
 }
 
 /// One line, and one more for each node.
