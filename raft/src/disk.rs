@@ -7,7 +7,6 @@
 pub mod atomic_file;
 pub(crate) mod database_file;
 pub(crate) mod reserve;
-mod write_back;
 pub mod write_times;
 
 /// Ends the process because the disk failed, before anybody is told that `what` was done.

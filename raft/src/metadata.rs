@@ -14,6 +14,7 @@ mod boot;
 mod bootstrap;
 mod caught_up;
 mod complaints;
+mod cut;
 mod error;
 mod forget;
 mod gate;

@@ -10,8 +10,10 @@
 
 mod hashes;
 mod journal;
+mod pace;
 mod replace;
 
+use pace::PENDING_MAX;
 pub(super) use replace::replay;
 
 use std::io;
@@ -24,6 +26,7 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::{Mutex, watch};
+use tokio::task::JoinHandle;
 
 use super::background;
 use super::export::{Export, SharedExport};
@@ -50,9 +53,6 @@ const BATCH_BYTES: usize = 4 << 20;
 /// See [`quick`]: so many entries, each of so many bytes.
 const QUICK_ENTRIES: usize = 8;
 const QUICK_BYTES: usize = 8 << 10;
-/// When this many bytes of changes wait for a checkpoint to begin, the next batch waits for it as well. Those of a
-/// checkpoint that is being written are in memory besides.
-const PENDING_MAX: usize = 32 << 20;
 
 type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
 type Responders = Vec<Option<ApplyResponder<TypeConfig>>>;
@@ -272,6 +272,11 @@ impl Machine {
     /// checkpoint that waited for a moment without any might wait for ever. Once begun, it completes even if
     /// the caller goes away.
     pub(crate) async fn checkpoint(&self) -> Option<View> {
+        self.begin_checkpoint().await.await.unwrap_or_else(|error| fatal("checkpoint of the state", &error))
+    }
+
+    /// Waits for the checkpoint before, freezes the changes, and returns the task that writes them.
+    async fn begin_checkpoint(&self) -> JoinHandle<Option<View>> {
         let saving = self.0.saving.clone().lock_owned().await;
         let changing = self.0.changing.lock().await;
         let state = self.state();
@@ -282,7 +287,7 @@ impl Machine {
         let has_rows = state.freeze();
         drop(changing);
         let machine = self.clone();
-        let write = boxed::spawn(async move {
+        boxed::spawn(async move {
             let _saving = saving;
             if has_rows && !machine.0.planted.is(Variant::C5CheckpointAhead) {
                 let mut flushed = machine.0.flushed.clone();
@@ -301,11 +306,7 @@ impl Machine {
                 Ok(Err(error)) => fatal("checkpoint of the state", &error),
                 Err(error) => fatal("checkpoint of the state", &error),
             }
-        });
-        match write.await {
-            Ok(saved) => saved,
-            Err(error) => fatal("checkpoint of the state", &error),
-        }
+        })
     }
 
     fn state(&self) -> Arc<State> {
@@ -313,10 +314,10 @@ impl Machine {
     }
 
     async fn apply_batch(&self, entries: Vec<Entry>, responders: Responders) {
-        while self.unsaved() > PENDING_MAX && self.checkpoint().await.is_some() {}
+        self.make_room().await;
         let last = entries.last().map_or(0, RaftEntry::index);
         let changing = self.0.changing.lock().await;
-        let begin = Instant::now();
+        let (begin, before) = (Instant::now(), self.unsaved());
         let outcomes = match quick(&entries) {
             Some(entries) => self.apply_now(begin, &entries),
             None => {
@@ -326,6 +327,7 @@ impl Machine {
                 tokio::task::spawn_blocking(apply).await.unwrap_or_else(|error| fatal("apply", &error))
             }
         };
+        let after = self.unsaved();
         drop(changing);
         self.0.applied.send_replace(last);
         for (responder, outcome) in responders.into_iter().zip(outcomes) {
@@ -333,6 +335,7 @@ impl Machine {
                 responder.send(outcome);
             }
         }
+        self.slow_down(before, after).await;
     }
 
     /// Returns the outcomes. Reads the state's file.

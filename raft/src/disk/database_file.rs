@@ -19,7 +19,6 @@ use rustix::fs::{FallocateFlags, fallocate};
 
 use super::fatal;
 use super::reserve::Reserve;
-use super::write_back::Unsynced;
 
 /// Space is allocated in steps of this many bytes.
 const STEP: u64 = 1 << 20;
@@ -43,7 +42,6 @@ pub(crate) struct DatabaseFile {
     /// The steps that are allocated, by number.
     allocated: Mutex<HashSet<u64>>,
     reserve: Arc<Reserve>,
-    unsynced: Unsynced,
 }
 
 impl DatabaseFile {
@@ -54,7 +52,7 @@ impl DatabaseFile {
         if let Some(dir) = path.parent() {
             File::open(dir)?.sync_all()?;
         }
-        Ok(DatabaseFile { file, allocated: Mutex::default(), reserve, unsynced: Unsynced::default() })
+        Ok(DatabaseFile { file, allocated: Mutex::default(), reserve })
     }
 
     fn allocate(&self, offset: u64, bytes: usize) -> io::Result<()> {
@@ -96,13 +94,11 @@ impl StorageBackend for DatabaseFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.unsynced.write_back(&self.file)?;
         self.file.sync_data()
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.allocate(offset, data.len())?;
-        self.unsynced.wrote(offset, data.len());
         self.file.write_all_at(data, offset)
     }
 }

@@ -9,6 +9,7 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
+use super::cut::cut_log;
 use super::{Metadata, Parts};
 
 /// How long the log is kept for members that are a moment behind. Those that need it later are sent the state.
@@ -39,7 +40,7 @@ impl Parts {
         let upto = self.machine.cut(index, false);
         let machine = self.machine.clone();
         spawn_blocking(move || machine.drop_exports_before(index)).await??;
-        self.raft.trigger().purge_log(upto).await?;
+        cut_log(&self.raft, upto).await?;
         loop {
             let log = self.log.clone();
             if spawn_blocking(move || log.is_cut_through(index)).await?? {

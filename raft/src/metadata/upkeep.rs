@@ -7,6 +7,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
+use super::cut;
 use crate::consensus::Raft;
 use crate::consensus::log_store::LogStore;
 use crate::consensus::machine::Machine;
@@ -69,6 +70,6 @@ impl Upkeep {
         if upto == 0 {
             return Ok(());
         }
-        self.raft.trigger().purge_log(upto).await
+        cut::cut_log(&self.raft, upto).await
     }
 }

@@ -135,3 +135,25 @@ async fn a_single_node_whose_log_was_cut_too_far_says_what_to_do() {
     assert!(matches!(error, OpenError::StateLacks { .. }), "{error}");
     assert!(error.to_string().contains("backup of its data directory"), "{error}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_long_log_is_cut_in_steps_so_that_consensus_goes_on_between_them() {
+    let cluster = Cluster::new(1).await;
+    let node = &cluster.nodes[0].metadata;
+    for _ in 0..50 {
+        let ticks = (0..200).map(|_| node.propose("test", tick(1)));
+        futures::future::try_join_all(ticks).await.expect("applied");
+    }
+    let last = *node.applied().borrow();
+    let mut ends = std::collections::BTreeSet::new();
+    let watch = async {
+        while ends.last().is_none_or(|end| *end < last) {
+            ends.insert(node.metrics().purged);
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    let cut = tokio::time::timeout(LONG, async { tokio::join!(watch, node.forget_through(last)).1 });
+    cut.await.expect("it ends").expect("the log is cut");
+    assert!(ends.range(1..last).next().is_some(), "it began at {ends:?}");
+    cluster.stop().await;
+}

@@ -137,7 +137,11 @@ async fn is_confirmed_without_heartbeats(count: u64, terms_ahead: Option<u64>) -
     let follower = cluster.nodes.iter().find(|node| node.id != leader).expect("a follower");
     // From now on the lease runs, on which nothing may rest.
     cluster.node(leader).metadata.read(LONG).await.expect("a quorum");
-    cluster.nodes.iter().for_each(|node| cluster.net.fault(leader, node.id, "Append", Fault::Refused));
+    for (from, to) in cluster.nodes.iter().flat_map(|from| cluster.nodes.iter().map(|to| (from.id, to.id))) {
+        // Nobody else can lead either.
+        cluster.net.fault(from, to, "Append", Fault::Refused);
+        cluster.net.fault(from, to, "PreVote", Fault::Refused);
+    }
     let confirmed = match terms_ahead {
         Some(0) => follower.metadata.read(Duration::from_millis(250)).await.is_ok(),
         ahead => {
@@ -148,10 +152,7 @@ async fn is_confirmed_without_heartbeats(count: u64, terms_ahead: Option<u64>) -
             let reply = client.read_index(pb::ReadIndexRequest { vote }).await.expect("an answer");
             matches!(reply.into_inner().result, Some(pb::read_index_reply::Result::Index(_)))
         }
-    } && cluster
-        .nodes
-        .iter()
-        .all(|node| node.metadata.leadership().leader.is_none_or(|now| now == leader));
+    };
     cluster.net.heal();
     cluster.stop().await;
     confirmed
