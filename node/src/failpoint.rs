@@ -2,7 +2,8 @@
 //!
 //! If `TROW_FAILPOINTS` names a directory with a file named like the point, a node that comes to the point writes
 //! `<point>.<process id>.<turn>` beside it and waits until the point's file is gone, for at most a minute. Nothing else
-//! changes. Only debug builds do this; in a release nothing happens at a point.
+//! changes, except that small uploads take the long way to reach `whole-written`.
+//! Only debug builds do this; in a release nothing happens at a point.
 
 #[cfg(debug_assertions)]
 use std::path::PathBuf;
@@ -48,13 +49,30 @@ impl Point {
 #[inline]
 pub async fn reached(_point: Point) {}
 
+/// Never in a release.
+#[cfg(not(debug_assertions))]
+pub fn is_armed(_point: Point) -> bool {
+    false
+}
+
+/// Whether a test waits for nodes at `point`.
+#[cfg(debug_assertions)]
+pub fn is_armed(point: Point) -> bool {
+    armed_in(point).is_some()
+}
+
+#[cfg(debug_assertions)]
+fn armed_in(point: Point) -> Option<&'static PathBuf> {
+    static DIR: OnceLock<Option<PathBuf>> = OnceLock::new();
+    let dir = DIR.get_or_init(|| std::env::var_os("TROW_FAILPOINTS").map(PathBuf::from));
+    dir.as_ref().filter(|dir| dir.join(point.as_str()).exists())
+}
+
 /// Waits here if a test holds the node at `point`.
 #[cfg(debug_assertions)]
 pub async fn reached(point: Point) {
-    static DIR: OnceLock<Option<PathBuf>> = OnceLock::new();
     static TURN: AtomicU64 = AtomicU64::new(0);
-    let dir = DIR.get_or_init(|| std::env::var_os("TROW_FAILPOINTS").map(PathBuf::from));
-    let Some(dir) = dir.as_ref().filter(|dir| dir.join(point.as_str()).exists()) else { return };
+    let Some(dir) = armed_in(point) else { return };
     let turn = TURN.fetch_add(1, Ordering::Relaxed);
     let reached = dir.join(format!("{}.{}.{turn}", point.as_str(), std::process::id()));
     if let Err(error) = std::fs::write(&reached, "") {

@@ -242,6 +242,7 @@ impl Peers {
     /// Stops polling, renewing, dialling and answering.
     pub fn close(&self) {
         self.0.local.closing.cancel();
+        self.0.direct.close_idle();
         // The hooks hold the metadata, which holds these peers to reach the others.
         self.0.hooks.store(None);
     }

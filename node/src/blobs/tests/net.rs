@@ -38,6 +38,8 @@ struct Faults {
     slow: BTreeSet<NodeId>,
     /// Nodes whose blob bytes are wrong, checksums notwithstanding.
     liars: BTreeSet<NodeId>,
+    /// Nodes whose next reply is lost.
+    unheard: BTreeSet<NodeId>,
 }
 
 impl Net {
@@ -76,6 +78,10 @@ impl Net {
 
     pub fn lies(&self, node: u64) {
         self.set(|faults| faults.liars.extend([NodeId(node)]));
+    }
+
+    pub fn lose_next_reply(&self, node: u64) {
+        self.set(|faults| faults.unheard.extend([NodeId(node)]));
     }
 
     /// Takes the node down once it has sent `bytes` more of blobs.
@@ -162,6 +168,9 @@ impl Net {
             () = self.until_hung(from, to) => { self.until_down(from, to).await; return Err("reset".into()) }
             reply = router.oneshot(request) => reply.unwrap(),
         };
+        if self.faults.send_if_modified(|faults| faults.unheard.remove(&to)) {
+            return Err("the connection was reset".into());
+        }
         let (parts, body) = reply.into_parts();
         // As HTTP/1.1 does, a length that was promised is insisted on.
         Ok(Response::from_parts(parts, self.carry(body, to, from)))

@@ -56,6 +56,15 @@ async fn a_mirror_that_is_gone_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_only_mirror_is_asked_again_if_its_reply_is_lost() {
+    let nodes = Nodes::new(2).await;
+    let token = nodes.blobs(1).start(&repo(), None).await.unwrap();
+    nodes.net.lose_next_reply(2);
+    let digest = finish(&nodes, &token, &content(6, 4096), 0).await.unwrap();
+    assert_eq!(nodes.holders(&digest), [1, 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn without_any_mirror_nothing_is_acknowledged_and_the_upload_stays_open() {
     let (nodes, bytes) = (Nodes::new(3).await, content(2, 4096));
     let token = nodes.blobs(1).start(&repo(), None).await.unwrap();

@@ -69,8 +69,8 @@ impl Mirror {
                 session.prolong(ticket.expiry);
                 Ok(Length { length: staged.len() })
             }
-            Content::Held { .. } if obeyed => Err(Fault::unavailable("the mirror is closed")),
-            // Another home may have got other bytes, so that those here prove nothing.
+            // Another home may have got other bytes, so that those here prove nothing. And a home that did not hear that
+            // the blob is held sends it again.
             _ => {
                 state.content = Content::Gone;
                 self.begin(repo, ticket)

@@ -93,8 +93,8 @@ impl Sessions {
         lock(&self.table).sessions.insert(session.id, session);
     }
 
-    /// Enters a mirror's session, unless there is one of a later term: another home may have come first while
-    /// this session's file was made.
+    /// Enters a mirror's session, unless there is one of a later term: another home may have come first
+    /// meanwhile.
     ///
     /// # Errors
     /// [`Fault::Stale`].

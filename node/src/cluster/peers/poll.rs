@@ -68,6 +68,7 @@ async fn poll(peers: Peers) {
             Some(_) = search.join_next() => {}
             _ = tick.tick() => {
                 log_silence(&peers, &mut silent);
+                peers.0.direct.close_idle();
                 for member in peers.0.local.table.members() {
                     if busy.insert(member.id) {
                         let peers = peers.clone();

@@ -1,6 +1,6 @@
 //! Ends the upload of a small blob in one round trip: the mirrors get its last bytes together with the order to hold it.
 //!
-//! Meanwhile the home holds a copy of the session's bytes, so that the session itself stays open. If no mirror holds the
+//! Meanwhile the home holds a copy of the session's bytes, so that the session itself stays open. Unless every mirror holds the
 //! blob, the upload ends the long way, which knows what to do about every failure, and about mirrors of an earlier version.
 
 use std::time::Duration;
@@ -17,6 +17,7 @@ use crate::blobs::peers::PeerError;
 use crate::blobs::peers::wire::{Fault, Finished};
 use crate::blobs::uploads::mirror::client::Rest;
 use crate::blobs::uploads::sessions::{Content, Session, State};
+use crate::failpoint::{self, Point};
 
 /// The most bytes of a last request that take the short cut.
 const MOST: usize = 64 << 10;
@@ -28,7 +29,11 @@ pub(super) fn is_possible(session: &Session, state: &State) -> bool {
     let Content::Open { staged, .. } = &state.content else { return false };
     let (mirrors, is_level) =
         (session.status().mirrors, |mirror| state.acked.get(mirror) == Some(&staged.len()));
-    staged.in_memory().is_some() && !mirrors.is_empty() && mirrors.iter().all(is_level)
+    // The short cut has no such moment.
+    !failpoint::is_armed(Point::WholeWritten)
+        && staged.in_memory().is_some()
+        && !mirrors.is_empty()
+        && mirrors.iter().all(is_level)
 }
 
 /// All of a body that is short and ends soon. Otherwise the error is a body that gives the same as this one would have.
@@ -73,7 +78,7 @@ impl Home {
         }
         let mirrors = self.mirrors.hold(session, digest, copy.len(), Some(Rest { at, bytes: rest }));
         let (here, at_mirrors) = tokio::join!(copy.hold(digest), mirrors);
-        if here.is_err() || at_mirrors.iter().any(|(_, answer)| answer.is_ok()) {
+        if here.is_err() || at_mirrors.iter().all(|(_, answer)| answer.is_ok()) {
             return self.close(session, state, digest, here, at_mirrors);
         }
         let has_failed = |answer: &Result<_, _>| {

@@ -30,8 +30,8 @@ use crate::cluster::peers::traffic::Kind;
 const MOST: usize = 8;
 /// A connection that was not used for so long is not used again.
 const IDLE: Duration = Duration::from_secs(20);
-/// The longest wait for a reply. gRPC's pings take as long to find that a peer is gone.
-const LIMIT: Duration = Duration::from_secs(5);
+/// The longest wait for a reply: a little more than a leader waits for a commit. Most callers give up much sooner.
+const LIMIT: Duration = Duration::from_secs(11);
 /// After a failure no connection is opened for so long.
 const PAUSE: Duration = Duration::from_secs(5);
 
@@ -67,11 +67,10 @@ impl Pools {
 
     /// A free connection to `node`, for one call.
     pub(in crate::cluster::peers) fn take(&self, node: NodeId) -> Option<DirectConnection> {
-        let mut pools = self.lock();
         if self.local.closing.is_cancelled() {
-            pools.values_mut().for_each(|pool| pool.free.clear());
             return None;
         }
+        let mut pools = self.lock();
         let pool = pools.entry(node).or_default();
         let free = pool.take_free();
         if free.is_none() && !pool.may_open() {
@@ -86,6 +85,14 @@ impl Pools {
             return None;
         };
         Some(Box::new(move |call, headers| Box::pin(place.call(stream, call, headers))))
+    }
+
+    /// Closes the connections that were not used for long, and all free ones once this node ends.
+    pub(in crate::cluster::peers) fn close_idle(&self) {
+        let goes_on = !self.local.closing.is_cancelled();
+        for pool in self.lock().values_mut() {
+            pool.free.retain(|(since, _)| goes_on && since.elapsed() < IDLE);
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<NodeId, Pool>> {

@@ -89,11 +89,12 @@ async fn calls_to_a_peer_that_has_stopped_fail_as_unavailable() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_earlier_version_is_asked_once_and_gets_no_direct_call() {
+async fn an_earlier_version_gets_no_direct_call_and_is_not_asked_each_time() {
     let world = World::new();
     let (node, earlier) = (world.node("a", Some(ONE)).await, world.node("b", Some(ONE)).await);
     node.knows(&earlier);
     earlier.knows(&node);
+    let began = Instant::now();
     let bytes = |direction| node.peers.traffic().bytes(Kind::Raft, direction);
     until(|| {
         assert!(take(&node, &earlier).is_none());
@@ -104,7 +105,8 @@ async fn an_earlier_version_is_asked_once_and_gets_no_direct_call() {
         assert!(take(&node, &earlier).is_none());
         assert_eq!(node.get(&earlier, "/who").await.unwrap().0, StatusCode::OK);
     }
-    assert_eq!(bytes(Direction::Out), PREFACE.len() as u64);
+    let asked = bytes(Direction::Out) / PREFACE.len() as u64;
+    assert!(asked <= 1 + began.elapsed().as_secs() / 5, "{asked} times");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
