@@ -69,8 +69,9 @@ impl Mirror {
                 session.prolong(ticket.expiry);
                 Ok(Length { length: staged.len() })
             }
-            // Another home may have got other bytes, so that those here prove nothing. And a home that did not hear that
-            // the blob is held sends it again.
+            // The home did not hear that the blob is held, and is about to ask again.
+            Content::Held { size, .. } if obeyed && !reset => Ok(Length { length: *size }),
+            // Another home may have got other bytes, so that those here prove nothing.
             _ => {
                 state.content = Content::Gone;
                 self.begin(repo, ticket)

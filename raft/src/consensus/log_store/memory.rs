@@ -140,9 +140,14 @@ impl Memory {
         });
     }
 
-    /// Returns the bytes of the log that is left.
+    /// Returns the bytes of the log that is left. Entries before the tail are taken to be of one size.
     pub(super) fn purge(&self, upto: LogId) -> u64 {
         let mut inner = self.lock();
+        let after = |id: Option<LogId>| id.map_or(0, |id| id.index + 1);
+        let tail_from = inner.tail.front().map_or(after(inner.last), |(id, _)| id.index);
+        let older = tail_from.saturating_sub(after(inner.purged));
+        let older_left = tail_from.saturating_sub(after(Some(upto))).min(older);
+        let older_bytes = inner.log_bytes.saturating_sub(inner.tail_bytes as u64) / older.max(1) * older_left;
         while inner.tail.front().is_some_and(|(id, _)| id.index <= upto.index) {
             if let Some((_, bytes)) = inner.tail.pop_front() {
                 inner.tail_bytes -= bytes.len();
@@ -154,7 +159,7 @@ impl Memory {
         if inner.last.is_none_or(|last| last.index <= upto.index) {
             inner.last = Some(upto);
         }
-        inner.log_bytes = inner.tail_bytes as u64;
+        inner.log_bytes = older_bytes + inner.tail_bytes as u64;
         inner.log_bytes
     }
 

@@ -6,6 +6,8 @@
 
 use std::time::Duration;
 
+use tokio::time::timeout;
+
 use super::Machine;
 
 /// When this many bytes of changes wait for a checkpoint to begin, the next batch waits for that as well. Those of a
@@ -17,20 +19,21 @@ const UNPACED: usize = 12 << 20;
 const HORIZON: Duration = Duration::from_secs(8);
 /// The longest pause after one batch.
 const LONGEST: Duration = Duration::from_secs(1);
+/// How often a batch that waits looks whether there is room.
+const LOOK: Duration = Duration::from_millis(50);
 
 impl Machine {
     /// To be called before a batch.
     pub(super) async fn make_room(&self) {
-        if self.unsaved() > PENDING_MAX {
-            drop(self.begin_checkpoint().await);
-        }
+        // Somebody else may begin one first, whose end is not waited for.
+        while self.unsaved() > PENDING_MAX && timeout(LOOK, self.begin_checkpoint()).await.is_err() {}
     }
 
     /// To be called after a batch, with the bytes that waited before and after it. The pause ends with the checkpoint that
     /// is under way, if there is one.
     pub(super) async fn slow_down(&self, before: usize, after: usize) {
         if let Some(pause) = pause(before, after) {
-            let _ = tokio::time::timeout(pause, self.0.saving.lock()).await;
+            let _ = timeout(pause, self.0.saving.lock()).await;
         }
     }
 }
