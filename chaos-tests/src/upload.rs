@@ -15,6 +15,7 @@ use trow_raft::Digest;
 
 use crate::client::{Answer, Client, Unknown, location};
 use crate::content::Content;
+use crate::metrics;
 use crate::process::Node;
 
 /// An upload is not waited for any longer.
@@ -73,7 +74,7 @@ impl Upload {
         Ok(Upload { content, digest, repo: repo.to_owned(), location, acked: 0, chunk })
     }
 
-    /// As [`Upload::begin`], mirrored by `mirror`: which node that is is seen in its data directory, and an
+    /// As [`Upload::begin`], mirrored by `mirror`: which node that is is seen in its metrics, and an
     /// upload that has another is cancelled. A node that has just started may be silent to `node` for a
     /// second, and is asked to mirror nothing until then.
     pub async fn begin_mirrored(
@@ -83,11 +84,12 @@ impl Upload {
         content: Content,
         chunk: u64,
     ) -> Result<Self> {
+        let mirrored = || metrics::read(mirror, "trow_uploads", &["role=\"mirror\""]);
         let until = Instant::now() + PATIENCE;
         while Instant::now() < until {
-            let before = mirror.staged();
+            let before = mirrored().await?;
             let upload = Upload::begin(node, repo, content, chunk).await?;
-            if mirror.staged().iter().any(|file| !before.contains(file)) {
+            if mirrored().await? > before {
                 return Ok(upload);
             }
             let cancelled =
