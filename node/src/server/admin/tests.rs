@@ -1,4 +1,7 @@
 //! The administration of one node in this process, with a real state and log, and without a listener.
+//!
+//! The tests run on one thread. They do not stop their node, and on a second thread it could take the end of the runtime
+//! for a failure of consensus, which ends the process.
 
 mod cache;
 mod labels;

@@ -81,7 +81,7 @@ mod tests {
     use trow_raft::Command;
     use trow_raft::command::LEVEL;
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[tokio::test]
     async fn an_upgrade_is_finished_by_one_request_once_every_member_is_upgraded() {
         let node = Node::upgrading(trow_raft::command::LEVEL - 1, Duration::from_secs(3600)).await;
         let status = node.ask("GET", "status").await.body;
@@ -96,7 +96,7 @@ mod tests {
         assert_eq!(node.ask("GET", "upgrade/finish").await.status, 405);
     }
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[tokio::test]
     async fn an_upgrade_is_not_finished_while_a_member_runs_the_version_before() {
         let node = Node::upgrading(trow_raft::command::LEVEL - 1, Duration::from_secs(3600)).await;
         let mut other = node.metadata.local().members().unwrap().remove(0);

@@ -70,7 +70,7 @@ async fn cached(node: &Node, query: &str) -> Vec<(String, Vec<String>, String)> 
         .collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn what_is_cached_is_listed_with_who_has_it() {
     let node = Node::start().await;
     let empty = node.ask("GET", "cache").await;
@@ -124,7 +124,7 @@ async fn what_is_cached_is_listed_with_who_has_it() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn pins_are_set_and_taken_away_by_whatever_name_an_image_has() {
     let node = Node::start().await;
     let (nginx, _) = image("nginx", &[1]);
@@ -153,7 +153,7 @@ async fn pins_are_set_and_taken_away_by_whatever_name_an_image_has() {
     assert_eq!(node.ask("PUT", "cache").await.status, 405);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn purging_an_image_takes_what_only_it_names() {
     let node = Node::start().await;
     let [(a, _), (b, _), (shared, _), (tagged, _)] =
@@ -184,7 +184,7 @@ async fn purging_an_image_takes_what_only_it_names() {
     assert_eq!(cached(&node, "?host=quay.io").await.len(), 1);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn purging_a_registry_or_all_leaves_what_is_pinned() {
     let node = Node::start().await;
     for repo in [NGINX, "f/docker.io/acme/app", "f/docker.io__5000/x", "f/quay.io/x"] {
@@ -210,7 +210,7 @@ async fn purging_a_registry_or_all_leaves_what_is_pinned() {
     assert_eq!((left[0].0.as_str(), &left[0].1), ("docker.io/acme/app", &vec!["a".to_owned()]));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn nobody_sees_or_changes_the_cache_without_the_token() {
     let node = Node::start().await;
     node.done(put(NGINX, &image("a", &[1]).0, Some("1"))).await;
@@ -230,7 +230,7 @@ async fn nobody_sees_or_changes_the_cache_without_the_token() {
     assert!(view.tag(&repo, &"1".parse().unwrap()).unwrap().is_some());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn recent_images_come_in_pages_and_an_index_stands_for_its_manifests() {
     let node = Node::start().await;
     let ((amd, _), (arm, _)) = (image("amd", &[100]), image("arm", &[1000]));

@@ -13,7 +13,7 @@ async fn set(node: &Node, policy: &str) -> Reply {
     node.send("PUT", "policy", Some(TOKEN), policy).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_policy_that_a_member_cannot_read_yet_is_refused_with_when_it_will_be_taken() {
     let node = Node::upgrading(4, Duration::from_secs(24 * 3600)).await;
     let names_alone = "version: 1\nnamespaces: [{match: {names: [dev-*]}, mode: warn}]";
@@ -40,7 +40,7 @@ async fn a_policy_that_a_member_cannot_read_yet_is_refused_with_when_it_will_be_
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn an_explanation_goes_by_the_labels_that_are_named() {
     let node = Node::start().await;
     assert_eq!(set(&node, LABELS).await.status, StatusCode::OK);

@@ -7,7 +7,7 @@ use crate::server::admin::usage::grew_per_day;
 
 const DAY: u64 = 24 * 3_600_000;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn growth_counts_each_blob_once_and_only_if_it_is_new() {
     let node = Node::start().await;
     let digest = |size: u64| Digest::sha256(&size.to_be_bytes());
