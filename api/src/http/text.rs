@@ -7,6 +7,7 @@ use crate::http::error::{Error, Problem};
 /// Percent-decodes a path segment or a value of a query. None if the result is not UTF-8 or has control characters. `+`
 /// stays as it is, since this is not a form.
 pub fn decode(text: &str) -> Option<String> {
+    // Most text has nothing to decode. Without an early end the compiler can look at many bytes at once.
     if text.bytes().fold(true, |plain, byte| plain & byte.is_ascii_graphic() & (byte != b'%')) {
         return Some(text.to_owned());
     }

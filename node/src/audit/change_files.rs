@@ -76,6 +76,7 @@ impl ChangeFiles {
             self.loss = Some(QUEUE_FULL.to_owned());
         }
         let mut can_write = self.write_gap();
+        // In pieces of whole entries, so that no file grows far beyond its size.
         let mut records = batch.records.iter().filter(|record| record.index > known).peekable();
         let mut lines = Vec::new();
         while let Some(record) = records.next() {

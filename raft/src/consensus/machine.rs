@@ -355,8 +355,8 @@ impl Machine {
     }
 }
 
-/// The entries, if they are applied sooner than another thread wakes up: a few small pushes. Those read no more rows than a
-/// few pulls do, which read on the same threads.
+/// The entries, if they are applied sooner than another thread wakes up: a few small pushes. They may wait for a page of the
+/// state's file, as pulls do on the same threads.
 fn quick(entries: &[Entry]) -> Option<Vec<ApplyEntry>> {
     let is_small =
         |entry: &Entry| entry.payload.envelope.as_ref().is_some_and(|bytes| bytes.0.len() <= QUICK_BYTES);

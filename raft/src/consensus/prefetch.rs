@@ -4,8 +4,8 @@
 //! after the other, so each page that it has to fetch from the disk holds up all that follow. A thread uses
 //! the time in between to read the same pages: apply then finds them in memory.
 //!
-//! This is an optimisation only. It changes nothing, nobody waits for it, entries are skipped when the thread
-//! is behind, and errors are ignored, because apply meets them again.
+//! This is an optimisation only. It changes nothing, nobody waits for it, entries are skipped when they come
+//! alone or the thread is behind, and errors are ignored, because apply meets them again.
 
 use std::io;
 use std::sync::Arc;

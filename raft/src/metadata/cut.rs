@@ -1,7 +1,10 @@
 //! Cuts the log a little at a time.
 //!
 //! Consensus does nothing else while entries are deleted, not even heartbeats. A full log has some 400,000 of them, which
-//! takes from half a second to several: long enough for an election.
+//! took half a second on an idle node. On a busy one that may be long enough for an election.
+//!
+//! Always holds: nothing is cut beyond what the caller names. A step that is held up ends the steps, and the rest goes at
+//! once.
 
 use std::time::Duration;
 

@@ -34,8 +34,8 @@ const BATCH_MAX: usize = 1 << 20;
 /// A blob of so few bytes may stay in memory until it is held, see [`Staged::secure`].
 const IN_MEMORY: u64 = 8 << 10;
 
-/// A file in `staging/` and the running hashes of its bytes. It is removed when this is dropped, and does not outlive the
-/// process. After an error it cannot be used any more.
+/// Bytes in memory or in a file in `staging/`, and their running hashes. The file is removed when this is dropped, and does
+/// not outlive the process. After an error it cannot be used any more.
 pub struct Staged {
     inner: Arc<Inner>,
     /// None as long as all bytes are in memory. A small blob then takes one change of thread in all, when it is held.

@@ -3,6 +3,8 @@
 //! A checkpoint of a large state takes many seconds, above all while the file is not in the kernel's memory. If applying
 //! went on at full speed up to the limit, every write would then wait for the rest of that time. So it slows down as the
 //! room gets less, and each write waits a little.
+//!
+//! Always holds: a batch waits only while a checkpoint is under way, and without limit only above [`PENDING_MAX`].
 
 use std::time::Duration;
 

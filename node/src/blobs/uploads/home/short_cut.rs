@@ -2,6 +2,8 @@
 //!
 //! Meanwhile the home holds a copy of the session's bytes, so that the session itself stays open. Unless every mirror holds the
 //! blob, the upload ends the long way, which knows what to do about every failure, and about mirrors of an earlier version.
+//!
+//! Always holds: each node verifies and syncs the whole blob before it gives evidence, as on the long way.
 
 use std::time::Duration;
 
@@ -29,7 +31,7 @@ pub(super) fn is_possible(session: &Session, state: &State) -> bool {
     let Content::Open { staged, .. } = &state.content else { return false };
     let (mirrors, is_level) =
         (session.status().mirrors, |mirror| state.acked.get(mirror) == Some(&staged.len()));
-    // The short cut has no such moment.
+    // A test that waits until all bytes are written and none is held needs the long way: here that is one step.
     !failpoint::is_armed(Point::WholeWritten)
         && staged.in_memory().is_some()
         && !mirrors.is_empty()

@@ -1,4 +1,7 @@
 //! The answering side of a direct connection.
+//!
+//! Always holds: calls are answered one at a time and in order, and one whose caller hangs up is dropped. Who may call is
+//! checked by the listener, at each call.
 
 use std::io;
 use std::pin::pin;

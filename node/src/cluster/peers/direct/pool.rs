@@ -3,6 +3,8 @@
 //! No call waits for a connection. If none is free it goes over gRPC, and one more is opened in the background. When a
 //! call does not get its reply, all free connections to that peer are closed and none is opened for a while. So it is
 //! gRPC that finds a peer again which has moved or was cut off.
+//!
+//! Always holds: a connection is used again only after its last reply was read, so no call gets the reply to another.
 
 use std::collections::HashMap;
 use std::io;
