@@ -118,7 +118,10 @@ impl Sources for Holders {
             if self.round == ROUNDS {
                 return Err(io::Error::new(io::ErrorKind::NotFound, "no node gives the blob's bytes"));
             }
-            tokio::time::sleep(PAUSE * self.round).await;
+            // Even a sleep of no time lasts until the timer's next tick, a millisecond or two.
+            if self.round > 0 {
+                tokio::time::sleep(PAUSE * self.round).await;
+            }
             self.round += 1;
             self.queue = self.in_order().map_err(io::Error::other)?.into();
         }

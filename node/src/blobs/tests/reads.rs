@@ -28,6 +28,19 @@ async fn any_node_serves_a_blob_and_keeps_no_copy_of_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_pull_from_this_disk_waits_for_no_timer() {
+    let nodes = Nodes::new(3).await;
+    let bytes = content(9, MIB);
+    nodes.place(&bytes, &[1]).await;
+    let (digest, size) = (trow_raft::Digest::sha256(&bytes), MIB as u64);
+    let pull = async { read(nodes.blobs(1).open(&digest, size, 0..size).await.unwrap()).await };
+    // A sleep panics on such a runtime.
+    let without_timers = || tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(pull);
+    let (got, error) = std::thread::scope(|scope| scope.spawn(without_timers).join().unwrap());
+    assert!(error.is_none() && got == bytes, "{error:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_pull_survives_the_loss_of_its_source_within_the_response() {
     let nodes = Nodes::new(5).await;
     let bytes = content(2, 6 * MIB);
