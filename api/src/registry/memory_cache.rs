@@ -3,9 +3,9 @@
 //! The caller decides whether a value is still valid, and invalid ones count as misses. Entries that are read
 //! once do not push out those that are read often.
 
-use std::hash::Hash;
+use std::hash::{BuildHasher as _, Hash};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder};
@@ -13,6 +13,8 @@ pub use quick_cache::{Equivalent, Weighter};
 
 /// Room for this many of the largest values in a shard.
 const LARGEST_PER_SHARD: usize = 16;
+/// Up to this part of its limit a cache takes whatever is read, see [`MemoryCache::wants`].
+const OPEN_PART: u64 = 4;
 
 /// The cache. Cheap to clone; clones share it.
 pub struct MemoryCache<K, V, W> {
@@ -21,6 +23,9 @@ pub struct MemoryCache<K, V, W> {
 
 struct Inner<K, V, W> {
     cache: Cache<K, V, W>,
+    /// Hashes of the keys that were turned away last, one for each hash's place.
+    turned_away: Box<[AtomicU32]>,
+    hasher: DefaultHashBuilder,
     hits: AtomicU64,
     misses: AtomicU64,
 }
@@ -55,7 +60,9 @@ impl<K: Eq + Hash, V: Clone, W: Weighter<K, V> + Clone> MemoryCache<K, V, W> {
         let options = options.build().expect("limit and items are set");
         let cache =
             Cache::with_options(options, weigh, DefaultHashBuilder::default(), DefaultLifecycle::default());
-        MemoryCache { inner: Arc::new(Inner { cache, hits: AtomicU64::new(0), misses: AtomicU64::new(0) }) }
+        let turned_away = (0..count(typical).max(1)).map(|_| AtomicU32::new(0)).collect();
+        let (hasher, hits, misses) = Default::default();
+        MemoryCache { inner: Arc::new(Inner { cache, turned_away, hasher, hits, misses }) }
     }
 
     /// The value under `key`, if it is still `good`.
@@ -73,6 +80,16 @@ impl<K: Eq + Hash, V: Clone, W: Weighter<K, V> + Clone> MemoryCache<K, V, W> {
         let counter = if found.is_some() { &self.inner.hits } else { &self.inner.misses };
         counter.fetch_add(1, Ordering::Relaxed);
         found
+    }
+
+    /// Whether a value that was just missed is worth keeping: while the cache is nearly empty, or if it was missed
+    /// lately too. Whoever reads everything once, as a backup or a mirror does, then costs no memory and no evictions.
+    pub fn wants<Q: Hash + ?Sized>(&self, key: &Q) -> bool {
+        let Inner { cache, turned_away, hasher, .. } = &*self.inner;
+        let hash = hasher.hash_one(key);
+        let (place, mark) = (hash as u32 as usize % turned_away.len(), (hash >> 32) as u32);
+        turned_away[place].swap(mark, Ordering::Relaxed) == mark
+            || cache.weight() < cache.capacity() / OPEN_PART
     }
 
     /// Puts `value` under `key`, in place of what is there.
@@ -124,6 +141,16 @@ mod tests {
             assert!(cache.stats().bytes <= 100_000);
         }
         assert!(cache.stats().bytes > 50_000, "it keeps next to nothing");
+    }
+
+    #[test]
+    fn reading_everything_once_leaves_it_mostly_empty_and_a_second_read_gets_in() {
+        let cache = MemoryCache::new(100_000, 1_000, 1_500, Length);
+        for key in (0..5_000u32).filter(|key| cache.wants(key)) {
+            cache.put(key, vec![0; 1_000]);
+        }
+        assert_eq!(cache.stats().bytes, 25_000);
+        assert_eq!([cache.wants(&5_000u32), cache.wants(&5_000u32)], [false, true]);
     }
 
     #[test]

@@ -96,7 +96,7 @@ impl ManifestCache {
         Some(Lookup { value: Some(manifest), log_index: stamp.at(), warning: None })
     }
 
-    /// Reads a manifest from `view` and keeps it unless it is too large.
+    /// Reads a manifest from `view` and keeps it, unless it is too large or seldom read.
     pub(crate) fn read(
         &self,
         view: &View,
@@ -128,7 +128,7 @@ impl ManifestCache {
             digest_text: text(&digest.to_string()).unwrap_or(HeaderValue::from_static("")),
             etag: text(&etag::of(&digest)).unwrap_or(HeaderValue::from_static("")),
         });
-        if keep {
+        if keep && self.0.wants(&key) {
             let key = OwnedKey { repo: repo.clone(), reference: reference.clone() };
             self.0.put(key, (view.stamp(repo, tag, &digest)?, manifest.clone()));
         }
