@@ -142,10 +142,10 @@ pub const METRICS: &[Metric] = &[
     metric(
         "counter",
         "trow_hot_cache_reads",
-        &[("cache", OneOf(&["manifest", "blob"])), ("result", OneOf(&["hit", "miss"]))],
+        &[("cache", OneOf(&["manifest", "blob", "chunk"])), ("result", OneOf(&["hit", "miss"]))],
         Here,
     ),
-    metric("gauge", "trow_hot_cache_bytes", &[("cache", OneOf(&["manifest", "blob"]))], Here),
+    metric("gauge", "trow_hot_cache_bytes", &[("cache", OneOf(&["manifest", "blob", "chunk"]))], Here),
     metric("gauge", "trow_uploads", &[("role", OneOf(&["home", "mirror"]))], Here),
     metric("gauge", "trow_upload_bytes", &[], Here),
     metric("gauge", "trow_uploads_used_ratio", &[], Here),

@@ -19,6 +19,7 @@ mod checksum;
 mod error;
 mod hash;
 mod hold;
+mod hot_chunks;
 mod index;
 mod layout;
 mod ledger;
@@ -55,6 +56,7 @@ pub use cached::CachedTotals;
 pub use cached::{CachedBlob, CachedBlobs};
 pub use error::{HoldError, ReadError, StoreError};
 pub use hold::Held;
+pub use hot_chunks::HotChunks;
 pub use layout::{bucket_of_partition, partitions_of_bucket};
 pub use ledger::{Acknowledged, Ledger};
 pub use read::BlobBody;
@@ -84,6 +86,7 @@ struct Inner {
     ledger: Ledger,
     cached: CachedBlobs,
     small: SmallBlobs,
+    hot_chunks: HotChunks,
     bytes: byte_count::ByteCount,
     /// Which blobs came, went or changed.
     changes: Arc<Changes>,
@@ -121,6 +124,7 @@ impl Store {
             ledger,
             cached: CachedBlobs::new(is_empty, index.clone(), layout.clone(), locks.clone()),
             small: SmallBlobs::default(),
+            hot_chunks: HotChunks::default(),
             bytes: byte_count::ByteCount::default(),
             changes: Arc::default(),
             opening: opening::Opening::new(leftovers),
@@ -218,6 +222,11 @@ impl Store {
         &self.inner.small
     }
 
+    /// The chunks of longer blobs in memory.
+    pub fn hot_chunks(&self) -> &HotChunks {
+        &self.inner.hot_chunks
+    }
+
     /// The blobs that are only cached.
     pub fn cached(&self) -> &CachedBlobs {
         &self.inner.cached
@@ -293,6 +302,7 @@ impl Store {
         let (inner, digest) = (Arc::clone(&self.inner), *digest);
         blocking(move || {
             inner.small.remove(&digest);
+            inner.hot_chunks.remove(&digest);
             quarantine::delete(&inner, &digest)?;
             let (algorithm, bucket) = (digest.algorithm(), layout::bucket(&digest));
             let dirs = [inner.layout.blob_dir(algorithm, bucket), inner.layout.quarantine_dir(algorithm)];

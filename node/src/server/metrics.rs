@@ -174,9 +174,13 @@ impl NodeMetrics {
         ConstGauge::new(expires).encode(out.encode_descriptor(name, help, None, MetricType::Gauge)?)
     }
 
-    /// Manifests and small blobs that are kept in memory.
+    /// Manifests, small blobs and chunks that are kept in memory.
     fn memory(&self, out: &mut DescriptorEncoder) -> fmt::Result {
-        let caches = [("manifest", self.manifest_cache.stats()), ("blob", self.store.small().stats())];
+        let caches = [
+            ("manifest", self.manifest_cache.stats()),
+            ("blob", self.store.small().stats()),
+            ("chunk", self.store.hot_chunks().stats()),
+        ];
         let help = "Reads that memory answered (hit) or did not (miss)";
         let mut encoder = out.encode_descriptor("trow_hot_cache_reads", help, None, MetricType::Counter)?;
         for (cache, stats) in caches {

@@ -1,7 +1,6 @@
 //! Memory for chunks on their way from a file to a socket. It is used again, since new memory costs a page fault and
 //! zeroing for every 4 KiB.
 
-use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -28,8 +27,8 @@ impl Buffer {
     }
 
     /// The buffer is used again once these bytes and their clones are dropped.
-    pub(super) fn into_bytes(self, part: Range<usize>) -> Bytes {
-        Bytes::from_owner(self).slice(part)
+    pub(super) fn into_bytes(self) -> Bytes {
+        Bytes::from_owner(self)
     }
 }
 

@@ -10,6 +10,7 @@ use trow_raft::Digest;
 use super::checksum::Checksums;
 use super::error::StoreError;
 use super::hash::verify_file;
+use super::hot_chunks::FileVersion;
 use super::quarantine::quarantine_locked;
 use super::{Held, Inner, SMALL, no_wait, sidecar};
 
@@ -21,14 +22,14 @@ pub(super) enum Opened {
     /// All bytes of a small one, which have its digest.
     Small(Bytes),
     /// The file of a larger one. Readers check every chunk.
-    Chunked(File, Checksums),
+    Chunked(File, FileVersion, Checksums),
 }
 
 impl Opened {
     fn size(&self) -> u64 {
         match self {
             Opened::Small(bytes) => bytes.len() as u64,
-            Opened::Chunked(_, sums) => sums.length(),
+            Opened::Chunked(_, _, sums) => sums.length(),
         }
     }
 }
@@ -40,18 +41,23 @@ impl Opened {
 pub(super) fn open_locked(inner: &Inner, digest: &Digest) -> Result<Option<Opened>, StoreError> {
     let Some((file, metadata)) = open_file(inner, digest)? else { return Ok(None) };
     let damaged = |why| quarantine_locked(inner, digest, metadata.ino(), why).map(|()| None);
+    let version = FileVersion::of(&metadata);
     let verified = if metadata.len() <= SMALL {
         read_small(&file, metadata.len(), digest).map(|bytes| bytes.map(Opened::Small))
     } else if let Some(sums) = sidecar::read(inner, digest) {
         let is_whole = sums.length() == metadata.len();
-        return if is_whole { Ok(Some(Opened::Chunked(file, sums))) } else { damaged("its length is wrong") };
+        return if is_whole {
+            Ok(Some(Opened::Chunked(file, version, sums)))
+        } else {
+            damaged("its length is wrong")
+        };
     } else {
         tracing::info!(%digest, "the checksums of a blob are missing or invalid, so all of it is verified");
-        verify_file(&file, digest).map(|sums| sums.map(|sums| Opened::Chunked(file, sums)))
+        verify_file(&file, digest).map(|sums| sums.map(|sums| Opened::Chunked(file, version, sums)))
     };
     match verified {
         Ok(Some(opened)) => {
-            if let Opened::Chunked(_, sums) = &opened {
+            if let Opened::Chunked(_, _, sums) = &opened {
                 sidecar::write(inner, digest, sums)?;
                 inner.index.set_verified(digest);
             }
@@ -67,7 +73,8 @@ pub(super) fn open_locked(inner: &Inner, digest: &Digest) -> Result<Option<Opene
 /// digest are the same.
 pub(super) fn open_without_waiting(inner: &Inner, digest: &Digest) -> Option<Opened> {
     let file = no_wait::open(&inner.layout.blob(digest))?;
-    let len = file.metadata().ok()?.len();
+    let metadata = file.metadata().ok()?;
+    let (len, version) = (metadata.len(), FileVersion::of(&metadata));
     let read = |file: &File, len: u64| {
         let mut bytes = vec![0; (len <= AT_ONCE).then_some(len as usize)?];
         no_wait::read(file, &mut bytes, 0).map(|()| bytes)
@@ -78,7 +85,7 @@ pub(super) fn open_without_waiting(inner: &Inner, digest: &Digest) -> Option<Ope
     }
     let sidecar = read(&no_wait::open(&inner.layout.sidecar(digest))?, Checksums::encoded_len(len))?;
     let sums = Checksums::decode(&sidecar).filter(|sums| sums.length() == len)?;
-    Some(Opened::Chunked(file, sums))
+    Some(Opened::Chunked(file, version, sums))
 }
 
 /// The `len` bytes of a file, if they have the digest.

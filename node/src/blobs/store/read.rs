@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io;
 use std::num::NonZeroU64;
 use std::ops::Range;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::FileExt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,6 +23,7 @@ use super::buffer::Buffer;
 use super::check::{Opened, is_bad_disk, open_locked, open_without_waiting};
 use super::checksum::Checksums;
 use super::error::{ReadError, StoreError};
+use super::hot_chunks::{self, FileVersion};
 use super::quarantine::quarantine;
 use super::{CHUNK, Inner, blocking, no_wait, page_cache};
 
@@ -85,9 +86,10 @@ pub(super) async fn open(
             let part = bytes.slice(range.start as usize..range.end as usize);
             stream::iter((!part.is_empty()).then_some(Ok(part))).boxed()
         }
-        Opened::Chunked(file, sums) => {
+        Opened::Chunked(file, version, sums) => {
             let range = cut(sums.length());
-            let blob = OpenBlob { inner, digest, file, sums, purpose, was_cold: AtomicBool::new(false) };
+            let blob =
+                OpenBlob { inner, digest, file, version, sums, purpose, was_cold: AtomicBool::new(false) };
             stream::try_unfold((Arc::new(blob), range), next).boxed()
         }
     };
@@ -118,11 +120,23 @@ async fn next((blob, left): Reading) -> Result<Option<(Bytes, Reading)>, ReadErr
     if number.is_multiple_of(TURN) && number > 0 {
         tokio::task::yield_now().await;
     }
-    let (chunk, until) = (blob.bytes_of(number), left.end);
+    let chunk = blob.bytes_of(number);
+    let bytes = match blob.hot_chunk(number) {
+        Some(bytes) => bytes,
+        None => from_file(&blob, number, left.end).await?,
+    };
+    let end = left.end.min(chunk.end);
+    let part = bytes.slice((left.start - chunk.start) as usize..(end - chunk.start) as usize);
+    Ok(Some((part, (blob, end..left.end))))
+}
+
+/// Chunk `number`, checked. The reader goes on `until` that byte.
+async fn from_file(blob: &Arc<OpenBlob>, number: u64, until: u64) -> Result<Bytes, ReadError> {
+    let chunk = blob.bytes_of(number);
     let buffer = match blob.read_without_waiting(number) {
         Some(buffer) => buffer,
         None => {
-            let blob = Arc::clone(&blob);
+            let blob = Arc::clone(blob);
             blocking(move || blob.read(number, until)).await?
         }
     };
@@ -130,18 +144,20 @@ async fn next((blob, left): Reading) -> Result<Option<(Bytes, Reading)>, ReadErr
         && blob.purpose == Purpose::Copy
         && blob.was_cold.swap(false, Ordering::Relaxed)
     {
-        let blob = Arc::clone(&blob);
+        let blob = Arc::clone(blob);
         blocking(move || page_cache::release(&blob.file, chunk.end - RELEASE..chunk.end)).await;
     }
-    let end = left.end.min(chunk.end);
-    let bytes = buffer.into_bytes((left.start - chunk.start) as usize..(end - chunk.start) as usize);
-    Ok(Some((bytes, (blob, end..left.end))))
+    if blob.may_be_hot() {
+        blob.inner.hot_chunks.offer((blob.digest, number), blob.version, buffer.as_ref());
+    }
+    Ok(buffer.into_bytes())
 }
 
 struct OpenBlob {
     inner: Arc<Inner>,
     digest: Digest,
     file: File,
+    version: FileVersion,
     sums: Checksums,
     purpose: Purpose,
     /// Whether a chunk had to be waited for since the last release.
@@ -152,6 +168,14 @@ impl OpenBlob {
     fn bytes_of(&self, chunk: u64) -> Range<u64> {
         let start = chunk * CHUNK as u64;
         start..(start + CHUNK as u64).min(self.sums.length())
+    }
+
+    fn may_be_hot(&self) -> bool {
+        self.purpose == Purpose::Pull && self.sums.length() <= hot_chunks::LONGEST
+    }
+
+    fn hot_chunk(&self, number: u64) -> Option<Bytes> {
+        self.may_be_hot().then(|| self.inner.hot_chunks.get((self.digest, number), self.version))?
     }
 
     /// Chunk `number`, if it is in memory and sound, and the file system can say so. [`OpenBlob::read`] finds out the rest.
@@ -180,8 +204,7 @@ impl OpenBlob {
 
     /// Quarantines the blob.
     fn damaged(&self, offset: u64, why: &str) -> ReadError {
-        let metadata = self.file.metadata().map_err(|err| self.failed("stat", err));
-        match metadata.and_then(|metadata| quarantine(&self.inner, &self.digest, metadata.ino(), why)) {
+        match quarantine(&self.inner, &self.digest, self.version.inode(), why) {
             Ok(()) => ReadError::Damaged { digest: self.digest, offset },
             Err(err) => ReadError::Store(err),
         }

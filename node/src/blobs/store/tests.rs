@@ -2,6 +2,7 @@
 
 mod cached;
 mod crash;
+mod hot_chunks;
 mod large;
 mod opening;
 mod small;

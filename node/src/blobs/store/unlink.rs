@@ -33,6 +33,7 @@ pub(super) fn forget(inner: &Inner, digest: &Digest, size: u64) {
     let _ = fs::remove_file(inner.layout.sidecar(digest));
     inner.bytes.changed(digest, Some(size), None);
     inner.small.remove(digest);
+    inner.hot_chunks.remove(digest);
     inner.index.remove(digest);
     inner.cached.remove(digest);
     inner.changes.note_blob(digest);

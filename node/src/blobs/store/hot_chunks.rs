@@ -1,0 +1,83 @@
+//! Checked chunks of blobs of a few MiB in memory. When many machines pull such a layer, it is read and checked once.
+//!
+//! Always holds: a chunk is served from here only while its file is the one that it was read from, and unchanged. So
+//! damage is noticed as soon as it would be through the kernel's cache.
+
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt as _;
+
+use bytes::Bytes;
+use trow_api::registry::memory_cache::{CacheStats, MemoryCache, Weighter};
+use trow_raft::Digest;
+
+use super::CHUNK;
+
+/// How much memory all chunks may take, in bytes.
+const LIMIT: u64 = 32 << 20;
+/// Chunks of longer blobs are not kept: they would be pushed out before they are read again.
+pub(super) const LONGEST: u64 = 4 << 20;
+/// What a chunk takes besides its bytes.
+const OVERHEAD: u64 = 200;
+
+/// Tells a file from another one of its name, and from itself before a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct FileVersion {
+    inode: u64,
+    changed: (i64, i64),
+}
+
+impl FileVersion {
+    pub(super) fn of(metadata: &Metadata) -> FileVersion {
+        FileVersion { inode: metadata.ino(), changed: (metadata.ctime(), metadata.ctime_nsec()) }
+    }
+
+    pub(super) fn inode(self) -> u64 {
+        self.inode
+    }
+}
+
+/// A blob, and the number of one of its chunks.
+type Key = (Digest, u64);
+
+/// The chunks in memory.
+pub struct HotChunks(MemoryCache<Key, (FileVersion, Bytes), Weigh>);
+
+#[derive(Clone)]
+struct Weigh;
+
+impl Weighter<Key, (FileVersion, Bytes)> for Weigh {
+    fn weight(&self, _: &Key, (_, bytes): &(FileVersion, Bytes)) -> u64 {
+        OVERHEAD + bytes.len() as u64
+    }
+}
+
+impl Default for HotChunks {
+    fn default() -> Self {
+        HotChunks(MemoryCache::new(LIMIT, CHUNK as u64, CHUNK as u64, Weigh))
+    }
+}
+
+impl HotChunks {
+    pub(super) fn get(&self, key: Key, file: FileVersion) -> Option<Bytes> {
+        self.0.get(&key, |(read_from, _)| *read_from == file).map(|(_, bytes)| bytes)
+    }
+
+    /// Keeps a copy of a chunk that was just read and checked, if it is likely to be read again.
+    pub(super) fn offer(&self, key: Key, file: FileVersion, checked: &[u8]) {
+        if self.0.wants(&key) {
+            self.0.put(key, (file, Bytes::copy_from_slice(checked)));
+        }
+    }
+
+    /// Frees the chunks of a blob. One that a reader puts here afterwards is never served, since its file is gone.
+    pub(super) fn remove(&self, digest: &Digest) {
+        for number in 0..LONGEST / CHUNK as u64 {
+            self.0.remove(&(*digest, number));
+        }
+    }
+
+    /// How well this memory does.
+    pub fn stats(&self) -> CacheStats {
+        self.0.stats()
+    }
+}
