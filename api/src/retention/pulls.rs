@@ -53,7 +53,9 @@ async fn run(pulls: Weak<Pulls>, metadata: Metadata, resolution: Duration) {
         if count == 0 || (!has_rules && told_at.elapsed() < GATHER.1 && count < WAITING_MAX / 2) {
             continue;
         }
-        let pulled: Vec<Digest> = std::mem::take(&mut *pulls.waiting()).into_iter().collect();
+        let mut pulled: Vec<Digest> = std::mem::take(&mut *pulls.waiting()).into_iter().collect();
+        // In this order neighbours share a page of the state's file, here and on every node that applies them.
+        pulled.sort_unstable();
         // Below this feature level nothing is recorded. When it is reached, all manifests count as pulled.
         if metadata.check_level(RECLAIM_LEVEL).is_ok() && !tell(&metadata, &pulled, resolution).await {
             pulled.into_iter().for_each(|digest| pulls.note(digest));
