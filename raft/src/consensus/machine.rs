@@ -8,6 +8,7 @@
 //!
 //! An entry that cannot be decoded, or a state that cannot be written, ends the process.
 
+mod apply;
 mod hashes;
 mod journal;
 mod pace;
@@ -21,9 +22,8 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock, RwLock};
 use std::time::{Duration, Instant};
 
-use futures::{Stream, StreamExt};
-use openraft::entry::RaftEntry;
-use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
+use futures::Stream;
+use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
@@ -33,29 +33,17 @@ use super::export::{Export, SharedExport};
 use super::meter::{ApplyCost, Meter};
 use super::snapshot::{SnapshotData, position};
 use super::state_files::{FilesError, StateFiles};
-use super::too_old::too_old;
-use super::types::{Encoded, Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
-use super::wire;
+use super::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::boxed;
 use crate::changes::Changes;
-use crate::codec;
-use crate::command::Command;
 use crate::disk::fatal;
 use crate::disk::reserve::Reserve;
 use crate::id::NodeId;
 use crate::journal::Journal;
 use crate::planted::{Planted, Variant};
-use crate::state::{ApplyEntry, Import, ImportError, State, View};
-
-/// A batch has at most this many entries, and about this many bytes.
-const BATCH: usize = 512;
-const BATCH_BYTES: usize = 4 << 20;
-/// See [`quick`]: so many entries, each of so many bytes.
-const QUICK_ENTRIES: usize = 8;
-const QUICK_BYTES: usize = 8 << 10;
+use crate::state::{Import, ImportError, State, View};
 
 type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
-type Responders = Vec<Option<ApplyResponder<TypeConfig>>>;
 
 /// The state machine of one node. Clones share it.
 #[derive(Clone)]
@@ -312,75 +300,6 @@ impl Machine {
     fn state(&self) -> Arc<State> {
         self.0.state.read().unwrap_or_else(|poisoned| poisoned.into_inner()).clone()
     }
-
-    async fn apply_batch(&self, entries: Vec<Entry>, responders: Responders) {
-        self.make_room().await;
-        let last = entries.last().map_or(0, RaftEntry::index);
-        let changing = self.0.changing.lock().await;
-        let (begin, before) = (Instant::now(), self.unsaved());
-        let outcomes = match quick(&entries) {
-            Some(entries) => self.apply_now(begin, &entries),
-            None => {
-                let machine = self.clone();
-                let apply =
-                    move || machine.apply_now(Instant::now(), &Vec::from_iter(entries.iter().map(to_apply)));
-                tokio::task::spawn_blocking(apply).await.unwrap_or_else(|error| fatal("apply", &error))
-            }
-        };
-        let after = self.unsaved();
-        drop(changing);
-        self.0.applied.send_replace(last);
-        for (responder, outcome) in responders.into_iter().zip(outcomes) {
-            if let Some(responder) = responder {
-                responder.send(outcome);
-            }
-        }
-        self.slow_down(before, after).await;
-    }
-
-    /// Returns the outcomes. Reads the state's file.
-    fn apply_now(&self, begin: Instant, entries: &[ApplyEntry]) -> Vec<Encoded> {
-        let commands = entries.iter().filter_map(|entry| Some(&entry.envelope.as_ref()?.command));
-        let after = self.journal_position();
-        let (applied, records) =
-            match self.0.changes.during(commands, || self.state().apply_recorded(entries)) {
-                Ok(applied) => applied,
-                Err(error) if error.is_too_old() => too_old(&error),
-                Err(error) => fatal("write of the state", &error),
-            };
-        self.tell_journal(after, records);
-        self.note_hash();
-        self.0.cost.add(entries.len(), begin.elapsed());
-        applied.iter().map(|applied| Encoded(codec::encode_applied(applied))).collect()
-    }
-}
-
-/// The entries, if they are applied sooner than another thread wakes up: a few small pushes. They may wait for a page of the
-/// state's file, as pulls do on the same threads.
-fn quick(entries: &[Entry]) -> Option<Vec<ApplyEntry>> {
-    let is_small =
-        |entry: &Entry| entry.payload.envelope.as_ref().is_some_and(|bytes| bytes.0.len() <= QUICK_BYTES);
-    if entries.len() > QUICK_ENTRIES || !entries.iter().all(is_small) {
-        return None;
-    }
-    let entries: Vec<ApplyEntry> = entries.iter().map(to_apply).collect();
-    let mut commands = entries.iter().flat_map(|entry| &entry.envelope).map(|envelope| &envelope.command);
-    commands
-        .all(|command| matches!(command, Command::CommitBlob { .. } | Command::PutManifest { .. }))
-        .then_some(entries)
-}
-
-fn to_apply(entry: &Entry) -> ApplyEntry {
-    let envelope =
-        entry.payload.envelope.as_ref().map(|encoded| match codec::decode_envelope(encoded.0.clone()) {
-            Ok(envelope) => envelope,
-            Err(error) if error.is_newer() => too_old(&error),
-            Err(error) => fatal("decoding of a committed entry", &error),
-        });
-    let membership = entry.payload.membership.clone().map(|membership| {
-        wire::encode_stored_membership(&StoredMembership::new(Some(entry.log_id), membership))
-    });
-    ApplyEntry { index: entry.index(), log_id: wire::encode_log_id(&entry.log_id), envelope, membership }
 }
 
 impl RaftStateMachine<TypeConfig> for Machine {
@@ -392,26 +311,11 @@ impl RaftStateMachine<TypeConfig> for Machine {
         Ok((position.last_log_id, position.last_membership))
     }
 
-    async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
+    async fn apply<Strm>(&mut self, entries: Strm) -> Result<(), io::Error>
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        let (mut batch, mut responders, mut bytes) = (Vec::new(), Vec::new(), 0);
-        while let Some(next) = entries.next().await {
-            let (entry, responder): EntryResponder<TypeConfig> = next?;
-            bytes += entry.payload.envelope.as_ref().map_or(0, |envelope| envelope.0.len());
-            let is_compared = entry.index().is_multiple_of(hashes::COMMON);
-            batch.push(entry);
-            responders.push(responder);
-            if batch.len() >= BATCH || bytes >= BATCH_BYTES || is_compared {
-                self.apply_batch(std::mem::take(&mut batch), std::mem::take(&mut responders)).await;
-                bytes = 0;
-            }
-        }
-        if !batch.is_empty() {
-            self.apply_batch(batch, responders).await;
-        }
-        Ok(())
+        self.apply_all(entries).await
     }
 
     async fn get_snapshot_builder(&mut self) -> Machine {

@@ -14,7 +14,8 @@ use openraft::storage::RaftLogStorage as _;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::{BATCH, Machine, PENDING_MAX, to_apply};
+use super::apply::{BATCH, to_apply};
+use super::{Machine, PENDING_MAX};
 use crate::consensus::log_store::LogStore;
 use crate::consensus::snapshot::{SnapshotData, position};
 use crate::state::State;
