@@ -13,7 +13,7 @@ pub use quick_cache::{Equivalent, Weighter};
 
 /// Room for this many of the largest values in a shard.
 const LARGEST_PER_SHARD: usize = 16;
-/// Up to this part of its limit a cache takes whatever is read, see [`MemoryCache::wants`].
+/// Up to this part of its limit a cache takes whatever is read, see [`MemoryCache::admit`].
 const OPEN_PART: u64 = 4;
 
 /// The cache. Cheap to clone; clones share it.
@@ -23,7 +23,7 @@ pub struct MemoryCache<K, V, W> {
 
 struct Inner<K, V, W> {
     cache: Cache<K, V, W>,
-    /// Hashes of the keys that were turned away last, one for each hash's place.
+    /// Hashes of keys that were turned away lately. The hash chooses the place.
     turned_away: Box<[AtomicU32]>,
     hasher: DefaultHashBuilder,
     hits: AtomicU64,
@@ -82,14 +82,21 @@ impl<K: Eq + Hash, V: Clone, W: Weighter<K, V> + Clone> MemoryCache<K, V, W> {
         found
     }
 
-    /// Whether a value that was just missed is worth keeping: while the cache is nearly empty, or if it was missed
-    /// lately too. Whoever reads everything once, as a backup or a mirror does, then costs no memory and no evictions.
-    pub fn wants<Q: Hash + ?Sized>(&self, key: &Q) -> bool {
+    /// Notes a miss, and says whether the value is worth keeping: while the cache is nearly empty, or if it was missed
+    /// lately too. So whoever reads everything once, as a backup or a mirror does, neither fills it nor evicts anything.
+    pub fn admit<Q: Hash + ?Sized>(&self, key: &Q) -> bool {
         let Inner { cache, turned_away, hasher, .. } = &*self.inner;
+        if cache.weight() < cache.capacity() / OPEN_PART {
+            return true;
+        }
         let hash = hasher.hash_one(key);
-        let (place, mark) = (hash as u32 as usize % turned_away.len(), (hash >> 32) as u32);
-        turned_away[place].swap(mark, Ordering::Relaxed) == mark
-            || cache.weight() < cache.capacity() / OPEN_PART
+        let (place, mark) = (&turned_away[hash as u32 as usize % turned_away.len()], (hash >> 32) as u32);
+        let is_repeated = place.load(Ordering::Relaxed) == mark;
+        // Only now and then, or two keys of one place that are read in turn would keep each other out for good.
+        if rand::random() {
+            place.store(mark, Ordering::Relaxed);
+        }
+        is_repeated
     }
 
     /// Puts `value` under `key`, in place of what is there.
@@ -144,13 +151,19 @@ mod tests {
     }
 
     #[test]
-    fn reading_everything_once_leaves_it_mostly_empty_and_a_second_read_gets_in() {
+    fn reading_everything_once_leaves_it_mostly_empty_and_what_is_read_in_turn_gets_in() {
         let cache = MemoryCache::new(100_000, 1_000, 1_500, Length);
-        for key in (0..5_000u32).filter(|key| cache.wants(key)) {
-            cache.put(key, vec![0; 1_000]);
-        }
+        let read = |key: u32| {
+            if cache.get(&key, |_| true).is_none() && cache.admit(&key) {
+                cache.put(key, vec![0; 1_000]);
+            }
+        };
+        (0..5_000).for_each(read);
         assert_eq!(cache.stats().bytes, 25_000);
-        assert_eq!([cache.wants(&5_000u32), cache.wants(&5_000u32)], [false, true]);
+        // So many that some share a place.
+        let in_turn = 5_000..5_040;
+        (0..500).flat_map(|_| in_turn.clone()).for_each(read);
+        assert!(in_turn.into_iter().all(|key| cache.get(&key, |_| true).is_some()));
     }
 
     #[test]

@@ -71,7 +71,7 @@ pub(super) struct Site {
     pub members: BTreeMap<usize, String>,
     /// The member of the released version.
     pub old: Option<usize>,
-    /// The image whose files are damaged. Its layers are too big to be answered from memory.
+    /// The image whose files are damaged. Its layers are too big to be answered without a look at their files.
     pub layers: Image,
     /// The image whose manifest is damaged. No client reads it, since a damaged row may be served until it is found.
     pub canary: Image,

@@ -128,7 +128,7 @@ impl ManifestCache {
             digest_text: text(&digest.to_string()).unwrap_or(HeaderValue::from_static("")),
             etag: text(&etag::of(&digest)).unwrap_or(HeaderValue::from_static("")),
         });
-        if keep && self.0.wants(&key) {
+        if keep && self.0.admit(&key) {
             let key = OwnedKey { repo: repo.clone(), reference: reference.clone() };
             self.0.put(key, (view.stamp(repo, tag, &digest)?, manifest.clone()));
         }

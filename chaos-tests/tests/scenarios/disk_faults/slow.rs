@@ -13,7 +13,7 @@ use chaos_tests::{audit, metrics, require};
 
 use super::{LIMIT, REPO, WAIT, push_until_taken, status_says};
 
-/// Too large to be kept in memory.
+/// Too large to be answered without a look at its file.
 const BLOB: u64 = 300_000;
 
 fn slow_down(cluster: &Cluster, node: usize, by: Duration) -> Result<Strace> {

@@ -1,10 +1,11 @@
-//! A purged manifest leaves memory, the log and exports of the state, also on a member that was cut off.
+//! A purged image leaves memory, the log and exports of the state, also on a member that was cut off.
 
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use chaos_tests::away::{self, INDEX, SHORT_LOG};
 use chaos_tests::cluster::{Cluster, Plan};
+use chaos_tests::image::Image;
 use chaos_tests::kubernetes::until;
 use chaos_tests::link::Link;
 use chaos_tests::metrics;
@@ -16,9 +17,12 @@ use super::site::{LIMIT, SOON, Site};
 
 const SECRET: &str = "the password is swordfish";
 
+async fn cached(node: &Node, cache: &str) -> Result<f64> {
+    metrics::read(node, "trow_hot_cache_bytes", &[&format!("cache=\"{cache}\"")]).await
+}
+
 async fn in_memory(node: &Node) -> Result<f64> {
-    let cached = async |cache| metrics::read(node, "trow_hot_cache_bytes", &[cache]).await;
-    Ok(cached("cache=\"manifest\"").await? + cached("cache=\"blob\"").await?)
+    Ok(cached(node, "manifest").await? + cached(node, "blob").await? + cached(node, "chunk").await?)
 }
 
 /// Whether an export of the node's state has the secret.
@@ -62,6 +66,24 @@ async fn manifest() -> Result<()> {
         ensure!(in_memory(node).await? == 0.0, "{} has it in memory", node.name);
         let cut = metrics::read(node, "trow_raft_purged_index", &[]).await?;
         ensure!(cut as u64 >= pushed, "{} has it in its log", node.name);
+    }
+    site.done()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_purged_layer_of_several_chunks_leaves_memory() {
+    scenario("purge of a layer in memory", LIMIT, layer()).await;
+}
+
+async fn layer() -> Result<()> {
+    let site = Site::start(Plan::of(3)).await?;
+    let image = Image::random(&[600_000]);
+    ensure!(image.push(&site.nodes[0], "shop", "leak").await?.status == 201);
+    site.pulls("shop", "leak", &image).await?;
+    ensure!(cached(&site.cluster.nodes[0], "chunk").await? >= 600_000.0, "it was not kept");
+    site.ends(0, "delete shop:leak --purge").await?;
+    for node in &site.cluster.nodes {
+        ensure!(in_memory(node).await? == 0.0, "{} has it in memory", node.name);
     }
     site.done()
 }

@@ -1,9 +1,9 @@
 //! Checked chunks of blobs of a few MiB in memory. When many machines pull such a layer, it is read and checked once.
 //!
-//! Always holds: a chunk is served from here only while its file is the one that it was read from, and unchanged. So
-//! damage is noticed as soon as it would be through the kernel's cache.
+//! Always holds: a chunk is served from here only to a reader who has opened the file that it was read from, with the
+//! same time of change. Damage that leaves that time as it is goes unnoticed until the scrub, and is not served.
 
-use std::fs::Metadata;
+use std::fs::{File, Metadata};
 use std::os::unix::fs::MetadataExt as _;
 
 use bytes::Bytes;
@@ -58,18 +58,23 @@ impl Default for HotChunks {
 }
 
 impl HotChunks {
-    pub(super) fn get(&self, key: Key, file: FileVersion) -> Option<Bytes> {
-        self.0.get(&key, |(read_from, _)| *read_from == file).map(|(_, bytes)| bytes)
+    pub(super) fn get(&self, key: Key, version: FileVersion) -> Option<Bytes> {
+        self.0.get(&key, |(read_from, _)| *read_from == version).map(|(_, bytes)| bytes)
     }
 
-    /// Keeps a copy of a chunk that was just read and checked, if it is likely to be read again.
-    pub(super) fn offer(&self, key: Key, file: FileVersion, checked: &[u8]) {
-        if self.0.wants(&key) {
-            self.0.put(key, (file, Bytes::copy_from_slice(checked)));
+    /// Keeps a copy of a chunk that was just read from `file` and checked, if it is likely to be read again.
+    pub(super) fn offer(&self, key: Key, file: &File, version: FileVersion, checked: &[u8]) {
+        if !self.0.admit(&key) {
+            return;
+        }
+        self.0.put(key, (version, Bytes::copy_from_slice(checked)));
+        // A download goes on after its blob was purged, and must leave nothing here.
+        if !file.metadata().is_ok_and(|now| now.nlink() > 0 && FileVersion::of(&now) == version) {
+            self.0.remove(&key);
         }
     }
 
-    /// Frees the chunks of a blob. One that a reader puts here afterwards is never served, since its file is gone.
+    /// To be called after a blob's file was unlinked or put aside.
     pub(super) fn remove(&self, digest: &Digest) {
         for number in 0..LONGEST / CHUNK as u64 {
             self.0.remove(&(*digest, number));

@@ -148,7 +148,7 @@ async fn from_file(blob: &Arc<OpenBlob>, number: u64, until: u64) -> Result<Byte
         blocking(move || page_cache::release(&blob.file, chunk.end - RELEASE..chunk.end)).await;
     }
     if blob.may_be_hot() {
-        blob.inner.hot_chunks.offer((blob.digest, number), blob.version, buffer.as_ref());
+        blob.inner.hot_chunks.offer((blob.digest, number), &blob.file, blob.version, buffer.as_ref());
     }
     Ok(buffer.into_bytes())
 }

@@ -110,7 +110,11 @@ impl Budget {
         };
         let permits = timeout(TURN_MAX, permits).await.ok().flatten().ok_or(busy)?;
         if self.rate > 0 {
-            sleep_until(self.reserve(Instant::now())?).await;
+            let now = Instant::now();
+            let turn = self.reserve(now)?;
+            if turn > now {
+                sleep_until(turn).await;
+            }
         }
         // Another request may have been answered 429 meanwhile.
         self.check_pause(class)?;

@@ -29,6 +29,18 @@ async fn a_blob_that_is_pulled_again_comes_from_memory_in_any_range_and_goes_wit
 }
 
 #[tokio::test]
+async fn a_download_that_outlasts_its_file_leaves_nothing_in_memory() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, bytes) = (open(dir.path()), content(3 * CHUNK));
+    let digest = Digest::sha256(&bytes);
+    put(&store, &bytes).await;
+    let body = store.open_blob(&digest, None).await.unwrap();
+    assert!(store.unlink(&digest, |_| true).await.unwrap());
+    assert!(body.try_collect::<Vec<_>>().await.unwrap().concat() == bytes);
+    assert_eq!(store.hot_chunks().stats().bytes, 0);
+}
+
+#[tokio::test]
 async fn damage_to_the_file_is_noticed_although_its_chunks_are_in_memory() {
     let dir = tempfile::tempdir().unwrap();
     let (store, bytes) = (open(dir.path()), content(3 * CHUNK));
