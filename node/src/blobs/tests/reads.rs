@@ -1,5 +1,6 @@
 //! Pulling from wherever the bytes are.
 
+use futures::TryStreamExt as _;
 use trow_api::registry::storage::{Blobs as _, ReadBlobError};
 
 use super::harness::*;
@@ -31,13 +32,14 @@ async fn any_node_serves_a_blob_and_keeps_no_copy_of_it() {
 async fn a_pull_from_this_disk_waits_for_no_timer() {
     let nodes = Nodes::new(3).await;
     let bytes = content(9, MIB);
-    nodes.place(&bytes, &[1]).await;
+    nodes.place(&bytes, &[1, 2]).await;
     let (digest, size) = (trow_raft::Digest::sha256(&bytes), MIB as u64);
-    let pull = async { read(nodes.blobs(1).open(&digest, size, 0..size).await.unwrap()).await };
+    let pull =
+        async { nodes.blobs(1).open(&digest, size, 0..size).await.unwrap().try_collect::<Vec<_>>().await };
     // A sleep panics on such a runtime.
     let without_timers = || tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(pull);
-    let (got, error) = std::thread::scope(|scope| scope.spawn(without_timers).join().unwrap());
-    assert!(error.is_none() && got == bytes, "{error:?}");
+    let got = std::thread::scope(|scope| scope.spawn(without_timers).join().unwrap());
+    assert!(got.unwrap().concat() == bytes);
 }
 
 #[tokio::test(flavor = "multi_thread")]
