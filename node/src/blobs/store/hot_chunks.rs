@@ -1,4 +1,4 @@
-//! Checked chunks of blobs of a few MiB in memory. When many machines pull such a layer, it is read and checked once.
+//! Checked chunks of blobs of a few MiB in memory. When many machines pull such a layer, few of them read its bytes.
 //!
 //! Always holds: a chunk is served from here only to a reader who has opened the file that it was read from, with the
 //! same time of change. Damage that leaves that time as it is goes unnoticed until the scrub, and is not served.

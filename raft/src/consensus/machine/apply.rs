@@ -2,6 +2,9 @@
 //!
 //! A short batch of pushes is applied by the task of consensus, since that takes less time than waking another thread. It
 //! may wait there for a page of the state's file, as pulls do on the same threads.
+//!
+//! Always holds: batches are applied one at a time in the order of the log, and an outcome is sent only after readers can see
+//! its batch.
 
 use std::io;
 use std::time::Instant;
