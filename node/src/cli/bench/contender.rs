@@ -135,8 +135,7 @@ impl Contender {
             if now > most {
                 (most, grown_at) = (now, Instant::now());
             }
-            // Answering costs the nodes CPU, which is being measured. So the time may be too long by an eighth.
-            tokio::time::sleep(POLL.max(begin.elapsed() / 8)).await;
+            tokio::time::sleep(POLL).await;
         }
         Ok(None)
     }
