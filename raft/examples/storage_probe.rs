@@ -1,6 +1,6 @@
 //! Does one durable step of log or state in a directory, says `done`, and stands still until it is
-//! killed: `storage_probe DIR prepare|append|vote|truncate|checkpoint|read`. `TROW_PLANTED` chooses the
-//! fsync to leave out.
+//! killed: `storage_probe DIR prepare|append|append-ahead|vote|truncate|checkpoint|read`.
+//! `TROW_PLANTED` chooses the fsync to leave out.
 
 use std::io::Write;
 
@@ -16,6 +16,7 @@ async fn main() -> Result<(), Error> {
     match step.as_str() {
         "prepare" => probe.prepare().await?,
         "append" => probe.append().await?,
+        "append-ahead" => probe.append_ahead().await?,
         "vote" => probe.vote().await?,
         "truncate" => probe.truncate().await?,
         "checkpoint" => probe.checkpoint()?,

@@ -14,9 +14,9 @@ use crate::name::{Reference, RepoName, Tag};
 use crate::request::ClientRequest;
 use crate::robot::Robot;
 
-/// The highest feature level whose commands this version can apply. Level 5 has no command of its own: it brought
-/// policies that ask for labels of namespaces.
-pub const LEVEL: u32 = 8;
+/// The highest feature level whose commands this version can apply. Levels 5 and 9 have no command of their own; 5
+/// brought policies that ask for labels of namespaces.
+pub const LEVEL: u32 = 9;
 
 /// The feature level that brought reclaiming, undo and retention.
 pub const RECLAIM_LEVEL: u32 = 6;
@@ -26,6 +26,9 @@ pub const BACKUP_LEVEL: u32 = 7;
 
 /// The feature level that brought the access document, robots, events, and [`ClientRequest`] in entries.
 pub const ACCESS_LEVEL: u32 = 8;
+
+/// The feature level that brought the write-ahead file of the log.
+pub const WAL_LEVEL: u32 = 9;
 
 /// The highest feature level whose commands this process can apply: [`LEVEL`], but in a debug build with
 /// `TROW_NEXT_LEVEL=1` one more. So upgrades can be tested before there is a next version.

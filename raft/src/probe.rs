@@ -57,6 +57,16 @@ impl Probe {
         Ok(self.log.blocking_append([entry(11)]).await?)
     }
 
+    /// Appends entry 11 to the write-ahead file.
+    ///
+    /// # Errors
+    /// The log does not write.
+    pub async fn append_ahead(&mut self) -> Result<(), Error> {
+        self.log.use_wal();
+        self.log.flush().await?;
+        self.append().await
+    }
+
     /// Votes in term 2.
     ///
     /// # Errors

@@ -19,6 +19,8 @@ use chaos_tests::strace::Strace;
 use trow_raft::Digest;
 
 const REPO: &str = "synced/image";
+/// An entry goes to one of these.
+const LOG: [&str; 2] = ["log.redb", "log.wal"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_failing_fsync_of_a_push_ends_the_node_unacknowledged() {
@@ -89,7 +91,7 @@ async fn watch(cluster: &Cluster) -> Result<()> {
         let path =
             relative(path).with_context(|| format!("{} is outside the data directory", path.display()))?;
         let known = ["staging", "checksums", "blobs"].iter().any(|dir| path.starts_with(dir))
-            || path.ends_with("log.redb")
+            || LOG.iter().any(|name| path.ends_with(name))
             // These come when they come; a push does not wait for them.
             || path.starts_with("audit")
             || path.starts_with("raft/state");
@@ -99,7 +101,8 @@ async fn watch(cluster: &Cluster) -> Result<()> {
         let some = synced.iter().filter_map(|path| relative(path).ok()).any(|path| path.starts_with(what));
         ensure!(some, "a push syncs nothing in {what}: {synced:?}");
     }
-    ensure!(synced.iter().any(|path| path.ends_with("log.redb")), "a push does not sync the log: {synced:?}");
+    let is_log = |path: &PathBuf| LOG.iter().any(|name| path.ends_with(name));
+    ensure!(synced.iter().any(is_log), "a push does not sync the log: {synced:?}");
     Ok(())
 }
 
@@ -175,7 +178,9 @@ fn paths(data_dir: &Path, sync: Sync, digest: &Digest) -> Result<Vec<PathBuf>> {
         }
         Sync::SidecarDirectory => directories(data_dir, "checksums", first),
         Sync::BlobDirectory | Sync::SmallBlobDirectory => directories(data_dir, "blobs", first),
-        Sync::BlobEntry | Sync::ManifestEntry => vec![find(data_dir, "log.redb")?],
+        Sync::BlobEntry | Sync::ManifestEntry => {
+            LOG.iter().map(|name| find(data_dir, name)).collect::<Result<_>>()?
+        }
     })
 }
 

@@ -112,7 +112,7 @@ impl Names {
         }
         let count = self.counts.entry(what.clone()).or_default();
         // The log goes on after the install; its first steps are those that cut it.
-        *count = (*count + 1).min(if what.contains("log.redb") { 3 } else { fault::kills() });
+        *count = (*count + 1).min(if what.contains("/raft/log.") { 3 } else { fault::kills() });
         let digits = what.split(|c: char| c.is_ascii_digit()).filter(|part| !part.is_empty());
         Some(format!("{}: {count}", digits.collect::<Vec<_>>().join("#")))
     }

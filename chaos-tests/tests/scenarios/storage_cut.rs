@@ -14,8 +14,9 @@ use chaos_tests::{binary, require};
 use serde_json::Value;
 
 /// A step, what it changes, and what must be read after the cut.
-const STEPS: [(&str, &str, &str, i64); 4] = [
+const STEPS: [(&str, &str, &str, i64); 5] = [
     ("append", "skip-fsync-log-append", "last", 11),
+    ("append-ahead", "skip-fsync-log-append", "last", 11),
     ("vote", "skip-fsync-vote", "term", 2),
     ("truncate", "skip-fsync-truncate", "last", 5),
     ("checkpoint", "skip-fsync-checkpoint", "applied", 10),

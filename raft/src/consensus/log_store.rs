@@ -1,14 +1,16 @@
-//! The Raft log and the vote, in one redb file.
+//! The Raft log and the vote, in a redb file with a write-ahead file before it.
 //!
 //! A vote or a truncation is durable when the call returns. An append is readable when the call returns, and
 //! durable when its callback runs. Callbacks run in order, and the log has no holes.
 //!
-//! One thread writes, and merges what has queued up into one durable commit. The committed index is written
+//! One thread writes, and merges what has queued up into one sync. The committed index is written
 //! with the next append and costs no fsync.
 
+mod files;
 mod memory;
 mod reader;
 mod table;
+pub(super) mod wal;
 mod writer;
 
 use std::path::Path;
@@ -31,8 +33,12 @@ use crate::disk::database_file::{DatabaseFile, Synced, Syncs};
 use crate::disk::reserve::Reserve;
 use crate::disk::write_times::WriteTimes;
 use crate::planted::Planted;
+use crate::proto::raft::WalRecord;
+use crate::proto::raft::wal_record::Indexed;
+use files::Files;
 use memory::Memory;
 pub(crate) use reader::LogReader;
+use wal::Wal;
 use writer::{Op, Writer};
 
 /// The log cannot be opened.
@@ -42,6 +48,12 @@ pub(crate) enum LogError {
     Database(Box<redb::Error>),
     #[error("it is damaged ({0}); empty the data directory, so that the node joins again under a new id")]
     Damaged(String),
+    #[error(
+        "the node crashed, and log.wal beside it, which has the newest entries, is missing, cut short or of another log; \
+         if it was moved, move it back, but never use an older copy of it; otherwise empty the data directory, so that the \
+         node joins again under a new id"
+    )]
+    WalLost,
     #[error("content: {0}")]
     Content(#[from] wire::WireError),
 }
@@ -67,19 +79,20 @@ pub(crate) struct LogStore {
 }
 
 impl LogStore {
-    /// Opens or makes the log at `path`.
+    /// Opens or makes the log at `path`, and its write-ahead file beside it.
     ///
     /// A new one gets that name when it is complete. What a crash or a full disk leaves of one would be refused for ever.
     pub(crate) fn open(path: &Path, reserve: Arc<Reserve>, planted: Planted) -> Result<LogStore, LogError> {
+        let wal = DatabaseFile::open(&path.with_extension("wal"), reserve.clone())?;
         if fs::metadata(path).is_ok_and(|found| found.len() > 0) {
-            return LogStore::open_on(DatabaseFile::open(path, reserve)?, planted);
+            return LogStore::open_on(DatabaseFile::open(path, reserve)?, wal, planted);
         }
         let fresh = path.with_added_extension("new");
         match fs::remove_file(&fresh) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error.into()),
             _ => {}
         }
-        let log = LogStore::open_on(DatabaseFile::open(&fresh, reserve)?, planted)?;
+        let log = LogStore::open_on(DatabaseFile::open(&fresh, reserve)?, wal, planted)?;
         fs::rename(&fresh, path)?;
         if let Some(dir) = path.parent() {
             fs::File::open(dir)?.sync_all()?;
@@ -88,7 +101,11 @@ impl LogStore {
     }
 
     /// Opens the log on any backend, for tests that cut the power.
-    pub(crate) fn open_on(file: impl StorageBackend, planted: Planted) -> Result<LogStore, LogError> {
+    pub(crate) fn open_on(
+        file: impl StorageBackend,
+        wal: impl StorageBackend,
+        planted: Planted,
+    ) -> Result<LogStore, LogError> {
         let syncs = Syncs::default();
         let backend = Synced { inner: file, syncs: syncs.clone() };
         // A small page cache is enough, because readers mostly want the newest entries, which are kept in
@@ -103,9 +120,18 @@ impl LogStore {
             db.check_integrity()?;
         }
         let db = Arc::new(db);
+        let wal = Wal::open(Box::new(Synced { inner: wal, syncs: syncs.clone() }), table::wal_mark(&db)?)?;
+        let files = Files::recover(db.clone(), wal)?;
         let memory = Arc::new(Memory::new(table::load(&db)?));
-        let writer = Arc::new(Writer::start(db.clone(), memory.clone(), syncs.clone(), planted)?);
+        let writer = Arc::new(Writer::start(files, memory.clone(), syncs.clone(), planted)?);
         Ok(LogStore { memory, db, writer, syncs, prefetcher: Arc::default() })
+    }
+
+    /// Lets small appends go to the write-ahead file. Versions below [`WAL_LEVEL`](crate::command::WAL_LEVEL) would miss
+    /// them after a crash, so the caller must know that those refuse this directory.
+    pub(crate) fn use_wal(&self) {
+        // It fails only if the log is closed.
+        let _ = self.writer.send(Op::UseWal);
     }
 
     /// From now on `prefetcher` hears what is appended.
@@ -233,8 +259,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         }
         let entries: Vec<_> =
             entries.iter().map(|entry| (entry.log_id(), wire::encode_entry(entry))).collect();
-        let bytes = self.memory.append(&entries);
-        self.writer.send(Op::Append { entries, committed: self.memory.take_committed(), bytes, callback })
+        let record = WalRecord {
+            log_bytes: self.memory.append(&entries),
+            committed: self.memory.take_committed().as_ref().map(wire::log_id_to),
+            entries: entries.into_iter().map(|(id, entry)| Indexed { index: id.index, entry }).collect(),
+        };
+        self.writer.send(Op::Append { record, callback })
     }
 
     async fn truncate_after(&mut self, last: Option<LogIdOf<TypeConfig>>) -> Result<(), io::Error> {

@@ -2,6 +2,7 @@
 
 mod checkpoint;
 mod cut;
+mod disk;
 mod export;
 mod files;
 mod full_disk;
@@ -11,6 +12,7 @@ mod power;
 mod reopen;
 mod replace;
 mod suite;
+mod wal;
 
 use std::path::Path;
 
@@ -66,6 +68,13 @@ fn membership(index: u64) -> Entry {
 fn open_log(dir: &Path) -> LogStore {
     let reserve = Reserve::open(&dir.join("reserve")).unwrap();
     LogStore::open(&dir.join("log.redb"), reserve.into(), Planted::NONE).unwrap()
+}
+
+/// Makes the next small append go to the write-ahead file.
+async fn with_wal(log: LogStore) -> LogStore {
+    log.use_wal();
+    log.flush().await.unwrap();
+    log
 }
 
 async fn append(log: &mut LogStore, entries: impl IntoIterator<Item = Entry> + Send) {

@@ -1,4 +1,4 @@
-//! Upkeep of log and state on every node: checkpoints, cutting the log, and the disk reserve.
+//! Upkeep of log and state on every node: checkpoints, cutting the log, its write-ahead file, and the disk reserve.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,11 +8,13 @@ use openraft::errors::Fatal;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::cut;
+use crate::command::WAL_LEVEL;
 use crate::consensus::Raft;
 use crate::consensus::log_store::LogStore;
 use crate::consensus::machine::Machine;
 use crate::consensus::types::TypeConfig;
 use crate::disk::reserve::Reserve;
+use crate::state::View;
 
 /// A checkpoint is made when this many bytes of changes are in memory, or after this time. A larger limit
 /// would write less in total, because changed rows that share a page of the file are written together.
@@ -37,8 +39,10 @@ impl Upkeep {
         let mut tick = interval(Duration::from_millis(500));
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut saved, mut saved_at, mut refilled_at) = (0, Instant::now(), Instant::now());
+        let mut uses_wal = false;
         loop {
             tick.tick().await;
+            uses_wal = uses_wal || self.begin_wal().await;
             let applied = *self.machine.applied().borrow();
             let due = self.machine.unsaved() >= CHECKPOINT_BYTES || saved_at.elapsed() >= CHECKPOINT_EVERY;
             if due && applied != saved && self.machine.checkpoint().await.is_some() {
@@ -54,6 +58,17 @@ impl Upkeep {
                 refilled_at = Instant::now();
             }
         }
+    }
+
+    /// Lets the log use its write-ahead file, once the state on disk has the level that earlier versions refuse.
+    async fn begin_wal(&self) -> bool {
+        let has_level = |view: View| view.level().is_ok_and(|level| level >= WAL_LEVEL);
+        let may = has_level(self.machine.saved_view())
+            || (has_level(self.machine.view()) && self.machine.checkpoint().await.is_some_and(has_level));
+        if may {
+            self.log.use_wal();
+        }
+        may
     }
 
     /// Cuts the log up to what the state on disk has, but keeps the newest entries for members that were away

@@ -66,8 +66,12 @@ impl Strike<'_> {
         } else {
             site.kill(node)
         }
-        let log = site.node(node).data_dir.join("raft/log.redb");
-        flip_each(&log, &self.mark.manifest, self.rng.random_range(0..self.mark.manifest.len()))?;
+        let (raft, manifest) = (site.node(node).data_dir.join("raft"), &self.mark.manifest);
+        let offset = self.rng.random_range(0..manifest.len());
+        // After a crash it may be in either file, or in both.
+        let [in_database, in_wal] =
+            ["log.redb", "log.wal"].map(|name| flip_each(&raft.join(name), manifest, offset));
+        in_wal.or(in_database)?;
         site.start(node)?;
         site.machines[node].may_end = true;
         let ends = until("the node ends or is ready", EFFECT, async || {

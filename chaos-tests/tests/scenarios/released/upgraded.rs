@@ -105,7 +105,11 @@ async fn three(released: &Path) -> Result<()> {
         set_labels(&cluster, 1, "or at once with `trow cluster upgrade --finish`").await?;
     }
     for index in 0..3 {
-        stop(&mut cluster, index)?;
+        // There is a way back after a crash too.
+        match index {
+            0 => stop(&mut cluster, index)?,
+            _ => cluster.nodes[index].kill(),
+        }
         // The released version does not know the setting.
         cluster.nodes[index].env.retain(|(name, _)| name != LEVEL_DELAY);
     }

@@ -135,7 +135,8 @@ impl Contender {
             if now > most {
                 (most, grown_at) = (now, Instant::now());
             }
-            tokio::time::sleep(POLL).await;
+            // Answering costs the nodes CPU, which is being measured. So the time may be too long by an eighth.
+            tokio::time::sleep(POLL.max(begin.elapsed() / 8)).await;
         }
         Ok(None)
     }

@@ -1,7 +1,7 @@
 //! What is known of the log without reading the file: its ends, the vote, and the newest entries.
 //!
-//! Every entry that is not durable yet is here, so that an append is readable at once. Older ones are kept
-//! while they fit, because followers and apply mostly read the newest.
+//! Every entry that the database does not have yet is here, so that an append is readable at once. Older ones
+//! are kept while they fit, because followers and apply mostly read the newest.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -60,6 +60,11 @@ impl Memory {
     pub(super) fn keep_at_most(&self, bytes: u64) {
         let mut inner = self.lock();
         inner.keep = inner.keep.min(usize::try_from(bytes).unwrap_or(usize::MAX));
+    }
+
+    /// Bytes of durable entries that are kept.
+    pub(super) fn keep(&self) -> usize {
+        self.lock().keep
     }
 
     pub(super) fn is_used(&self) -> bool {
@@ -163,13 +168,15 @@ impl Memory {
         inner.log_bytes
     }
 
-    /// Notes that everything below `end` is durable, and drops the oldest entries beyond what is kept.
-    pub(super) fn mark_flushed(&self, end: u64) {
+    /// Notes that everything below `end` is durable, and drops the oldest entries beyond what is kept. Those
+    /// from `first_in_wal` on stay, since readers do not look into that file.
+    pub(super) fn mark_flushed(&self, end: u64, first_in_wal: Option<u64>) {
         let mut inner = self.lock();
         // The log may have been truncated while this was committed.
         let end = end.min(inner.last.map_or(0, |id| id.index + 1));
         self.flushed.send_if_modified(|flushed| std::mem::replace(flushed, end.max(*flushed)) < end);
-        while inner.tail_bytes > inner.keep && inner.tail.front().is_some_and(|(id, _)| id.index < end) {
+        let readable = end.min(first_in_wal.unwrap_or(end));
+        while inner.tail_bytes > inner.keep && inner.tail.front().is_some_and(|(id, _)| id.index < readable) {
             if let Some((_, bytes)) = inner.tail.pop_front() {
                 inner.tail_bytes -= bytes.len();
                 inner.tail_is_full = true;

@@ -12,13 +12,15 @@ use crate::proto::raft as pb;
 
 /// index → entry
 pub(super) const ENTRIES: TableDefinition<u64, &[u8]> = TableDefinition::new("entry");
-/// `vote`, `purged`, `committed`, `bytes`
+/// `vote`, `purged`, `committed`, `bytes`, `wal`
 pub(super) const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
 pub(super) const VOTE: &str = "vote";
 pub(super) const PURGED: &str = "purged";
 pub(super) const COMMITTED: &str = "committed";
 /// Bytes of all entries, which decide when the log is cut. Stored, so that a start need not read the entries.
 pub(super) const BYTES: &str = "bytes";
+/// Only if the write-ahead file was ever used.
+pub(super) const WAL: &str = "wal";
 
 /// What is read from the file when it is opened.
 #[derive(Default)]
@@ -60,4 +62,11 @@ pub(super) fn load(db: &Database) -> Result<Loaded, LogError> {
     let bytes = bytes.map_or(0, u64::from_be_bytes);
     // Without entries the log ends where it was cut.
     Ok(Loaded { vote, purged, committed, last: last.or(purged), bytes })
+}
+
+/// What the database knows of the write-ahead file.
+pub(super) fn wal_mark(db: &Database) -> Result<Option<pb::WalMark>, LogError> {
+    let Ok(meta) = db.begin_read()?.open_table(META) else { return Ok(None) };
+    let mark = meta.get(WAL)?.map(|value| pb::WalMark::decode(value.value()));
+    Ok(mark.transpose().map_err(wire::WireError::from)?)
 }

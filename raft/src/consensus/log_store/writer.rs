@@ -1,5 +1,5 @@
-//! The thread that writes the log. It commits all that has queued up as one durable transaction, in order,
-//! and then reports.
+//! The thread that writes the log. It makes all that has queued up durable with one sync, in order, and then
+//! reports.
 //!
 //! This group commit is why a slow disk costs latency and not throughput: while one fsync runs, the next
 //! batch gathers. An error ends the process, because a log that may have holes must acknowledge nothing.
@@ -10,20 +10,17 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
-use bytes::Bytes;
 use openraft::storage::IOFlushed;
-use prost::Message;
-use redb::Database;
 use tokio::sync::oneshot;
 
+use super::files::Files;
 use super::memory::Memory;
-use super::table::{BYTES, COMMITTED, ENTRIES, META, PURGED, VOTE};
 use crate::consensus::types::{LogId, TypeConfig, Vote};
-use crate::consensus::wire;
 use crate::disk::database_file::Syncs;
 use crate::disk::fatal;
 use crate::disk::write_times::WriteTimes;
 use crate::planted::{Planted, Variant};
+use crate::proto::raft::WalRecord;
 
 /// A commit has at most about this many bytes.
 const GATHER: usize = 16 << 20;
@@ -31,10 +28,7 @@ const GATHER: usize = 16 << 20;
 /// One thing to write. `done` and `callback` run when it is durable.
 pub(super) enum Op {
     Append {
-        entries: Vec<(LogId, Bytes)>,
-        committed: Option<LogId>,
-        /// Bytes of the whole log, with these entries.
-        bytes: u64,
+        record: WalRecord,
         callback: IOFlushed<TypeConfig>,
     },
     Vote {
@@ -57,13 +51,15 @@ pub(super) enum Op {
         committed: Option<LogId>,
         done: oneshot::Sender<()>,
     },
+    /// Small appends may go to the write-ahead file from now on.
+    UseWal,
     Close,
 }
 
 impl Op {
-    fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         match self {
-            Op::Append { entries, .. } => entries.iter().map(|(_, bytes)| bytes.len()).sum(),
+            Op::Append { record, .. } => record.entries.iter().map(|indexed| indexed.entry.len()).sum(),
             _ => 0,
         }
     }
@@ -93,7 +89,7 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) fn start(
-        db: Arc<Database>,
+        files: Files,
         memory: Arc<Memory>,
         syncs: Syncs,
         planted: Planted,
@@ -101,7 +97,7 @@ impl Writer {
         let (queue, ops) = channel();
         let times = WriteTimes::default();
         let timed = times.clone();
-        let run = move || run(&db, &memory, &syncs, &timed, planted, &ops);
+        let run = move || run(files, &memory, &syncs, &timed, planted, &ops);
         let thread = std::thread::Builder::new().name("raft-log".into()).spawn(run)?;
         Ok(Writer { queue: Mutex::new(queue), thread: Mutex::new(Some(thread)), planted, times })
     }
@@ -131,7 +127,7 @@ impl Drop for Writer {
 }
 
 fn run(
-    db: &Database,
+    mut files: Files,
     memory: &Memory,
     syncs: &Syncs,
     times: &WriteTimes,
@@ -150,15 +146,13 @@ fn run(
         let close = ops.iter().any(|op| matches!(op, Op::Close));
         let unsynced = ops.iter().all(|op| op.unsynced(planted));
         syncs.skip.store(unsynced, Ordering::SeqCst);
-        match times.time(|| write(db, &ops)) {
-            Ok(end) => {
-                if let Some(end) = end {
-                    memory.mark_flushed(end);
-                }
-                ops.into_iter().for_each(report);
-            }
-            Err(error) => fatal("write of the log", &error),
+        if let Err(error) = times.time(|| files.write(&ops, memory.keep())) {
+            fatal("write of the log", &error);
         }
+        if let Some(end) = end_of(&ops) {
+            memory.mark_flushed(end, files.first_in_wal());
+        }
+        ops.into_iter().for_each(report);
         syncs.skip.store(false, Ordering::SeqCst);
         if close {
             return;
@@ -166,48 +160,14 @@ fn run(
     }
 }
 
-/// Commits `ops` durably, in order. Returns one past the last index that they leave, if any of them changes
-/// it.
-fn write(db: &Database, ops: &[Op]) -> Result<Option<u64>, redb::Error> {
-    let txn = db.begin_write()?;
-    let mut end = None;
-    {
-        let mut entries = txn.open_table(ENTRIES)?;
-        let mut meta = txn.open_table(META)?;
-        for op in ops {
-            match op {
-                Op::Append { entries: new, committed, bytes, .. } => {
-                    for (id, bytes) in new {
-                        entries.insert(id.index, bytes.as_ref())?;
-                        end = Some(id.index + 1);
-                    }
-                    if let Some(committed) = committed {
-                        meta.insert(COMMITTED, wire::encode_log_id(committed).as_ref())?;
-                    }
-                    meta.insert(BYTES, bytes.to_be_bytes().as_slice())?;
-                }
-                Op::Vote { vote, .. } => {
-                    meta.insert(VOTE, wire::vote_to(vote).encode_to_vec().as_slice())?;
-                }
-                Op::Truncate { from, .. } => {
-                    entries.retain_in(*from.., |_, _| false)?;
-                    end = end.map(|end: u64| end.min(*from));
-                }
-                Op::Purge { upto, bytes, .. } => {
-                    meta.insert(PURGED, wire::encode_log_id(upto).as_ref())?;
-                    meta.insert(BYTES, bytes.to_be_bytes().as_slice())?;
-                    entries.retain_in(..=upto.index, |_, _| false)?;
-                    end = end.max(Some(upto.index + 1));
-                }
-                Op::Flush { committed: Some(committed), .. } => {
-                    meta.insert(COMMITTED, wire::encode_log_id(committed).as_ref())?;
-                }
-                Op::Flush { committed: None, .. } | Op::Close => {}
-            }
-        }
-    }
-    txn.commit()?;
-    Ok(end)
+/// One past the last index that `ops` leave, if any of them moves it up.
+fn end_of(ops: &[Op]) -> Option<u64> {
+    ops.iter().fold(None, |end, op| match op {
+        Op::Append { record, .. } => record.entries.last().map(|last| last.index + 1).or(end),
+        Op::Truncate { from, .. } => end.map(|end| end.min(*from)),
+        Op::Purge { upto, .. } => end.max(Some(upto.index + 1)),
+        _ => end,
+    })
 }
 
 fn report(op: Op) {
@@ -220,6 +180,6 @@ fn report(op: Op) {
             // It fails if the caller has stopped waiting.
             let _ = done.send(());
         }
-        Op::Close => {}
+        Op::UseWal | Op::Close => {}
     }
 }

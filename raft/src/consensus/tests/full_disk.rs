@@ -84,12 +84,16 @@ async fn the_log_goes_on_when_the_disk_is_full() {
     // Another program fills the disk.
     let mut filler = std::fs::File::create(dir.path().join("filler")).unwrap();
     while std::io::Write::write_all(&mut filler, &[1; 1 << 16]).is_ok() {}
+    let mut log = with_wal(log).await;
     for index in 1..=8 {
         let put = put_manifest(index as u8, 1 << 20);
         append(&mut log, [entry_of(1, index, String::new(), put.clone())]).await;
         apply(&mut machine, [entry_of(1, index, String::new(), put)]).await;
         assert!(machine.checkpoint().await.is_some());
     }
-    assert_eq!(log.try_get_log_entries(0..100).await.unwrap().len(), 9);
+    append(&mut log, [entry(1, 9, 50)]).await;
+    let wal = std::fs::read(dir.path().join("log.wal")).unwrap();
+    assert!(wal.windows(50).any(|bytes| bytes == [b'x'; 50]), "the write-ahead file is not used");
+    assert_eq!(log.try_get_log_entries(0..100).await.unwrap().len(), 10);
     log.close();
 }

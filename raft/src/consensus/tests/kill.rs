@@ -17,7 +17,7 @@ const DIR: &str = "TROW_TEST_KILL_DIR";
 #[tokio::test]
 async fn child_appends_until_it_is_killed() {
     let Some(dir) = std::env::var_os(DIR).map(PathBuf::from) else { return };
-    let mut log = open_log(&dir);
+    let mut log = with_wal(open_log(&dir)).await;
     let mut acked = std::fs::OpenOptions::new().create(true).append(true).open(dir.join("acked")).unwrap();
     let mut next = log.get_log_state().await.unwrap().last_log_id.map_or(0, |id| id.index + 1);
     let term = log.read_vote().await.unwrap().map_or(1, |vote| vote.leader_id.term + 1);

@@ -3,86 +3,31 @@
 //! Each schedule acknowledges something, cuts the power and checks that it is still there. With a planted
 //! rule that skips an fsync it must be lost.
 
-use std::io;
-use std::sync::{Arc, Condvar, Mutex};
-
 use openraft::RaftLogReader;
 use openraft::storage::{RaftLogStorage, StorageHelper};
-use redb::StorageBackend;
 use tempfile::TempDir;
 
+use super::disk::Disk;
 use super::reopen::copy;
 use super::*;
 #[cfg(debug_assertions)]
 use crate::planted::Variant;
 
-/// A disk in memory. Only `durable` survives a power cut.
-#[derive(Clone, Debug, Default)]
-struct Disk(Arc<(Mutex<Image>, Condvar)>);
-
-#[derive(Debug, Default)]
-struct Image {
-    cached: Vec<u8>,
-    durable: Vec<u8>,
-    /// While set, a sync does not return.
-    stuck: bool,
-}
-
-impl Disk {
-    fn stick(&self, stuck: bool) {
-        self.0.0.lock().unwrap().stuck = stuck;
-        self.0.1.notify_all();
-    }
-
-    fn after_power_cut(&self) -> Disk {
-        let durable = self.0.0.lock().unwrap().durable.clone();
-        Disk(Arc::new((Mutex::new(Image { cached: durable.clone(), durable, stuck: false }), Condvar::new())))
-    }
-}
-
-impl StorageBackend for Disk {
-    fn len(&self) -> io::Result<u64> {
-        Ok(self.0.0.lock().unwrap().cached.len() as u64)
-    }
-
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let image = self.0.0.lock().unwrap();
-        out.copy_from_slice(&image.cached[offset as usize..][..out.len()]);
-        Ok(())
-    }
-
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.0.lock().unwrap().cached.resize(len as usize, 0);
-        Ok(())
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        let mut image = self.0.1.wait_while(self.0.0.lock().unwrap(), |image| image.stuck).unwrap();
-        image.durable = image.cached.clone();
-        Ok(())
-    }
-
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.0.0.lock().unwrap().cached[offset as usize..][..data.len()].copy_from_slice(data);
-        Ok(())
-    }
-}
-
 /// A log with entries (1, 0) to (1, 3), all durable, whatever is planted.
 async fn filled(disk: &Disk, planted: Planted) -> LogStore {
-    let mut log = LogStore::open_on(disk.clone(), Planted::NONE).unwrap();
+    let mut log = disk.open(Planted::NONE).unwrap();
     append(&mut log, (0..=3).map(|index| entry(1, index, 10))).await;
     log.save_vote(&vote(1)).await.unwrap();
     log.close();
     drop(log);
-    LogStore::open_on(disk.clone(), planted).unwrap()
+    disk.open(planted).unwrap()
 }
 
 async fn an_acknowledged_append(planted: Planted) -> Result<(), String> {
     let disk = Disk::default();
     let mut log = filled(&disk, planted).await;
     append(&mut log, [entry(1, 4, 10)]).await;
-    let mut left = LogStore::open_on(disk.after_power_cut(), planted).unwrap();
+    let mut left = disk.after_power_cut().open(planted).unwrap();
     match left.get_log_state().await.unwrap().last_log_id {
         Some(last) if last == log_id(1, 4) => Ok(()),
         last => Err(format!("entry 4 was acknowledged, the log ends with {last:?}")),
@@ -93,7 +38,7 @@ async fn an_acknowledged_vote(planted: Planted) -> Result<(), String> {
     let disk = Disk::default();
     let mut log = filled(&disk, planted).await;
     log.save_vote(&vote(2)).await.unwrap();
-    let mut left = LogStore::open_on(disk.after_power_cut(), planted).unwrap();
+    let mut left = disk.after_power_cut().open(planted).unwrap();
     match left.read_vote().await.unwrap() {
         Some(found) if found == vote(2) => Ok(()),
         found => Err(format!("a vote in term 2 was given, the disk says {found:?}: it may vote twice")),
@@ -104,7 +49,7 @@ async fn an_acknowledged_truncation(planted: Planted) -> Result<(), String> {
     let disk = Disk::default();
     let mut log = filled(&disk, planted).await;
     log.truncate_after(Some(log_id(1, 1))).await.unwrap();
-    let mut left = LogStore::open_on(disk.after_power_cut(), planted).unwrap();
+    let mut left = disk.after_power_cut().open(planted).unwrap();
     match left.get_log_state().await.unwrap().last_log_id {
         Some(last) if last == log_id(1, 1) => Ok(()),
         last => Err(format!("the log was truncated to 1 and ends with {last:?} again")),
@@ -116,7 +61,7 @@ async fn an_acknowledged_truncation(planted: Planted) -> Result<(), String> {
 async fn a_state_ahead_of_its_log(planted: Planted) -> Result<(), String> {
     let disk = Disk::default();
     let dir = TempDir::new().unwrap();
-    let mut log = LogStore::open_on(disk.clone(), planted).unwrap();
+    let mut log = disk.open(planted).unwrap();
     let mut machine = Machine::open(dir.path(), log.flushed(), planted, None).unwrap();
     log.save_vote(&vote(1)).await.unwrap();
     append(&mut log, [membership(0)]).await;
@@ -136,7 +81,7 @@ async fn a_state_ahead_of_its_log(planted: Planted) -> Result<(), String> {
 
     let (left, state) = (disk.after_power_cut(), copy(dir.path()));
     disk.stick(false);
-    let mut log = LogStore::open_on(left, Planted::NONE).unwrap();
+    let mut log = left.open(Planted::NONE).unwrap();
     let mut machine = Machine::open(state.path(), log.flushed(), Planted::NONE, None).unwrap();
     let mut helper = StorageHelper::new(&mut log, &mut machine).with_id(1);
     helper.get_initial_state().await.map_err(|error| format!("the node does not start: {error}"))?;

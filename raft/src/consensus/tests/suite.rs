@@ -5,7 +5,7 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use tempfile::TempDir;
 use tokio::sync::watch;
 
-use super::{LogStore, Machine, TypeConfig, open_log};
+use super::{LogStore, Machine, TypeConfig, open_log, with_wal};
 use crate::planted::Planted;
 
 struct Builder;
@@ -13,7 +13,7 @@ struct Builder;
 impl StoreBuilder<TypeConfig, LogStore, Machine, TempDir> for Builder {
     async fn build(&self) -> Result<(TempDir, LogStore, Machine), StorageError<TypeConfig>> {
         let dir = TempDir::new().unwrap();
-        let log = open_log(dir.path());
+        let log = with_wal(open_log(dir.path())).await;
         // The suite applies entries that it never appends.
         let (_, flushed) = watch::channel(u64::MAX);
         let machine = Machine::open(&dir.path().join("state"), flushed, Planted::NONE, None).unwrap();

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::{Noted, begin_delay_anew};
-use crate::command::{Command, LEVEL, Outcome};
+use crate::command::{Command, LEVEL, Outcome, WAL_LEVEL};
 use crate::id::{Generation, NodeId};
 use crate::level_rise::LevelRise;
 use crate::member::{Member, MemberState};
@@ -158,5 +158,26 @@ async fn without_a_delay_the_level_rises_at_once_and_nothing_is_noted() {
     let node = upgraded(dir.path(), Duration::ZERO).await;
     rises(&node).await;
     assert_eq!(node.local().sealed("level-rise").expect("readable"), None);
+    stop(node).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_write_ahead_file_is_used_only_when_the_state_on_disk_has_its_level() {
+    let dir = tempfile::tempdir().expect("directory");
+    let node = start(dir.path(), HOUR).await;
+    node.initialize([ME].into()).await.expect("initialise");
+    node.bootstrap(1, vec![member(WAL_LEVEL - 1)]).await;
+    let wal = || std::fs::read(dir.path().join("log.wal")).expect("readable");
+    left(&node).await;
+    // The first checkpoint is made by the task that would begin to use the file.
+    eventually("a checkpoint", || (node.0.machine.saved().expect("readable") > 0).then_some(())).await;
+    assert!(wal().is_empty());
+
+    pass(&node, HOUR + SLACK).await;
+    eventually("the file is made", || (!wal().is_empty()).then_some(())).await;
+    assert!(node.0.machine.saved_view().level().expect("readable") >= WAL_LEVEL);
+    node.0.log.flush().await.expect("flushed");
+    node.propose("somebody", Command::Tick { elapsed: 1 }).await.expect("proposed");
+    assert!(wal().windows(8).any(|bytes| bytes == b"somebody"));
     stop(node).await;
 }
