@@ -36,7 +36,7 @@ pub fn router(blobs: LocalHolder, uploads: Arc<Uploads>) -> Router {
         .layer(middleware::from_fn(only_peers))
 }
 
-/// `GET` and `HEAD`: axum drops the body of the latter, the headers stay.
+/// `GET` and `HEAD`. Only the latter says when the blob was last checked.
 async fn blob(
     State(LocalHolder { store, .. }): State<LocalHolder>,
     Path(digest): Path<Digest>,
@@ -45,9 +45,6 @@ async fn blob(
 ) -> Result<Response, Refused> {
     let size = store.has(&digest).ok_or(Fault::Unknown)?;
     let mut reply = Response::builder().header(wire::SIZE, size).header(header::CONTENT_TYPE, OCTETS);
-    if let Some(at) = store.verified_at(&digest) {
-        reply = reply.header(wire::VERIFIED_AT, at);
-    }
     let range = match headers.get(header::RANGE) {
         None => 0..size,
         Some(range) => {
@@ -58,6 +55,9 @@ async fn blob(
         }
     };
     if method == http::Method::HEAD {
+        if let Some(at) = store.verified_at(&digest) {
+            reply = reply.header(wire::VERIFIED_AT, at);
+        }
         return reply.body(Body::empty()).map_err(|error| Fault::unavailable(error).into());
     }
     let length = range.end - range.start;

@@ -108,12 +108,15 @@ impl MissingHolders {
         let applied = view.applied().map_err(unavailable)?;
         let told = refused.filter(|refused| refused.at > applied).map_or(0, |refused| refused.holders);
         let needed = told.max(view.write_quorum().map_err(unavailable)?);
+        let holders: Vec<NodeId> = evidence.iter().map(|holder| holder.node).collect();
+        evidence::retain_valid(evidence, &members);
+        if evidence.len() >= needed {
+            return Ok(());
+        }
         let partition = view.partition(digest.partition()).map_err(unavailable)?;
         let away = view.blob(digest).map_err(unavailable)?.map(|blob| blob.away).unwrap_or_default();
         drop(view);
         let owners: Vec<NodeId> = partition.owners.iter().map(|owner| owner.node).collect();
-        let holders: Vec<NodeId> = evidence.iter().map(|holder| holder.node).collect();
-        evidence::retain_valid(evidence, &members);
         let mut asked = holders.clone();
         let silence =
             |node| if node == me { Some(Default::default()) } else { self.local.peers.silence(node) };

@@ -172,6 +172,9 @@ impl Work {
 
     /// The partitions to report ready now, all at once when there are many.
     pub(super) fn start_reporting(&mut self) -> Option<Vec<(PartitionId, u64)>> {
+        if self.unready.is_empty() {
+            return None;
+        }
         let wait = self.report_after.is_some_and(|after| after > Instant::now());
         // One entry of the log for many: what is about to be compared can be reported with the rest.
         let more = self.room() && !self.partitions.is_empty();

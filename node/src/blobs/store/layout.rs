@@ -53,12 +53,22 @@ impl Layout {
 
     /// `blobs/<algorithm>/<first two hex digits>`.
     pub(super) fn blob_dir(&self, algorithm: Algorithm, bucket: u8) -> PathBuf {
-        self.root.join("blobs").join(algorithm.as_str()).join(format!("{bucket:02x}"))
+        self.below(&["blobs", algorithm.as_str(), &format!("{bucket:02x}")])
     }
 
     /// `blobs/<algorithm>/<first two hex digits>/<hex>`.
     pub(super) fn blob(&self, digest: &Digest) -> PathBuf {
-        self.blob_dir(digest.algorithm(), bucket(digest)).join(digest.hex())
+        let hex = digest.hex();
+        self.below(&["blobs", digest.algorithm().as_str(), &hex[..2], &hex])
+    }
+
+    /// A path in the data directory. It takes one allocation, where each `join` takes two, and a push needs a dozen paths.
+    fn below(&self, names: &[&str]) -> PathBuf {
+        let length = self.root.as_os_str().len() + names.iter().map(|name| 1 + name.len()).sum::<usize>();
+        let mut path = PathBuf::with_capacity(length);
+        path.push(&self.root);
+        path.extend(names);
+        path
     }
 
     /// The size of the blob's file, if it is here.
