@@ -15,10 +15,11 @@ fn main() {
     if variable("PROFILE") != "release" {
         return;
     }
-    let list = Path::new(&variable("CARGO_MANIFEST_DIR")).join(LIST);
+    // A copy, since cargo keeps the arguments, and corrects only paths below OUT_DIR when the sources are moved.
+    let list = Path::new(&variable("OUT_DIR")).join(LIST);
     let order = format!("--symbol-ordering-file={}", list.display());
     let arguments = ["-Xlinker", &order, "-Xlinker", "--no-warn-symbol-ordering"];
-    if links_with(&arguments) {
+    if fs::copy(LIST, &list).is_ok() && links_with(&arguments) {
         arguments.iter().for_each(|argument| println!("cargo::rustc-link-arg-bins={argument}"));
     }
 }

@@ -6,6 +6,7 @@
 The linker puts these functions together, see build.rs. Each function gets a breakpoint that is removed at its first call,
 since sampling would miss the rare ones. Takes two minutes; needs Linux on x86-64, and ports 9801 to 9823 on loopback.
 """
+import contextlib
 import ctypes
 import os
 import signal
@@ -15,17 +16,12 @@ import tempfile
 from pathlib import Path
 from typing import Dict, List
 
-# $0 is the program and $1 a directory. `timeout` ends the nodes, whatever happens.
+# $0 is the program and $1 a directory.
 WORK = '''
-timeout 600 "$0" dev --data-dir "$1" --base-port 9801 >/dev/null 2>&1 &
+"$0" dev --data-dir "$1" --base-port 9801 >/dev/null 2>&1 &
 sleep 70
 "$0" bench run --server http://127.0.0.1:9801,http://127.0.0.1:9811,http://127.0.0.1:9821 \
-    --user admin --password-file "$1/cluster/admin.token" --rounds 1 --round 1s --big-blob 80MiB --keep >&2
-status=$?
-touch "$1/ended"
-kill $!
-wait
-exit $status
+    --user admin --password-file "$1/cluster/admin.token" --rounds 1 --round 1s --big-blob 80MiB --keep
 '''
 
 # From <sys/ptrace.h>, <sys/wait.h> and <sys/user.h>.
@@ -67,15 +63,29 @@ class Node:
         return at - self.base
 
 
+def be_traced() -> None:
+    if libc.ptrace(TRACEME, 0, 0, 0) != 0:
+        os._exit(1)
+
+
 def process_of(thread: int) -> int:
     with open(f'/proc/{thread}/status') as status:
         return next(int(line.split()[1]) for line in status if line.startswith('Tgid:'))
 
 
+def end(group: int) -> None:
+    """Kills what is left of the shell's processes, and waits for them."""
+    with contextlib.suppress(ProcessLookupError, ChildProcessError):
+        os.killpg(group, signal.SIGKILL)
+        while True:
+            os.waitpid(-1, THREADS_TOO)
+
+
 def used(program: str, addresses: List[int], directory: str) -> List[int]:
-    """The addresses that are called, each once."""
-    shell = subprocess.Popen(['sh', '-c', WORK, program, directory], preexec_fn=lambda: libc.ptrace(TRACEME, 0, 0, 0))
-    os.waitpid(shell.pid, 0)
+    """The addresses that are called, those of the benchmark first."""
+    shell = subprocess.Popen(['sh', '-c', WORK, program, directory], preexec_fn=be_traced, start_new_session=True)
+    if not os.WIFSTOPPED(os.waitpid(shell.pid, 0)[1]):
+        sys.exit('processes cannot be traced here; allow ptrace')
     libc.ptrace(SETOPTIONS, shell.pid, 0, FOLLOW_ALL_AND_END_WITH_US)
     libc.ptrace(CONT, shell.pid, 0, 0)
     nodes: Dict[int, Node] = {}
@@ -87,9 +97,10 @@ def used(program: str, addresses: List[int], directory: str) -> List[int]:
         if not os.WIFSTOPPED(status):
             if thread != shell.pid:
                 continue
-            if status != 0:
+            end(shell.pid)
+            if status != 0 or not under_load:
                 sys.exit('the benchmark failed, so the list would be incomplete')
-            return list(dict.fromkeys(under_load + at_rest))
+            return under_load + at_rest
         event, received = status >> 16, os.WSTOPSIG(status)
         if event == EVENT_EXEC:
             with open(f'/proc/{thread}/cmdline') as cmdline:
@@ -100,9 +111,6 @@ def used(program: str, addresses: List[int], directory: str) -> List[int]:
                 called = under_load
                 for node in nodes.values():
                     node.set_breakpoints()
-            elif command[0] == 'touch':
-                # What the nodes run while they end is left out.
-                called = []
         elif event == 0 and received == signal.SIGTRAP:
             called.append(nodes[process_of(thread)].resume(thread))
         libc.ptrace(CONT, thread, 0, 0 if received in (signal.SIGTRAP, signal.SIGSTOP) else received)
@@ -111,10 +119,10 @@ def used(program: str, addresses: List[int], directory: str) -> List[int]:
 def main() -> None:
     if len(sys.argv) != 2 or not os.path.isfile(sys.argv[1]):
         sys.exit(__doc__)
-    program = os.path.abspath(sys.argv[1])
+    program = os.path.realpath(sys.argv[1])
     names = functions(program)
     with tempfile.TemporaryDirectory() as directory:
-        lines = [names[address] + '\n' for address in used(program, list(names), directory)]
+        lines = dict.fromkeys(names[address] + '\n' for address in used(program, list(names), directory))
     Path(__file__).with_name('used-functions.txt').write_text(''.join(lines))
     print(f'{len(lines)} of {len(names)} functions are used')
 

@@ -6,7 +6,7 @@
 
 # Debian 12, whose C library finds names by /etc/hosts and DNS without further files.
 # The compiler is the one that node/used-functions.txt was made with.
-ARG RUST=docker.io/library/rust:1.95-slim-bookworm
+ARG RUST=docker.io/library/rust:1.95.0-slim-bookworm
 
 FROM ${RUST} AS build
 RUN apt-get update -q \
