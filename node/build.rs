@@ -1,4 +1,4 @@
-//! Has the linker put the functions together that a node really runs, a quarter of the program.
+//! Tells the linker to place the functions that a node really runs, a quarter of the code, next to each other.
 //!
 //! Then fewer pages of the program are in memory, and the processor finds them sooner. `used_functions.py` makes the list.
 //! A name that is not in the program is passed over, so an outdated list costs only this gain.

@@ -1,4 +1,6 @@
 //! Makes operations durable in the log's two files: small appends in the write-ahead file, all else in the database.
+//!
+//! Always holds: a commit of the database first takes over what the write-ahead file has, so the order is kept.
 
 use std::sync::Arc;
 

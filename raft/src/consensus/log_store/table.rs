@@ -66,7 +66,10 @@ pub(super) fn load(db: &Database) -> Result<Loaded, LogError> {
 
 /// What the database knows of the write-ahead file.
 pub(super) fn wal_mark(db: &Database) -> Result<Option<pb::WalMark>, LogError> {
-    let Ok(meta) = db.begin_read()?.open_table(META) else { return Ok(None) };
+    let meta = match db.begin_read()?.open_table(META) {
+        Err(redb::TableError::TableDoesNotExist(_)) => return Ok(None),
+        meta => meta?,
+    };
     let mark = meta.get(WAL)?.map(|value| pb::WalMark::decode(value.value()));
     Ok(mark.transpose().map_err(wire::WireError::from)?)
 }

@@ -17,10 +17,14 @@ const DIR: &str = "TROW_TEST_KILL_DIR";
 #[tokio::test]
 async fn child_appends_until_it_is_killed() {
     let Some(dir) = std::env::var_os(DIR).map(PathBuf::from) else { return };
-    let mut log = with_wal(open_log(&dir)).await;
+    let mut log = open_log(&dir);
     let mut acked = std::fs::OpenOptions::new().create(true).append(true).open(dir.join("acked")).unwrap();
     let mut next = log.get_log_state().await.unwrap().last_log_id.map_or(0, |id| id.index + 1);
     let term = log.read_vote().await.unwrap().map_or(1, |vote| vote.leader_id.term + 1);
+    // Below its feature level a node goes without the write-ahead file.
+    if term % 2 == 0 {
+        log = with_wal(log).await;
+    }
     log.save_vote(&vote(term)).await.unwrap();
     // One write each: a kill leaves at most the last line unfinished.
     let mut ack = |line: String| acked.write_all(line.as_bytes()).unwrap();

@@ -8,12 +8,15 @@ use tokio::sync::watch;
 use super::{LogStore, Machine, TypeConfig, open_log, with_wal};
 use crate::planted::Planted;
 
-struct Builder;
+struct Builder {
+    uses_wal: bool,
+}
 
 impl StoreBuilder<TypeConfig, LogStore, Machine, TempDir> for Builder {
     async fn build(&self) -> Result<(TempDir, LogStore, Machine), StorageError<TypeConfig>> {
         let dir = TempDir::new().unwrap();
-        let log = with_wal(open_log(dir.path())).await;
+        let log = open_log(dir.path());
+        let log = if self.uses_wal { with_wal(log).await } else { log };
         // The suite applies entries that it never appends.
         let (_, flushed) = watch::channel(u64::MAX);
         let machine = Machine::open(&dir.path().join("state"), flushed, Planted::NONE, None).unwrap();
@@ -23,6 +26,8 @@ impl StoreBuilder<TypeConfig, LogStore, Machine, TempDir> for Builder {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn log_and_state_pass_the_suite_of_openraft() {
-    let suite = Suite::<TypeConfig, LogStore, Machine, Builder, TempDir>::test_all(Builder);
-    suite.await.unwrap();
+    for uses_wal in [false, true] {
+        let suite = Suite::<TypeConfig, LogStore, Machine, Builder, TempDir>::test_all(Builder { uses_wal });
+        suite.await.unwrap();
+    }
 }
