@@ -1,6 +1,7 @@
 //! What rules require of our own images, while nodes are dead or lack a copy: `exists` and `resolves` go by what was
 //! agreed, whoever leads; `replicated` asks the nodes that should hold an image, and takes what they say.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -60,22 +61,21 @@ async fn run() -> Result<()> {
     let lacking = live[1];
     let hex = image.blobs[1].0.to_string().rsplit(':').next().context("a digest")?.to_owned();
     let file = cluster.nodes[lacking].data_dir.join("blobs/sha256").join(&hex[..2]).join(&hex);
-    std::fs::remove_file(&file).with_context(|| file.display().to_string())?;
-    let name = cluster.nodes[lacking].name.clone();
+    ensure!(file.exists(), "{} is not there to begin with", file.display());
+    let words = format!("{}, which should have it", cluster.nodes[lacking].name);
     for at in live {
-        denied(&webhooks[at], "kept/app:v1", &format!("{name}, which should have it")).await?;
+        denied_without(&file, &webhooks[at], "kept/app:v1", &words).await?;
         allowed(&webhooks[at], "kept/later:v1").await?;
     }
     cluster.nodes[dead].start()?;
     cluster.healthy(SOON).await?;
     for webhook in &webhooks {
-        denied(webhook, "kept/app:v1", &format!("{name}, which should have it"))
-            .await
-            .context("two hold it")?;
+        denied_without(&file, webhook, "kept/app:v1", &words).await.context("two hold it")?;
     }
 
     // A node that starts looks for what it lacks, and gets it.
     cluster.nodes[lacking].kill();
+    take_away(&file)?;
     cluster.nodes[lacking].start()?;
     cluster.healthy(SOON).await?;
     for webhook in &webhooks {
@@ -111,6 +111,26 @@ async fn denied(webhook: &Webhook, image: &str, words: &str) -> Result<()> {
         Verdict::Denied(why) if why.contains(words) => Ok(()),
         other => bail!("{image}: {other:?}, and not {words:?}"),
     }
+}
+
+/// Denied while `file` is missing. A node that was killed may report its partitions ready once more, which makes the
+/// others compare theirs: if that brought the file back, the verdict says nothing, and it is asked again.
+async fn denied_without(file: &Path, webhook: &Webhook, image: &str, words: &str) -> Result<()> {
+    for _ in 0..10 {
+        take_away(file)?;
+        let verdict = denied(webhook, image, words).await;
+        if !file.exists() {
+            return verdict;
+        }
+    }
+    bail!("{} came back ten times", file.display())
+}
+
+fn take_away(file: &Path) -> Result<()> {
+    if file.exists() {
+        std::fs::remove_file(file).with_context(|| file.display().to_string())?;
+    }
+    Ok(())
 }
 
 /// Allowed in a while: a node that just died or came back may be asked in vain before that is noticed.
