@@ -73,3 +73,32 @@ pub(super) fn wal_mark(db: &Database) -> Result<Option<pb::WalMark>, LogError> {
     let mark = meta.get(WAL)?.map(|value| pb::WalMark::decode(value.value()));
     Ok(mark.transpose().map_err(wire::WireError::from)?)
 }
+
+#[cfg(test)]
+mod tests {
+    use redb::TableHandle as _;
+    use redb::backends::InMemoryBackend;
+
+    use super::*;
+
+    /// Without a mark the entries of the write-ahead file are left out.
+    #[test]
+    fn a_mark_that_cannot_be_read_is_not_taken_for_none() {
+        let mark_after = |change: fn(&redb::WriteTransaction)| {
+            let db = Database::builder().create_with_backend(InMemoryBackend::new()).unwrap();
+            let write = db.begin_write().unwrap();
+            change(&write);
+            write.commit().unwrap();
+            wal_mark(&db)
+        };
+        assert!(mark_after(|_| ()).unwrap().is_none());
+        let other_table = |write: &redb::WriteTransaction| {
+            write.open_table(TableDefinition::<u8, u8>::new(META.name())).unwrap();
+        };
+        assert!(mark_after(other_table).is_err());
+        let other_bytes = |write: &redb::WriteTransaction| {
+            write.open_table(META).unwrap().insert(WAL, [0xff].as_slice()).unwrap();
+        };
+        assert!(mark_after(other_bytes).is_err());
+    }
+}
