@@ -10,11 +10,11 @@ use tracing::span::Record;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::format::{JsonFields, Writer};
-use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields, FormattedFields};
 use tracing_subscriber::registry::LookupSpan;
 use trow_api::http::ACCESS_LOG;
 
+use super::push_time;
 use crate::text::push_json;
 
 /// Writes the fields of spans, and lines.
@@ -61,7 +61,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> FormatEvent<S, Json> for Json {
         };
         let mut line = String::with_capacity(768);
         line.push_str(r#"{"timestamp":""#);
-        SystemTime.format_time(&mut Writer::new(&mut line))?;
+        push_time(&mut line)?;
         line.extend([r#"","level":""#, event.metadata().level().as_str(), "\""]);
         event.record(&mut Members(&mut line));
         line.extend([r#","target":""#, ACCESS_LOG, "\""]);
