@@ -1,5 +1,6 @@
 //! Repository names, tags and references, as the distribution-spec's "Pulling manifests" defines them.
 
+use std::borrow::Borrow;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -89,6 +90,12 @@ fn is_component(text: &str) -> bool {
     bytes.split(|b| alphanumeric(*b)).all(|separator| {
         matches!(separator, b"" | b"." | b"_" | b"__") || separator.iter().all(|b| *b == b'-')
     })
+}
+
+impl Borrow<str> for RepoName {
+    fn borrow(&self) -> &str {
+        &self.0
+    }
 }
 
 impl FromStr for RepoName {

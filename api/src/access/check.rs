@@ -160,7 +160,7 @@ impl<'a> Check<'a> {
                     .next()
                     .is_some_and(|end| ["io", "com", "org", "dev", "aws"].contains(&end))
         };
-        let is_prefix = |first: &str| first.parse().is_ok_and(|name| prefixes.get(&name).is_some());
+        let is_prefix = |first: &str| prefixes.get(first).is_some();
         let firsts = || rule.repos.iter().chain(&rule.except).filter_map(RepoPattern::first_text);
         let odd = [
             (

@@ -3,6 +3,8 @@
 //! The entity tag is the digest in quotes. It is a strong one, since the content of a digest never changes. A manifest
 //! that is read by tag has the entity tag of what the tag points to now.
 
+use std::fmt::Write as _;
+
 use axum::body::Body;
 use axum::response::Response;
 use http::header::{ETAG, IF_NONE_MATCH};
@@ -13,7 +15,9 @@ use crate::http::headers;
 
 /// The entity tag of this content.
 pub(crate) fn of(digest: &Digest) -> String {
-    format!("\"{digest}\"")
+    let mut tag = String::with_capacity(r#""sha512:""#.len() + 128);
+    let _ = write!(tag, "\"{digest}\"");
+    tag
 }
 
 /// Whether `If-None-Match` says that the client has this content. It may list several entity tags, strong, weak or
@@ -41,10 +45,11 @@ pub(crate) fn not_modified(digest: &Digest) -> Response {
 
 /// Adds `ETag` and `Docker-Content-Digest`.
 pub(crate) fn put(response: &mut Response, digest: &Digest) {
-    if let Ok(value) = HeaderValue::from_str(&of(digest)) {
+    let tag = of(digest);
+    if let Ok(value) = HeaderValue::from_str(&tag) {
         response.headers_mut().insert(ETAG, value);
     }
-    headers::digest(response, digest);
+    headers::put(response, headers::CONTENT_DIGEST, tag.trim_matches('"'));
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ impl Query {
         let pairs = text.unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
         let decoded = pairs.map(|pair| {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            Some((decode(name)?, decode(value)?))
+            Some((decode(name)?.into_owned(), decode(value)?.into_owned()))
         });
         decoded.collect::<Option<_>>().map(Query).ok_or_else(|| {
             let why = "the query is not percent-encoded UTF-8 without control characters";

@@ -33,8 +33,9 @@ impl RequestId {
 
     /// 32 random hex digits.
     pub fn random() -> Self {
-        let hex = hex::encode(rand::random::<[u8; 16]>());
-        RequestId(HeaderValue::from_str(&hex).unwrap_or(HeaderValue::from_static("none")))
+        let mut digits = [b'0'; 32];
+        let _ = hex::encode_to_slice(rand::random::<[u8; 16]>(), &mut digits);
+        RequestId(HeaderValue::from_bytes(&digits).unwrap_or(HeaderValue::from_static("none")))
     }
 
     /// As the value of [`HEADER`].

@@ -48,14 +48,14 @@ impl Route {
             Some(rest) => rest.strip_prefix('/').ok_or_else(|| no_such_path(path))?,
             None => return Err(no_such_path(path)),
         };
-        let segments: Vec<String> = rest.split('/').map(decode).collect::<Option<_>>().ok_or_else(|| {
+        let segments: Vec<_> = rest.split('/').map(decode).collect::<Option<_>>().ok_or_else(|| {
             Error::new(
                 Problem::NameInvalid,
                 "the path is not percent-encoded UTF-8 without control characters",
             )
             .detail(serde_json::json!({ "path": excerpt(path) }))
         })?;
-        let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
+        let segments: Vec<&str> = segments.iter().map(AsRef::as_ref).collect();
         match segments.as_slice() {
             ["_catalog"] => Ok(Route::Catalog),
             ["_oci", "ext", "discover"] => Ok(Route::Extensions),

@@ -1,15 +1,17 @@
 //! Text that clients send: decoding it, reading digests from it, and quoting it in replies.
 
+use std::borrow::Cow;
+
 use trow_raft::Digest;
 
 use crate::http::error::{Error, Problem};
 
 /// Percent-decodes a path segment or a value of a query. None if the result is not UTF-8 or has control characters. `+`
 /// stays as it is, since this is not a form.
-pub fn decode(text: &str) -> Option<String> {
+pub fn decode(text: &str) -> Option<Cow<'_, str>> {
     // Most text has nothing to decode. Without an early end the compiler can look at many bytes at once.
     if text.bytes().fold(true, |plain, byte| plain & byte.is_ascii_graphic() & (byte != b'%')) {
-        return Some(text.to_owned());
+        return Some(text.into());
     }
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.bytes();
@@ -23,7 +25,7 @@ pub fn decode(text: &str) -> Option<String> {
         };
         bytes.push(plain);
     }
-    String::from_utf8(bytes).ok().filter(|text| !text.chars().any(char::is_control))
+    String::from_utf8(bytes).ok().filter(|text| !text.chars().any(char::is_control)).map(Cow::Owned)
 }
 
 /// The first 300 characters of a client's text, for a reply.

@@ -18,9 +18,9 @@ impl Prefixes {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = prefixes;
     }
 
-    /// The registry that this prefix stands for.
-    pub fn get(&self, name: &RepoName) -> Option<Host> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).get(name).cloned()
+    /// The registry that `text` stands for, if it is a prefix. It need not be a valid name.
+    pub fn get(&self, text: &str) -> Option<Host> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).get(text).cloned()
     }
 
     /// The prefixes that stand for this registry.

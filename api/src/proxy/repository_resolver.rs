@@ -104,7 +104,7 @@ impl RepositoryResolver {
         let name = name.strip_prefix('/')?;
         let host = match name.strip_prefix(ROOT).and_then(|rest| rest.strip_prefix('/')) {
             Some(host) => host.parse().ok()?,
-            None => self.prefixes.get(&name.parse().ok()?)?,
+            None => self.prefixes.get(name)?,
         };
         Some(if rest.is_empty() { "/v2/".to_owned() } else { format!("/v2/{}{rest}", host.stored_prefix()) })
     }
@@ -142,7 +142,7 @@ impl RepositoryResolver {
         let ends = iter::once(whole.len()).chain(whole.rmatch_indices('/').map(|(end, _)| end));
         ends.filter_map(|end| {
             let (prefix, rest) = whole.split_at(end);
-            let host = self.prefixes.get(&prefix.parse().ok()?)?;
+            let host = self.prefixes.get(prefix)?;
             Some((prefix, host, rest.strip_prefix('/').and_then(|rest| rest.parse().ok())))
         })
     }

@@ -39,7 +39,7 @@ impl Arrival {
         let tokens = cluster.map(|cluster| login::tokens(&head, cluster)).unwrap_or_default();
         let ((rights, session), client) = (auth.session(&tokens)?, auth.client(&head));
         // A path that cannot be decoded is that of no page.
-        let path = head.uri.path().strip_prefix(BASE).and_then(decode).unwrap_or_else(|| "?".to_owned());
+        let path = head.uri.path().strip_prefix(BASE).and_then(decode).unwrap_or("?".into()).into_owned();
         let query = Fields::parse(head.uri.query().unwrap_or_default().as_bytes());
         Ok(Arrival { console, head, session, path, rights, client, cluster, query })
     }

@@ -113,7 +113,8 @@ struct Server {
 impl Server {
     async fn connection(self, tcp: TcpStream, from: SocketAddr, _permit: Option<OwnedSemaphorePermit>) {
         let _ = tcp.set_nodelay(true);
-        let (ending, closing) = (self.ending.clone(), self.closing.child_token());
+        // Each poll locks a token, so each connection gets its own.
+        let (ending, closing) = (self.ending.child_token(), self.closing.child_token());
         let epoch = self.tls.as_ref().map(|tls| tls.epoch.ended());
         let epoch_ended = epoch.clone();
         let drain = self.limits.drain;

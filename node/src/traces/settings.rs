@@ -308,7 +308,7 @@ fn headers(text: &str) -> Result<HeaderMap, String> {
 fn pairs(text: &str) -> Result<Vec<(String, String)>, String> {
     let pair = |entry: &str| {
         let (key, value) = entry.split_once('=')?;
-        let (key, value) = (decode(key.trim())?, decode(value.trim())?);
+        let (key, value) = (decode(key.trim())?.into_owned(), decode(value.trim())?.into_owned());
         (!key.is_empty()).then_some((key, value))
     };
     let entries = text.split(',').map(str::trim).filter(|entry| !entry.is_empty()).enumerate();

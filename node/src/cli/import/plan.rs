@@ -34,7 +34,7 @@ pub fn read(layout: &Layout, naming: &Naming) -> Result<Repositories, Failure> {
             None => unplaced.push((tag, entry)),
         }
     }
-    if let Some(repo) = naming.only.iter().find(|repo| !plan.contains_key(repo)) {
+    if let Some(repo) = naming.only.iter().find(|repo| !plan.contains_key(*repo)) {
         return Err(Failure::Usage(format!(
             "--only: the layout has no repository {repo}; see its index.json"
         )));

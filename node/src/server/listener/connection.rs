@@ -58,10 +58,10 @@ impl Connection {
         let refusals = Refusals::new();
         let stream = ClientStream::new(stream, limits.head_bytes, activity.clone(), refusals.clone());
         let io = TokioIo::new(stream);
-        let (requests, stall, ending) = (activity.clone(), limits.stall, closing.clone());
+        let (requests, stall, ending) = (activity.clone(), limits.stall, Arc::new(closing.clone()));
         let service = service_fn(move |mut request| {
             refusals.mark(&mut request);
-            let (version, ending) = (request.version(), ending.clone());
+            let (version, ending) = (request.version(), Arc::clone(&ending));
             let reply = answer(router.clone(), request, from, stall, requests.begin());
             async move { reply.await.map(|reply| mark_last(reply, version, &ending)) }
         });

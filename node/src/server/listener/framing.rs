@@ -219,9 +219,11 @@ fn is_token(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte)
 }
 
-/// What comes after a head.
+/// What comes after a head, which ends with a newline.
 fn after_head(head: &[u8]) -> Result<State, HeadProblem> {
-    let mut lines = head.split(|byte| *byte == b'\n');
+    let mut from = 0;
+    let mut lines =
+        memchr::memchr_iter(b'\n', head).map(|end| &head[std::mem::replace(&mut from, end + 1)..end]);
     let needs_host = lines.next().is_some_and(|line| line.trim_ascii_end().ends_with(b" HTTP/1.1"));
     let (mut lengths, mut length, mut encodings, mut chunked, mut hosts) = (0, Some(0), 0, true, 0);
     for (name, value) in lines.filter_map(header) {

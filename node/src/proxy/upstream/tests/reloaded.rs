@@ -59,7 +59,7 @@ async fn credentials_settings_and_prefixes_count_when_they_change() {
     settings("");
     let (registries, _closing) = following(&file);
     let prefixes = registries.prefixes();
-    let hub = || prefixes.get(&"hub".parse().unwrap());
+    let hub = || prefixes.get("hub");
     let pulls = async || registries.manifest(&name("app"), &tag("1")).await.is_ok();
     assert!(!pulls().await);
     login("new");
