@@ -59,8 +59,7 @@ async fn run() -> Result<()> {
 
     // Of one that answers and lacks a copy it is said.
     let lacking = live[1];
-    let hex = image.blobs[1].0.to_string().rsplit(':').next().context("a digest")?.to_owned();
-    let file = cluster.nodes[lacking].data_dir.join("blobs/sha256").join(&hex[..2]).join(&hex);
+    let file = cluster.nodes[lacking].file_of(&image.blobs[1].0);
     ensure!(file.exists(), "{} is not there to begin with", file.display());
     let words = format!("{}, which should have it", cluster.nodes[lacking].name);
     for at in live {
@@ -114,7 +113,7 @@ async fn denied(webhook: &Webhook, image: &str, words: &str) -> Result<()> {
 }
 
 /// Denied while `file` is missing. A node that was killed may report its partitions ready once more, which makes the
-/// others compare theirs: if that brought the file back, the verdict says nothing, and it is asked again.
+/// others compare theirs: if that brought the file back, the verdict says nothing, and the webhook is asked again.
 async fn denied_without(file: &Path, webhook: &Webhook, image: &str, words: &str) -> Result<()> {
     for _ in 0..10 {
         take_away(file)?;
