@@ -174,16 +174,19 @@ async fn two_of_three_that_leave_at_once_do_not_hand_the_office_to_each_other_fo
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_newcomer_is_taken_in_though_all_others_leave() {
     let mut cluster = Cluster::new(2).await;
-    for node in &cluster.nodes {
-        spawn_ready(node);
-    }
+    // Owners stay until partitions are reported ready. Otherwise the first could be gone before the newcomer asks it.
+    eventually("both own partitions", || {
+        let partitions = cluster.nodes[0].metadata.local().partitions().expect("readable");
+        partitions.iter().any(|partition| partition.owners.len() == 2)
+    })
+    .await;
     for id in [1, 2] {
         let drain = Command::SetMemberState { node: NodeId(id), state: MemberState::Draining };
         cluster.nodes[0].metadata.propose("test", drain).await.expect("applied");
     }
     cluster.join(3).await;
+    cluster.nodes.iter().for_each(spawn_ready);
     let stays = cluster.node(NodeId(3));
-    spawn_ready(stays);
     eventually("the others have left", || stays.metadata.voters() == ids(3..=3)).await;
     stays.metadata.propose("test", tick(1)).await.expect("the one that stays goes on");
     cluster.stop().await;
