@@ -61,6 +61,15 @@ async fn run() -> Result<()> {
     }
     let quarantined = walk(&node.data_dir.join("quarantine"));
     ensure!(quarantined.len() >= blobs.len(), "only {quarantined:?} were put aside");
+
+    // As after `rm -r quarantine/*`.
+    std::fs::remove_dir_all(node.data_dir.join("quarantine/sha256"))?;
+    let (_, content, digest) = &blobs[0];
+    damage(&file(node, digest), Damage::Flip(0))?;
+    // It finds the damage. What a pull may give is checked above.
+    let _ = client.pull_blob(REPO, digest).await;
+    heals(node, digest, content).await.context("after the quarantine was emptied")?;
+    ensure!(walk(&node.data_dir.join("quarantine")).len() == 1, "the file was not put aside");
     cluster.settled(Duration::from_secs(120)).await?;
     cluster.done();
     Ok(())

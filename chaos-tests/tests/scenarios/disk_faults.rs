@@ -12,6 +12,7 @@ use chaos_tests::audit;
 use chaos_tests::client::{Client, http, location};
 use chaos_tests::cluster::Cluster;
 use chaos_tests::content::Content;
+use chaos_tests::fault::{Damage, damage};
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::kubernetes::until;
 use chaos_tests::load::Acked;
@@ -63,6 +64,36 @@ async fn no_inodes() -> Result<()> {
     }
     push_until_taken(&nodes[1], &mut acked).await?;
     has_everything(cluster, &acked).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_blob_on_a_disk_without_inodes_stops_counting_as_a_copy() {
+    if require::loop_disks() {
+        scenario("damage without inodes", LIMIT, damage_without_inodes()).await;
+    }
+}
+
+async fn damage_without_inodes() -> Result<()> {
+    let (mut cluster, room, disks) = on_small_disks().await?;
+    let (client, content) = (&cluster.clients()[0], Content::random(300_000));
+    let digest = content.digest();
+    ensure!(client.push_blob(REPO, content, &digest).await?.status == 201, "the push fails");
+    cluster.settled(WAIT).await?;
+    let (file, filler) = (cluster.nodes[0].file_of(&digest), room.seen(&disks[0].mounted).join("filler"));
+    use_inodes(&filler, 0)?;
+
+    damage(&file, Damage::Flip(0))?;
+    let pulled = client.pull_blob(REPO, &digest).await?;
+    ensure!(pulled.status == 200 && pulled.digest == digest, "the pull gives {pulled:?}");
+    ensure!(!file.exists(), "the damaged file stays");
+    let kept = fs::read_dir(cluster.nodes[0].data_dir.join("quarantine/sha256"))?.count();
+    ensure!(kept == 1, "{kept} files are in quarantine");
+
+    fs::remove_dir_all(filler)?;
+    let is_whole = async || Ok(fs::read(&file).is_ok_and(|bytes| bytes == content.bytes()));
+    until("the copy is whole again", WAIT, is_whole).await?;
+    cluster.done();
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

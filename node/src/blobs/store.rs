@@ -112,6 +112,7 @@ impl Store {
         let layout = Arc::new(layout::Layout::new(dir));
         let dirs = sync::Directories::default();
         dirs.prepare(layout.common_dirs().chain([layout.staging()]))?;
+        quarantine::prepare(&layout);
         let (leftovers, next) = opening::leftovers(&layout.staging())?;
         layout.number_staged_from(next);
         let listed = |err| StoreError::io("list blobs in", dir, err);

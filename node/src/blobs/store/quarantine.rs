@@ -13,11 +13,22 @@ use trow_raft::Digest;
 
 use super::error::StoreError;
 use super::index::millis;
+use super::layout::{ALGORITHMS, Layout};
 use super::unlink::forget;
 use super::{Inner, sidecar};
 
 /// How many files stay in quarantine for each algorithm. The oldest are deleted first.
 const KEPT: usize = 64;
+
+/// Makes the directories ahead of need: on a full disk a file can still be moved, but no directory be made. A node whose
+/// disk is full already starts without them. Blocks.
+pub(super) fn prepare(layout: &Layout) {
+    for dir in ALGORITHMS.map(|algorithm| layout.quarantine_dir(algorithm)) {
+        if let Err(err) = fs::create_dir_all(&dir) {
+            tracing::debug!(path = %dir.display(), cause = %err, "the quarantine cannot be made yet");
+        }
+    }
+}
 
 /// Quarantines the blob if its file still is the one with `inode`, which was found to be damaged. Another reader may have
 /// been faster, and the blob may be whole again. Blocks.
@@ -43,7 +54,8 @@ pub(super) fn quarantine_locked(
         return Ok(());
     }
     let dir = inner.layout.quarantine_dir(digest.algorithm());
-    inner.dirs.ensure(inner.layout.root(), &dir)?;
+    // People may have emptied the quarantine since the start.
+    fs::create_dir_all(&dir).map_err(|err| StoreError::io("create directory", &dir, err))?;
     let kept = dir.join(format!("{}.{}", digest.hex(), millis(SystemTime::now())));
     tracing::error!(
         %digest,
