@@ -105,7 +105,7 @@ pub async fn run(
     loop {
         candidate.ask_how_many();
         candidate.present();
-        let known = metadata.local().cluster().ok().flatten();
+        let known = metadata.local().cluster().ok().flatten().filter(|_| !candidate.is_still_asking());
         if let Some(cluster) = known {
             peers.set_cluster(cluster);
             if !candidate.is_founder() {
@@ -197,6 +197,15 @@ impl Candidate<'_> {
     /// Whether this node has agreed to found a cluster.
     fn is_founder(&self) -> bool {
         !self.commitment.set.is_empty()
+    }
+
+    /// Whether this node has asked to join, and neither a member nor the state has said yes. To have the state proves
+    /// nothing: a request that is refused only when it is applied has made the node a learner all the same.
+    fn is_still_asking(&self) -> bool {
+        let (view, me) = (self.metadata.local(), self.peers.id());
+        self.settings.newcomer.waits().is_some()
+            && self.commitment.joined.is_none()
+            && matches!((view.member(me), view.removed(me)), (Ok(None), Ok(false)))
     }
 
     /// Asks all peers once, and acts on their answers.

@@ -10,7 +10,8 @@ use axum::Router;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use trow_raft::command::LEVEL;
-use trow_raft::{Generation, Settings};
+use trow_raft::proto::raft::{JoinRequest, raft_client::RaftClient};
+use trow_raft::{ClientRequest, Command, Envelope, Generation, Settings, codec};
 
 use super::*;
 use crate::cluster::directory::{self, ClusterDir};
@@ -177,6 +178,57 @@ async fn three_nodes_found_one_cluster_and_a_fourth_joins() {
         nodes[0].peers.silence(moved).is_some_and(|silence| silence < Duration::from_secs(1))
     })
     .await;
+    for node in nodes {
+        node.stop().await;
+    }
+}
+
+/// As when the member that passes the request on is removed at that moment: the entry adds the learner, but no row.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_newcomer_that_got_the_state_but_was_refused_asks_again() {
+    let temp = tempfile::tempdir().unwrap();
+    let cluster = Arc::new(directory::create(&temp.path().join("cluster")).unwrap());
+    let (bound, addresses) = listeners(3).await;
+    let mut nodes = Vec::new();
+    for (at, listener) in bound.into_iter().enumerate() {
+        let dir = temp.path().join(format!("n{at}"));
+        nodes.push(Node::start(dir, &format!("n{at}"), &cluster, listener, &addresses[..1]).await);
+    }
+    let [leader, asked, newcomer] = &nodes[..] else { unreachable!() };
+    let id = leader.belong(Some(1)).await.unwrap();
+    asked.belong(None).await.unwrap();
+    eventually("the second has the state", || asked.metadata.local().cluster().unwrap().is_some()).await;
+    asked.metadata.propose("test", Command::Tick { elapsed: 0 }).await.unwrap();
+
+    let member = newcomer.peers.me().clone();
+    newcomer.newcomer().begin().unwrap();
+    newcomer.peers.expect_members(&leader.metadata.local().members().unwrap());
+    leader.peers.expect_members(std::slice::from_ref(&member));
+    // It is refused when it is applied, since it comes from an earlier start.
+    let envelope = codec::encode_envelope(&Envelope {
+        node: asked.peers.id(),
+        boot: 0,
+        seq: 1,
+        now: 0,
+        actor: "test".to_owned(),
+        level: 1,
+        command: Command::ChangeMember { member },
+        request: ClientRequest::default(),
+    });
+    let channel = asked.peers.connect()(leader.peers.id()).await.unwrap();
+    let mut client = RaftClient::new(channel);
+    // The leader refuses a change of members while another is under way.
+    let deadline = Instant::now() + LIMIT;
+    while newcomer.metadata.local().cluster().unwrap().is_none() {
+        let reply = client.join(JoinRequest { envelope: envelope.clone() }).await;
+        assert!(Instant::now() < deadline, "the newcomer gets no state: {reply:?}");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    let row = || leader.metadata.local().member(newcomer.peers.id()).unwrap();
+    assert_eq!(row(), None);
+
+    assert_eq!(newcomer.belong(None).await.unwrap(), id);
+    assert!(row().is_some(), "it takes itself for a member, and the cluster does not");
     for node in nodes {
         node.stop().await;
     }
