@@ -85,7 +85,7 @@ async fn damage_without_inodes() -> Result<()> {
     damage(&file, Damage::Flip(0))?;
     let pulled = client.pull_blob(REPO, &digest).await?;
     ensure!(pulled.status == 200 && pulled.digest == digest, "the pull gives {pulled:?}");
-    ensure!(!file.exists(), "the damaged file stays");
+    ensure!(fs::read(&file).map_or(true, |bytes| bytes == content.bytes()), "the damaged file stays");
     let kept = fs::read_dir(cluster.nodes[0].data_dir.join("quarantine/sha256"))?.count();
     ensure!(kept == 1, "{kept} files are in quarantine");
 

@@ -268,6 +268,10 @@ impl Candidate<'_> {
                 let changed = self.proposal != proposal;
                 self.proposal = proposal;
                 let why = match (&why, self.commitment.set.len()) {
+                    (WaitReason::Consensus, 0) if self.is_still_asking() => {
+                        "an answer to its request to join; if it lasts, give --join a member that runs"
+                            .to_owned()
+                    }
                     // A founder was never a member before.
                     (WaitReason::Consensus, 1) => {
                         "its first election, as the only node of a new cluster".to_owned()

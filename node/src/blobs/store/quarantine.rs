@@ -20,8 +20,8 @@ use super::{Inner, sidecar};
 /// How many files stay in quarantine for each algorithm. The oldest are deleted first.
 const KEPT: usize = 64;
 
-/// Makes the directories ahead of need: on a full disk a file can still be moved, but no directory be made. A node whose
-/// disk is full already starts without them. Blocks.
+/// Makes the directories ahead of need: on a full disk a file can still be moved, but no directory can be made. If the
+/// disk is full at the start, the node starts without them. Blocks.
 pub(super) fn prepare(layout: &Layout) {
     for dir in ALGORITHMS.map(|algorithm| layout.quarantine_dir(algorithm)) {
         if let Err(err) = fs::create_dir_all(&dir) {

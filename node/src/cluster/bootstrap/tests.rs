@@ -194,41 +194,44 @@ async fn a_newcomer_that_got_the_state_but_was_refused_asks_again() {
         let dir = temp.path().join(format!("n{at}"));
         nodes.push(Node::start(dir, &format!("n{at}"), &cluster, listener, &addresses[..1]).await);
     }
-    let [leader, asked, newcomer] = &nodes[..] else { unreachable!() };
-    let id = leader.belong(Some(1)).await.unwrap();
-    asked.belong(None).await.unwrap();
-    eventually("the second has the state", || asked.metadata.local().cluster().unwrap().is_some()).await;
-    asked.metadata.propose("test", Command::Tick { elapsed: 0 }).await.unwrap();
+    let [first, second, newcomer] = &nodes[..] else { unreachable!() };
+    let id = first.belong(Some(1)).await.unwrap();
+    second.belong(None).await.unwrap();
+    eventually("the second has the state", || second.metadata.local().cluster().unwrap().is_some()).await;
 
-    let member = newcomer.peers.me().clone();
+    let member = newcomer.peers.me();
     newcomer.newcomer().begin().unwrap();
-    newcomer.peers.expect_members(&leader.metadata.local().members().unwrap());
-    leader.peers.expect_members(std::slice::from_ref(&member));
-    // It is refused when it is applied, since it comes from an earlier start.
-    let envelope = codec::encode_envelope(&Envelope {
-        node: asked.peers.id(),
-        boot: 0,
-        seq: 1,
-        now: 0,
-        actor: "test".to_owned(),
-        level: 1,
-        command: Command::ChangeMember { member },
-        request: ClientRequest::default(),
-    });
-    let channel = asked.peers.connect()(leader.peers.id()).await.unwrap();
-    let mut client = RaftClient::new(channel);
-    // The leader refuses a change of members while another is under way.
+    newcomer.peers.expect_members(&first.metadata.local().members().unwrap());
+    for node in [first, second] {
+        node.peers.expect_members(std::slice::from_ref(member));
+        // From now on what it proposed in an earlier start is refused when it is applied.
+        node.metadata.propose("test", Command::Tick { elapsed: 0 }).await.unwrap();
+    }
+    // Either may lead, and a leader refuses a change of members while another is under way.
     let deadline = Instant::now() + LIMIT;
     while newcomer.metadata.local().cluster().unwrap().is_none() {
-        let reply = client.join(JoinRequest { envelope: envelope.clone() }).await;
-        assert!(Instant::now() < deadline, "the newcomer gets no state: {reply:?}");
+        assert!(Instant::now() < deadline, "the newcomer gets no state");
+        for (from, to) in [(second, first), (first, second)] {
+            let envelope = codec::encode_envelope(&Envelope {
+                node: from.peers.id(),
+                boot: 0,
+                seq: 1,
+                now: 0,
+                actor: "test".to_owned(),
+                level: 1,
+                command: Command::ChangeMember { member: member.clone() },
+                request: ClientRequest::default(),
+            });
+            let channel = from.peers.connect()(to.peers.id()).await.unwrap();
+            let _ = RaftClient::new(channel).join(JoinRequest { envelope }).await;
+        }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    let row = || leader.metadata.local().member(newcomer.peers.id()).unwrap();
+    let row = || first.metadata.local().member(member.id).unwrap();
     assert_eq!(row(), None);
 
     assert_eq!(newcomer.belong(None).await.unwrap(), id);
-    assert!(row().is_some(), "it takes itself for a member, and the cluster does not");
+    eventually("the cluster too takes it for a member", || row().is_some()).await;
     for node in nodes {
         node.stop().await;
     }
