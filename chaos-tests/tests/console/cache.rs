@@ -3,6 +3,7 @@
 use anyhow::{Result, ensure};
 use chaos_tests::browser::Browser;
 use chaos_tests::image::Image;
+use chaos_tests::kubernetes::until;
 use chaos_tests::report::scenario;
 use chaos_tests::upstream::{Rule, Twist, Upstream};
 use reqwest::Method;
@@ -60,12 +61,12 @@ async fn savings(browser: &Browser, site: &Site, upstream: &Upstream) -> Result<
     }
     let size =
         image.manifest.len() as u64 + image.blobs.iter().map(|(_, content)| content.len()).sum::<u64>();
-    let registry = document(site, "cache/registries").await?["registries"][0].take();
+    let first = async || anyhow::Ok(document(site, "cache/registries").await?["registries"][0].take());
+    // The state may have the image only after the pulls have ended.
+    until("the image is counted", STEP, async || Ok(first().await?["images"] == 1)).await?;
+    let registry = first().await?;
     ensure!(registry["fetched_bytes"] == size && registry["given_bytes"] == 3 * size, "{size}: {registry}");
-    ensure!(
-        registry["images"] == 1 && registry["limit"]["left"] == 78 && registry["error"].is_null(),
-        "{registry}"
-    );
+    ensure!(registry["limit"]["left"] == 78 && registry["error"].is_null(), "{registry}");
     browser.reload().await?;
     shows(browser, "main", &["1.0 MiB fetched, 3.0 MiB given out.", "78 pulls left", "up.test/team/app:1"])
         .await?;

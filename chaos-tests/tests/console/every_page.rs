@@ -75,7 +75,12 @@ async fn run() -> Result<()> {
     forms.sort_by_key(|form| {
         ["delete", "do=leave", "logout"].iter().position(|word| form.action.contains(word))
     });
+    let mut has_changed = false;
     for form in forms.iter().filter(|form| !form.action.contains("do=remove")) {
+        if form.action.contains("do=leave") {
+            // Now, since the node that is asked may be the one that leaves.
+            has_changed = changes().await? != before;
+        }
         browser.open(&format!("{console}you")).await?;
         let said = send(&browser, form).await?;
         ensure!(
@@ -90,7 +95,7 @@ async fn run() -> Result<()> {
             form.action
         );
     }
-    ensure!(browser.cookies().await?.is_empty() && changes().await? != before);
+    ensure!(browser.cookies().await?.is_empty() && has_changed);
     site.cluster.done();
     Ok(())
 }

@@ -142,7 +142,7 @@ async fn from_file(blob: &Arc<OpenBlob>, number: u64, until: u64) -> Result<Byte
     };
     if chunk.end.is_multiple_of(RELEASE)
         && blob.purpose == Purpose::Copy
-        && blob.was_cold.swap(false, Ordering::Relaxed)
+        && blob.was_cold.load(Ordering::Relaxed)
     {
         let blob = Arc::clone(blob);
         blocking(move || page_cache::release(&blob.file, chunk.end - RELEASE..chunk.end)).await;
@@ -160,7 +160,7 @@ struct OpenBlob {
     version: FileVersion,
     sums: Checksums,
     purpose: Purpose,
-    /// Whether a chunk had to be waited for since the last release.
+    /// Whether a chunk had to be waited for. It stays set: what follows may be in memory only because it was read ahead.
     was_cold: AtomicBool,
 }
 

@@ -16,7 +16,18 @@ fn in_memory(path: &Path) -> u64 {
     let file = File::open(path).unwrap();
     fadvise(&file, 0, None, Advice::Random).unwrap();
     let mebibytes = 0..file.metadata().unwrap().len() >> 20;
-    (mebibytes.filter_map(|at| no_wait::read(&file, &mut [0], at << 20)).count() as u64) << 20
+    // A read that may not wait still asks the disk, and succeeds if the disk is quick.
+    let was_there = |at: &u64| {
+        let before = asked_of_the_disk();
+        no_wait::read(&file, &mut [0], at << 20).is_some() && asked_of_the_disk() == before
+    };
+    (mebibytes.filter(was_there).count() as u64) << 20
+}
+
+/// How much this thread has had read from disks, if the kernel counts that.
+fn asked_of_the_disk() -> Option<String> {
+    let counts = std::fs::read_to_string("/proc/thread-self/io").ok()?;
+    counts.lines().find(|line| line.starts_with("read_bytes")).map(str::to_owned)
 }
 
 #[tokio::test(flavor = "multi_thread")]
