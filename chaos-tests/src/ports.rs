@@ -1,10 +1,12 @@
 //! Ports on loopback that nobody else uses, for tests that run at once in many processes.
 //!
-//! A [`Ports`] is a block of ports below the kernel's ephemeral range, held by a locked file for as
-//! long as the value lives, so that a node which is killed finds its ports free when it comes back.
+//! A [`Ports`] is a block of TCP ports below the kernel's ephemeral range. It stays reserved for as long as the value
+//! lives, so that a killed node finds its ports free when it restarts. The reservation is a UDP socket on the block's
+//! first port: it excludes other processes and other users, and the kernel releases it if the test is killed.
+//!
+//! The integration tests of `node` include this file too.
 
-use std::fs::File;
-use std::net::TcpListener;
+use std::net::{TcpListener, UdpSocket};
 
 use rand::Rng;
 
@@ -17,7 +19,7 @@ const LAST: u16 = 32_000;
 #[derive(Debug)]
 pub struct Ports {
     base: u16,
-    _held: File,
+    _reservation: UdpSocket,
 }
 
 impl Ports {
@@ -26,23 +28,18 @@ impl Ports {
     /// # Panics
     /// None is free after many tries.
     pub fn take() -> Self {
-        for _ in 0..500 {
-            let base = FIRST + BLOCK * rand::rng().random_range(0..(LAST - FIRST) / BLOCK);
-            let file = std::env::temp_dir().join(format!("trow-ports-{base}.lock"));
-            let Ok(held) = File::options().create(true).truncate(false).write(true).open(&file) else {
-                continue;
-            };
-            if held.try_lock().is_err() {
-                continue;
-            }
-            let free = (base..base + BLOCK)
-                .step_by(10)
-                .all(|port| (0..4).all(|offset| TcpListener::bind(("127.0.0.1", port + offset)).is_ok()));
-            if free {
-                return Ports { base, _held: held };
-            }
-        }
-        panic!("no block of {BLOCK} free ports between {FIRST} and {LAST}");
+        let random_base = || FIRST + BLOCK * rand::rng().random_range(0..(LAST - FIRST) / BLOCK);
+        let found = (0..500).find_map(|_| Self::reserve(random_base()));
+        found.unwrap_or_else(|| panic!("no block of {BLOCK} free ports between {FIRST} and {LAST}"))
+    }
+
+    /// Reserves the block that starts at `base`, unless it is reserved or in use.
+    fn reserve(base: u16) -> Option<Self> {
+        let reservation = UdpSocket::bind(("127.0.0.1", base)).ok()?;
+        let free = (base..base + BLOCK)
+            .step_by(10)
+            .all(|port| (0..4).all(|offset| TcpListener::bind(("127.0.0.1", port + offset)).is_ok()));
+        free.then_some(Ports { base, _reservation: reservation })
     }
 
     /// The first port of the block.
@@ -56,8 +53,13 @@ impl Ports {
     }
 }
 
-impl Drop for Ports {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_file(std::env::temp_dir().join(format!("trow-ports-{}.lock", self.base)));
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_block_stays_reserved_while_nothing_listens_on_it() {
+        let ports = Ports::take();
+        assert!(Ports::reserve(ports.base()).is_none());
     }
 }

@@ -1,14 +1,18 @@
 //! A cluster of `trow dev` on loopback, whose nodes can be paused, killed and started again.
 #![allow(dead_code, reason = "each test uses its part")]
 
+#[path = "../../../chaos-tests/src/ports.rs"]
+mod ports;
+
 use std::fs::File;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::run::{Run, command, trow, until};
+use ports::Ports;
 
 /// `trow dev`; stopped when dropped.
 pub struct Dev {
@@ -16,10 +20,11 @@ pub struct Dev {
     /// As printed once all were ready.
     pub nodes: Vec<serde_json::Value>,
     token_file: String,
+    ports: Ports,
 }
 
 impl Dev {
-    /// Starts it with its data in `dir`, on ports that are free now.
+    /// Starts it with its data in `dir`, on ports that stay reserved until it is dropped.
     pub fn start(dir: &Path, nodes: u16) -> Dev {
         Dev::start_with(dir, nodes, &[], &[])
     }
@@ -27,7 +32,7 @@ impl Dev {
     /// The same with these variables, and further flags.
     pub fn start_with(dir: &Path, nodes: u16, variables: &[(&str, &str)], flags: &[&str]) -> Dev {
         let data_dir = dir.join("dev");
-        let base = free_base(nodes);
+        let ports = Ports::take();
         let log = File::create(dir.join("dev.log")).unwrap();
         let mut child = command()
             .args([
@@ -37,7 +42,7 @@ impl Dev {
                 "--nodes",
                 &nodes.to_string(),
                 "--base-port",
-                &base.to_string(),
+                &ports.base().to_string(),
             ])
             .args(["--data-dir", data_dir.to_str().unwrap()])
             .args(flags)
@@ -54,7 +59,7 @@ impl Dev {
             .unwrap_or_else(|_| panic!("{line}\n{}", std::fs::read_to_string(dir.join("dev.log")).unwrap()));
         let nodes = said["nodes"].as_array().unwrap().clone();
         let token_file = format!("{}/cluster/admin.token", data_dir.display());
-        Dev { child, nodes, token_file }
+        Dev { child, nodes, token_file, ports }
     }
 
     /// A node's field, as text.
@@ -168,21 +173,4 @@ impl Drop for Restarted {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
-}
-
-/// A base whose ports are all free now.
-fn free_base(nodes: u16) -> u16 {
-    let first = 20_000 + (std::process::id() % 200) as u16 * 100;
-    let free = |base: &u16| {
-        (0..nodes).all(|node| {
-            (0..4).all(|offset| TcpListener::bind(("127.0.0.1", base + 10 * node + offset)).is_ok())
-        })
-    };
-    let base = (first..60_000).step_by(100).find(free).unwrap();
-    // Tests of one process run at the same time: each takes a base and leaves it.
-    static TAKEN: std::sync::Mutex<Vec<u16>> = std::sync::Mutex::new(Vec::new());
-    let mut taken = TAKEN.lock().unwrap();
-    let base = (base..60_000).step_by(100).find(|base| !taken.contains(base) && free(base)).unwrap();
-    taken.push(base);
-    base
 }
