@@ -4,29 +4,18 @@ mod discovery;
 mod keyring;
 mod tokens;
 
-use std::process::Command;
-use std::sync::LazyLock;
-
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use ring::rand::SystemRandom;
 use ring::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _, RsaKeyPair, RsaPublicKeyComponents};
-use rustls_pki_types::PrivatePkcs8KeyDer;
-use rustls_pki_types::pem::PemObject as _;
 use serde_json::{Value, json};
 
 use super::*;
 
 const URL: &str = "https://issuer.invalid";
 
-/// `ring` makes no RSA keys.
-static RSA: LazyLock<Option<RsaKeyPair>> = LazyLock::new(|| {
-    let arguments = ["genpkey", "-algorithm", "RSA", "-pkeyopt", "rsa_keygen_bits:2048"];
-    let made = Command::new("openssl").args(arguments).output();
-    let made = made.inspect_err(|_| eprintln!("not run: RSA, since openssl is not installed")).ok()?;
-    let der = PrivatePkcs8KeyDer::from_pem_slice(&made.stdout).unwrap();
-    Some(RsaKeyPair::from_pkcs8(der.secret_pkcs8_der()).unwrap())
-});
+/// `ring` cannot generate RSA keys. This one (2048 bits, PKCS #8, DER) was generated with OpenSSL for these tests.
+const RSA_KEY: &[u8] = include_bytes!("tests/rsa-test-key.pk8");
 
 type Sign = Box<dyn Fn(&[u8]) -> Vec<u8> + Send + Sync>;
 
@@ -38,11 +27,10 @@ struct Signer {
 
 impl Signer {
     fn new(id: &str) -> Signer {
-        Signer::of("EdDSA", id).unwrap()
+        Signer::of("EdDSA", id)
     }
 
-    /// None for RSA without `openssl`.
-    fn of(algorithm: &str, id: &str) -> Option<Signer> {
+    fn of(algorithm: &str, id: &str) -> Signer {
         let random = SystemRandom::new();
         let ecdsa = |how, curve: &str| -> (Value, Sign) {
             let der = EcdsaKeyPair::generate_pkcs8(how, &random).unwrap();
@@ -52,23 +40,23 @@ impl Signer {
             let public = json!({ "kty": "EC", "crv": curve, "x": encode(x), "y": encode(y) });
             (public, Box::new(move |text| pair.sign(&SystemRandom::new(), text).unwrap().as_ref().to_vec()))
         };
-        let rsa = |how: &'static dyn signature::RsaEncoding| -> Option<(Value, Sign)> {
-            let pair = RSA.as_ref()?;
+        let rsa = |how: &'static dyn signature::RsaEncoding| -> (Value, Sign) {
+            let pair = RsaKeyPair::from_pkcs8(RSA_KEY).unwrap();
             let RsaPublicKeyComponents::<Vec<u8>> { n, e } = pair.public().into();
             let sign = move |text: &[u8]| {
                 let mut signature = vec![0; 256];
                 pair.sign(how, &SystemRandom::new(), text, &mut signature).unwrap();
                 signature
             };
-            Some((json!({ "kty": "RSA", "n": encode(n), "e": encode(e) }), Box::new(sign)))
+            (json!({ "kty": "RSA", "n": encode(n), "e": encode(e) }), Box::new(sign))
         };
         let (public, sign) = match algorithm {
-            "RS256" => rsa(&signature::RSA_PKCS1_SHA256)?,
-            "RS384" => rsa(&signature::RSA_PKCS1_SHA384)?,
-            "RS512" => rsa(&signature::RSA_PKCS1_SHA512)?,
-            "PS256" => rsa(&signature::RSA_PSS_SHA256)?,
-            "PS384" => rsa(&signature::RSA_PSS_SHA384)?,
-            "PS512" => rsa(&signature::RSA_PSS_SHA512)?,
+            "RS256" => rsa(&signature::RSA_PKCS1_SHA256),
+            "RS384" => rsa(&signature::RSA_PKCS1_SHA384),
+            "RS512" => rsa(&signature::RSA_PKCS1_SHA512),
+            "PS256" => rsa(&signature::RSA_PSS_SHA256),
+            "PS384" => rsa(&signature::RSA_PSS_SHA384),
+            "PS512" => rsa(&signature::RSA_PSS_SHA512),
             "ES256" => ecdsa(&signature::ECDSA_P256_SHA256_FIXED_SIGNING, "P-256"),
             "ES384" => ecdsa(&signature::ECDSA_P384_SHA384_FIXED_SIGNING, "P-384"),
             _ => {
@@ -77,7 +65,7 @@ impl Signer {
                 (public, Box::new(move |text: &[u8]| pair.sign(text).as_ref().to_vec()) as Sign)
             }
         };
-        Some(Signer { public: changed(public, json!({ "alg": algorithm, "kid": id })), sign })
+        Signer { public: changed(public, json!({ "alg": algorithm, "kid": id })), sign }
     }
 
     fn set(&self) -> String {

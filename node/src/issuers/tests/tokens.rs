@@ -22,7 +22,7 @@ fn check(key: &Value, token: &str) -> Result<(), Flaw> {
 
 #[test]
 fn a_token_counts_by_the_algorithm_of_its_key_and_by_no_other() {
-    let signers: Vec<Signer> = ALGORITHMS.iter().filter_map(|name| Signer::of(name, "k")).collect();
+    let signers: Vec<Signer> = ALGORITHMS.iter().map(|name| Signer::of(name, "k")).collect();
     for signer in &signers {
         for other in &signers {
             let (made, named) = (&signer.public["alg"], &other.public["alg"]);
@@ -154,7 +154,7 @@ fn keys_that_are_weak_secret_or_for_another_purpose_are_left_out() {
 
 #[test]
 fn an_rsa_key_may_begin_with_a_zero_and_be_padded() {
-    let Some(signer) = Signer::of("RS256", "k") else { return };
+    let signer = Signer::of("RS256", "k");
     let n = BASE64_URL_SAFE_NO_PAD.decode(signer.public["n"].as_str().unwrap()).unwrap();
     let key = changed(signer.public.clone(), json!({ "n": encode([vec![0], n].concat()) + "=" }));
     assert_eq!(check(&key, &signer.token(json!({}))), Ok(()));
