@@ -57,6 +57,12 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn nobody_is_connected_who_is_not_accepted() {
+        let probe = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        if let Err(error) = SockRef::from(&probe).attach_filter(&DROP_NEW_CONNECTIONS) {
+            assert_eq!(error.kind(), std::io::ErrorKind::PermissionDenied, "{error}");
+            println!("not run: this kernel requires CAP_NET_ADMIN for a filter on a TCP socket");
+            return;
+        }
         for address in ["127.0.0.1:0", "[::1]:0"] {
             for _ in 0..2 {
                 let Ok(listener) = TcpListener::bind(address).await else { continue };
