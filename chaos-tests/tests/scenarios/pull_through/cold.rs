@@ -4,16 +4,19 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use chaos_tests::image::Image;
+use chaos_tests::report::scenario_alone;
 use chaos_tests::upstream::{Kind, Rule, Twist};
 use tokio::task::JoinSet;
 
-use super::site::{HERE, REPO, Site, holders, index, pull, through_three_nodes, until};
+use super::site::{HERE, REPO, SCENARIO_LIMIT, Site, holders, index, pull, until, with_site};
 
 const PULLS: usize = 200;
 
+/// Runs alone because the pulls saturate two cores. With less CPU, requests between nodes time out, and a node that
+/// cannot reach the fetcher correctly fails over and sends a second request upstream.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_hundred_cold_pulls_ask_upstream_once_for_each_object() {
-    through_three_nodes("cold pulls", "", run).await;
+    scenario_alone("cold pulls", SCENARIO_LIMIT, with_site("", run)).await;
 }
 
 async fn run(site: &mut Site) -> Result<()> {

@@ -15,6 +15,8 @@ use trow_raft::Digest;
 
 /// Nothing here takes longer, however busy the machine is.
 pub const LIMIT: Duration = Duration::from_secs(60);
+/// The time limit of a whole scenario.
+pub const SCENARIO_LIMIT: Duration = Duration::from_secs(240);
 /// A repository of the upstream.
 pub const REPO: &str = "library/app";
 /// What it is called here.
@@ -31,16 +33,18 @@ pub struct Site {
 
 /// Runs a scenario; `config` goes on after the settings of docker.io.
 pub async fn through_three_nodes(name: &str, config: &str, run: impl AsyncFnOnce(&mut Site) -> Result<()>) {
-    let work = async {
-        let upstream = Upstream::start().await?;
-        let config = format!("{KEEPS}{}{config}", upstream.settings("docker.io"));
-        let cluster = Cluster::start(Plan::of(3).config(&config)).await?;
-        let mut site = Site { cluster, upstream };
-        run(&mut site).await?;
-        site.cluster.done();
-        Ok(())
-    };
-    scenario(name, Duration::from_secs(240), work).await;
+    scenario(name, SCENARIO_LIMIT, with_site(config, run)).await;
+}
+
+/// Starts the nodes and the upstream, and calls `run` with them.
+pub async fn with_site(config: &str, run: impl AsyncFnOnce(&mut Site) -> Result<()>) -> Result<()> {
+    let upstream = Upstream::start().await?;
+    let config = format!("{KEEPS}{}{config}", upstream.settings("docker.io"));
+    let cluster = Cluster::start(Plan::of(3).config(&config)).await?;
+    let mut site = Site { cluster, upstream };
+    run(&mut site).await?;
+    site.cluster.done();
+    Ok(())
 }
 
 impl Site {
