@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use trow_api::proxy::{PullError, Pulled, UpstreamName};
-use trow_raft::Reference;
-use trow_raft::{Digest, Tag};
+use trow_raft::{Digest, Reference};
 
 use crate::proxy::cache::errors;
 use crate::proxy::cache::local_manifests::LocalManifests;
@@ -52,7 +51,7 @@ impl ManifestFetcher {
         let request = Request { name, reference, head, rules };
         match reference {
             Reference::Digest(digest) => self.by_digest(request, digest).await,
-            Reference::Tag(tag) => self.by_tag(request, tag).await,
+            Reference::Tag(_) => self.by_tag(request).await,
         }
     }
 
@@ -92,10 +91,9 @@ impl ManifestFetcher {
         }
     }
 
-    async fn by_tag(&self, request: Request<'_>, tag: &Tag) -> Result<Pulled, PullError> {
+    async fn by_tag(&self, request: Request<'_>) -> Result<Pulled, PullError> {
         let Request { name, reference, rules, .. } = request;
-        let recorded = self.local.tag(name.as_stored(), tag)?;
-        let memory = self.answers.get(name.as_stored(), reference);
+        let (recorded, memory) = self.tags.lookup(name, reference)?;
         match decide(recorded, &memory, rules, self.answers.now()) {
             TagAction::Serve { digest, stale, refresh } => {
                 if refresh {
@@ -140,11 +138,7 @@ impl ManifestFetcher {
     /// Serves the upstream's last answer, unless something newer has been recorded since.
     async fn answered(&self, request: Request<'_>) -> Result<Pulled, PullError> {
         let Request { name, reference, head, rules } = request;
-        let recorded = match reference {
-            Reference::Digest(_) => None,
-            Reference::Tag(tag) => self.local.tag(name.as_stored(), tag)?,
-        };
-        let memory = self.answers.get(name.as_stored(), reference);
+        let (recorded, memory) = self.tags.lookup(name, reference)?;
         match (memory.valid(recorded).map(|last| &last.answer), recorded) {
             (Some(Answer::Is { digest, media_type, size }), _)
                 if head && !self.local.has(name.as_stored(), digest) =>

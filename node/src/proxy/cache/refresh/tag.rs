@@ -43,7 +43,7 @@ pub struct TagRefresh {
 
 /// What was known of the reference before its upstream was asked.
 struct Before {
-    /// The tag in the state. It is read first, so that a concurrent change is noticed.
+    /// The tag in the state. It is read before the upstream request, so that a concurrent change is noticed.
     tag: Option<RecordedTag>,
     memory: Memory,
     asked_at: Instant,
@@ -86,13 +86,26 @@ impl TagRefresh {
         drop(self.refresh(name, reference));
     }
 
-    async fn refresh_now(&self, name: &UpstreamName, reference: &Reference) -> Result<(), PullError> {
-        let rules = RepoRules::of(&self.registries, name)?;
+    /// Reads the recorded tag (`None` for a digest) and the upstream's last response.
+    ///
+    /// The order matters. The recorder writes the tag and then sets the response's revision, so this reads
+    /// them in reverse. A response with a revision but no tag would be mistaken for a purged tag.
+    pub fn lookup(
+        &self,
+        name: &UpstreamName,
+        reference: &Reference,
+    ) -> Result<(Option<RecordedTag>, Memory), PullError> {
+        let memory = self.answers.get(name.as_stored(), reference);
         let tag = match reference {
             Reference::Tag(tag) => self.local.tag(name.as_stored(), tag)?,
             Reference::Digest(_) => None,
         };
-        let memory = self.answers.get(name.as_stored(), reference);
+        Ok((tag, memory))
+    }
+
+    async fn refresh_now(&self, name: &UpstreamName, reference: &Reference) -> Result<(), PullError> {
+        let rules = RepoRules::of(&self.registries, name)?;
+        let (tag, memory) = self.lookup(name, reference)?;
         let before = Before { tag, memory, asked_at: self.answers.now() };
         if !is_needed(&before, &rules)? {
             return Ok(());

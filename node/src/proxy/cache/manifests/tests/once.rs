@@ -38,6 +38,38 @@ async fn a_thousand_requests_on_all_nodes_cost_one_head_and_one_get() {
     world.recorded("app", "1", &made).await;
 }
 
+/// Pauses a cold HEAD at each of its reads of the state in turn, while another client's GET records the tag.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_succeeds_when_its_tag_is_recorded_concurrently() {
+    let mut races = 0;
+    for skip in 0..50 {
+        let world = World::new().await;
+        let made = image(&["config"]);
+        world.upstream.has("app", "1", &made);
+        let (fetcher, _) = world.fetcher("app");
+        let (paused, manifests) = (world.pause_read(skip), world.node(fetcher).clone());
+        let mut head = tokio::spawn(async move { manifests.manifest(&name("app"), &named("1"), true).await });
+        let paused = tokio::select! {
+            paused = soon(paused) => paused.unwrap(),
+            _ = &mut head => break,
+        };
+
+        let answers = &world.node(fetcher).fetcher.answers;
+        let last_answer = || answers.get(name("app").as_stored(), &named("1")).last_answer;
+        world.get(fetcher, "app", &made.digest.to_string()).await.unwrap();
+        if last_answer().is_some() {
+            until(|| last_answer().is_some_and(|last| last.revision > 0)).await;
+            races += 1;
+        }
+        drop(paused);
+
+        let pulled = soon(head).await.unwrap().unwrap_or_else(|error| panic!("read {skip}: {error}"));
+        assert_eq!(pulled.digest, made.digest);
+        assert_eq!(world.upstream.count("HEAD app/manifests/1"), 1, "read {skip}");
+    }
+    assert!(races > 0, "the tag was never recorded during a read");
+}
+
 #[tokio::test]
 async fn a_head_costs_a_head_and_further_ones_a_get_between_them() {
     let world = World::new().await;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
 use axum::Router;
@@ -10,7 +10,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use http::{Request, Response};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tower::ServiceExt as _;
 use trow_api::proxy::{PullError, Pulled, UpstreamName};
 use trow_raft::Reference;
@@ -57,11 +57,27 @@ struct Ledger {
     quorum: AtomicBool,
     full: AtomicBool,
     proposed: Mutex<Vec<Command>>,
+    /// How many reads to skip, and where to announce the paused read. See [`World::pause_read`].
+    pause: Mutex<Option<(usize, oneshot::Sender<PausedRead>)>>,
 }
+
+/// A read that has taken its snapshot of the state. It returns when this is dropped.
+pub type PausedRead = mpsc::Sender<()>;
 
 impl Ledger {
     fn view(&self) -> View {
-        self.state.view().unwrap()
+        let view = self.state.view().unwrap();
+        let pause = self.pause.lock().unwrap().take_if(|(skip, _)| {
+            let is_due = *skip == 0;
+            *skip = skip.saturating_sub(1);
+            is_due
+        });
+        if let Some((_, announce)) = pause {
+            let (paused, resumed) = mpsc::channel();
+            drop(announce.send(paused));
+            tokio::task::block_in_place(|| resumed.recv_timeout(BOUND).ok());
+        }
+        view
     }
 
     fn propose(&self, command: Command) -> Applied {
@@ -205,6 +221,7 @@ impl World {
             quorum: AtomicBool::new(true),
             full: AtomicBool::new(false),
             proposed: Mutex::default(),
+            pause: Mutex::default(),
         });
         let done = |command| assert_eq!(ledger.propose(command).outcome, Outcome::Done);
         done(Command::Bootstrap { cluster: ClusterId(1), rf: 3, level: LEVEL });
@@ -314,6 +331,13 @@ impl World {
     /// The state takes no more cached manifests, or does again.
     pub fn full(&self, is_full: bool) {
         self.ledger.full.store(is_full, Ordering::SeqCst);
+    }
+
+    /// Pauses one read of the state, after letting `skip` reads pass. Needs a multi-threaded runtime.
+    pub fn pause_read(&self, skip: usize) -> oneshot::Receiver<PausedRead> {
+        let (announce, paused) = oneshot::channel();
+        *self.ledger.pause.lock().unwrap() = Some((skip, announce));
+        paused
     }
 
     pub fn view(&self) -> View {
