@@ -149,6 +149,7 @@ impl Cluster {
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(log)
+            .process_group(crate::cleanup::group())
             .spawn()
             .context("start trow dev")?;
         let mut lines = BufReader::new(dev.stdout.take().context("dev's output")?).lines();

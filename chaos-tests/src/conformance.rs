@@ -68,6 +68,7 @@ impl Run {
             .stdout(output.try_clone()?)
             .stderr(output)
             .kill_on_drop(true)
+            .process_group(crate::cleanup::group())
             .spawn()
             .context("start the conformance program")?;
         let ended = tokio::time::timeout(limit, child.wait()).await;

@@ -3,6 +3,7 @@
 //! It runs with its own directories and in its own mount namespace, and has no part that needs the kernel's help;
 //! nothing of another containerd on this machine is touched. It reaches no more than loopback.
 
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -68,7 +69,7 @@ impl Containerd {
         command.args(["--mount", "containerd", "--config"]).arg(&file);
         command.env("HTTP_PROXY", NOWHERE).env("HTTPS_PROXY", NOWHERE);
         command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
-        let process = command.spawn().context("start containerd")?;
+        let process = command.process_group(crate::cleanup::group()).spawn().context("start containerd")?;
         Ok(Containerd { root, socket, log, process })
     }
 

@@ -8,8 +8,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
+use rustix::fs::{major, minor};
 
+use crate::cleanup::Cleanup;
 use crate::shutdown;
 
 /// A mount namespace.
@@ -137,39 +139,43 @@ impl Disk {
 
     /// Cuts the power: from now on nothing reaches the disk, and what was not synced never will.
     pub fn cut(&self, room: &Room) -> Result<()> {
+        self.check_mounted(room)?;
         shutdown::cut(&room.seen(&self.mounted)).context("cut the power")
     }
 
     /// Makes it read-only under its users, as ext4 does when it meets an error. Mounting it anew ends that.
     pub fn turn_read_only(&self, room: &Room) -> Result<()> {
+        self.check_mounted(room)?;
         room.run(&["mount", "-o", "remount,abort", &self.mounted.display().to_string()])
     }
 
     /// Makes every write wait until the result is dropped.
-    pub fn stall(&self, room: &Room) -> Result<Stalled> {
+    pub fn stall(&self, room: &Room) -> Result<Cleanup> {
+        self.check_mounted(room)?;
         let (enter, at) = (room.enter(), self.mounted.display().to_string());
+        let mut shell = Command::new(&enter[0]);
+        shell.args(&enter[1..]).arg("sh");
         // Nothing can kill a process that waits for a frozen disk, so it must thaw however the harness ends.
-        let thaw = ["sh", "-c", r#"trap "" INT TERM; cat; fsfreeze --unfreeze "$0""#, &at];
-        let stalled =
-            Stalled(Command::new(&enter[0]).args(&enter[1..]).args(thaw).stdin(Stdio::piped()).spawn()?);
-        room.run(&["fsfreeze", "--freeze", &at])?;
-        Ok(stalled)
+        Ok(Cleanup::with_setup(shell, r#"fsfreeze --freeze "$1""#, r#"fsfreeze --unfreeze "$1""#, &[&at])?)
+    }
+
+    /// Without the mount, a fault would hit the file system that contains the mount point, usually the root.
+    fn check_mounted(&self, room: &Room) -> Result<()> {
+        let device = rustix::fs::stat(room.seen(&self.mounted)).context("find the mount point")?.st_dev;
+        let backing_file = format!("/sys/dev/block/{}:{}/loop/backing_file", major(device), minor(device));
+        let image = std::fs::read_to_string(backing_file).unwrap_or_default();
+        ensure!(
+            Path::new(image.trim_end()) == self.image.canonicalize()?,
+            "{} is not a loop mount of {}; mount the disk before injecting a fault",
+            self.mounted.display(),
+            self.image.display()
+        );
+        Ok(())
     }
 
     /// Switches it on again, after a [`cut`](Self::cut) and the death of its users.
     pub fn power_on(&self, room: &Room) -> Result<()> {
         self.unmount(room)?;
         self.mount(room)
-    }
-}
-
-/// A disk that finishes no write.
-#[derive(Debug)]
-pub struct Stalled(Child);
-
-impl Drop for Stalled {
-    fn drop(&mut self) {
-        // This closes its input first.
-        let _ = self.0.wait();
     }
 }

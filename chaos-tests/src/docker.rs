@@ -3,6 +3,7 @@
 //! It runs with its own directories and in its own mount namespace, makes no network, and has no rule
 //! of the machine's firewall changed; it runs no container. It reaches no more than loopback.
 
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -45,7 +46,7 @@ impl Docker {
         command.arg("--config-file").arg(&config);
         command.env("HTTP_PROXY", NOWHERE).env("HTTPS_PROXY", NOWHERE);
         command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
-        let process = command.spawn().context("start dockerd")?;
+        let process = command.process_group(crate::cleanup::group()).spawn().context("start dockerd")?;
         Ok(Docker { host, log, process })
     }
 

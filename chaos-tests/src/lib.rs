@@ -5,6 +5,7 @@
 //! keeps judging what a user sees whatever changes inside.
 //!
 //! - [`require`]: what a test needs of the machine, and how it says that it was not run;
+//! - [`cleanup`]: ending processes and thawing disks when a test is killed;
 //! - [`binary`], [`ports`], [`process`], [`cluster`]: the program under test, running;
 //! - [`content`], [`client`], [`upload`], [`image`], [`admin`], [`metrics`]: pushing, pulling, asking;
 //! - [`front`], [`conformance`]: one address for all nodes, and the official judge of what it answers;
@@ -23,9 +24,10 @@
 //! - [`report`]: what a scenario found;
 //! - [`release`]: every fault with every other, until each has happened often enough.
 //!
-//! Invariant: whatever a scenario starts or mounts is gone when its handle is dropped.
+//! Invariant: whatever a scenario starts or mounts is gone when its handle is dropped or its test is killed.
 //! Invariant: an outcome that is not known counts as unknown, never as success or failure.
 
+pub mod cleanup;
 pub mod require;
 
 pub mod binary;

@@ -4,6 +4,7 @@
 //! a file beside the data directory. A dropped node is killed.
 
 use std::fs::File;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
@@ -92,6 +93,7 @@ impl Node {
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
+            .process_group(crate::cleanup::group())
             .spawn()
             .with_context(|| format!("start {program}"))?;
         self.running = Running::Child(child);

@@ -1,6 +1,7 @@
 //! Another registry: Debian's docker-registry, to copy from and to compare with.
 
 use std::net::TcpListener;
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -34,7 +35,8 @@ impl Registry {
         std::fs::write(&file, config)?;
         let mut command = Command::new("docker-registry");
         command.arg("serve").arg(&file).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        let process = command.spawn().context("start docker-registry")?;
+        let process =
+            command.process_group(crate::cleanup::group()).spawn().context("start docker-registry")?;
         let registry = Registry { address, process };
         let until = Instant::now() + Duration::from_secs(20);
         while registry.client().tags("any").await.is_err() {

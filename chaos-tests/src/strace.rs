@@ -3,6 +3,7 @@
 //! strace is attached to the running process and detached when the handle is dropped. A failing call is
 //! chosen by the path it works on, since strace counts calls for each thread on its own.
 
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -56,7 +57,12 @@ impl Strace {
     fn attach(pid: Pid, log: &Path, options: &[String]) -> Result<Self> {
         let mut command = Command::new("strace");
         command.args(["-f", "-qq", "-o"]).arg(log).args(options).args(["-p", &pid.to_string()]);
-        let tracer = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn();
+        let tracer = command
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped())
+            .process_group(crate::cleanup::group())
+            .spawn();
         let mut strace = Strace { tracer: tracer.context("start strace")?, log: log.to_owned() };
         let until = Instant::now() + Duration::from_secs(10);
         while !traced(pid, strace.tracer.id()) {

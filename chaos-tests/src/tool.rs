@@ -148,6 +148,7 @@ impl Tool {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .kill_on_drop(true)
+            .process_group(crate::cleanup::group())
             .spawn()
             .with_context(|| format!("start {}", self.name))?;
         let mut stdin = child.stdin.take().context("its standard input")?;

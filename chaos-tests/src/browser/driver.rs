@@ -44,8 +44,12 @@ impl Driver {
         let profile = tempfile::Builder::new().prefix("trow-browser-").tempdir()?;
         let mut command = Command::new("chromedriver");
         command.arg("--port=0").env("TMPDIR", profile.path()).env("TZ", "UTC").kill_on_drop(true);
-        let mut process =
-            command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
+        let mut process = command
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .process_group(crate::cleanup::group())
+            .spawn()?;
         let port = tokio::time::timeout(LIMIT, port_of(&mut process))
             .await
             .context("chromedriver does not start")??;

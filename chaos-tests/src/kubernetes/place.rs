@@ -9,15 +9,17 @@ use anyhow::{Context, Result, ensure};
 use tokio::process::Command;
 
 use crate::binary;
+use crate::cleanup::{self, Cleanup};
 
 /// The image that the chart names where no value says another.
 pub const IMAGE: &str = concat!("ghcr.io/trow-registry/trow:", env!("CARGO_PKG_VERSION"));
 
-/// A running cluster. It ends when it is dropped.
+/// A running cluster. It ends when it is dropped or the test is killed.
 #[derive(Debug)]
 pub struct Place {
     /// The folder with all that it writes.
     pub dir: PathBuf,
+    _down: Cleanup,
 }
 
 fn scripts() -> PathBuf {
@@ -38,7 +40,8 @@ pub async fn script(name: &str, words: &[&str]) -> Result<String> {
 }
 
 async fn finished(command: &mut Command) -> Result<String> {
-    let output = command.stdin(Stdio::null()).kill_on_drop(true).output().await;
+    let output =
+        command.stdin(Stdio::null()).kill_on_drop(true).process_group(cleanup::group()).output().await;
     let called = format!("{:?}", command.as_std());
     let output = output.with_context(|| called.clone())?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -61,10 +64,11 @@ impl Place {
     /// # Errors
     /// They do not start.
     pub async fn start(machines: usize) -> Result<Self> {
-        // One for each clone of the repository, so that what a killed test left behind is found and ended.
+        // One for each clone of the repository, so that files that an earlier run left behind are removed.
         let clone = hex(env!("CARGO_MANIFEST_DIR"));
-        let place = Place { dir: env::temp_dir().join(format!("trow-kubernetes-{clone}")) };
-        let dir = place.dir.display().to_string();
+        let dir = env::temp_dir().join(format!("trow-kubernetes-{clone}")).display().to_string();
+        let down = scripts().join("down.sh").display().to_string();
+        let place = Place { dir: PathBuf::from(&dir), _down: Cleanup::new(r#""$1" "$2""#, &[&down, &dir])? };
         script("down.sh", &[&dir]).await?;
         let programs = programs().display().to_string();
         script("up.sh", &["0", &dir, &programs]).await.context("start the control plane")?;
@@ -140,16 +144,6 @@ impl Place {
             }
         }
         eprintln!("{story}: the logs of machines and Pods are kept in {}", kept.display());
-    }
-}
-
-impl Drop for Place {
-    fn drop(&mut self) {
-        let mut command = std::process::Command::new(scripts().join("down.sh"));
-        let ended = command.arg(&self.dir).stdout(Stdio::null()).status();
-        if !ended.as_ref().is_ok_and(|status| status.success()) {
-            eprintln!("the cluster in {} did not end: {ended:?}", self.dir.display());
-        }
     }
 }
 

@@ -70,7 +70,10 @@ async fn begin(place: &Place, test: &str) -> Result<()> {
     command.args([test, "--exact", "--nocapture"]);
     command.env(PLACE, &place.dir).env("TROW_BIN", binary::trow());
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-    let mut child = command.spawn().context("start the test in the cluster's network")?;
+    let mut child = command
+        .process_group(crate::cleanup::group())
+        .spawn()
+        .context("start the test in the cluster's network")?;
     let mut said = BufReader::new(child.stderr.take().context("its output")?).lines();
     let mut result = BufReader::new(child.stdout.take().context("its result")?).lines();
     let mut ran = false;

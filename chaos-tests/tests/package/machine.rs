@@ -1,20 +1,31 @@
 //! A machine that systemd runs: a view of this one, whose changes are gone with it.
 
 use std::fs;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use chaos_tests::cleanup::{self, Cleanup};
 use chaos_tests::tool::Tool;
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/package/machine.sh");
+/// A cgroup can only be removed after its processes have exited.
+const REMOVE_CGROUP: &str = r#"
+    read -r cgroup <"$1/cgroup" || exit
+    for _ in $(seq 100); do
+        find "$cgroup" -depth -type d -delete 2>/dev/null && exit
+        sleep 0.1
+    done
+    exit 1"#;
 
-/// The machine. It ends when this is dropped.
+/// The machine. It ends when this is dropped or the test is killed.
 pub struct Machine {
     dir: PathBuf,
     process: Child,
     inside: Tool,
+    _cgroup: Cleanup,
 }
 
 /// Asks until there is an answer, for half a minute at most.
@@ -36,11 +47,12 @@ impl Machine {
     /// It does not start.
     pub async fn start(dir: &Path) -> Result<Self> {
         let log = fs::File::create(dir.join("log"))?;
+        let cgroup = Cleanup::new(REMOVE_CGROUP, &[&dir.display().to_string()])?;
         let mut command = Command::new(SCRIPT);
         command.arg(dir).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        let process = command.spawn().context("start machine.sh")?;
+        let process = command.process_group(cleanup::group()).spawn().context("start machine.sh")?;
         let enter = Tool::new("nsenter", dir)?;
-        let mut machine = Machine { dir: dir.to_owned(), process, inside: enter.clone() };
+        let mut machine = Machine { dir: dir.to_owned(), process, inside: enter.clone(), _cgroup: cgroup };
         let first = until_it_works("the machine has no process", async || {
             let pid = fs::read_to_string(dir.join("pid"))?;
             ensure!(pid.ends_with('\n'), "not written yet");
@@ -77,26 +89,8 @@ impl Machine {
 
 impl Drop for Machine {
     fn drop(&mut self) {
-        // With the first process of their namespace all others end.
-        if let Ok(first) = fs::read_to_string(self.dir.join("pid")) {
-            let _ = Command::new("kill").args(["-KILL", first.trim()]).status();
-        }
+        // This is `unshare --kill-child`, so every process in its PID namespace ends too.
         let _ = self.process.kill();
         let _ = self.process.wait();
-        let Ok(cgroup) = fs::read_to_string(self.dir.join("cgroup")) else { return };
-        let until = Instant::now() + Duration::from_secs(5);
-        while !remove(Path::new(cgroup.trim())) && Instant::now() < until {
-            std::thread::sleep(Duration::from_millis(20));
-        }
     }
-}
-
-/// Removes a cgroup with those below it; whether it is gone. It can be removed once its processes are.
-fn remove(cgroup: &Path) -> bool {
-    for entry in fs::read_dir(cgroup).into_iter().flatten().flatten() {
-        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            remove(&entry.path());
-        }
-    }
-    fs::remove_dir(cgroup).is_ok()
 }

@@ -45,4 +45,4 @@ machine() {
         /lib/systemd/systemd --system --unit=basic.target --log-target=console --show-status=false
 }
 export -f machine
-exec unshare --mount --pid --fork --net --uts --ipc --cgroup bash -c "machine '$dir'" < /dev/null
+exec unshare --mount --pid --fork --kill-child --net --uts --ipc --cgroup bash -c "machine '$dir'" < /dev/null

@@ -158,6 +158,7 @@ async fn follow(site: &Site) -> Result<()> {
         .env("TROW_TOKEN_FILE", &site.cluster.admin.token_file)
         .stdout(Stdio::piped())
         .kill_on_drop(true)
+        .process_group(chaos_tests::cleanup::group())
         .spawn()?;
     let mut rows = BufReader::new(follower.stdout.take().context("its output")?).lines();
     site.push("later", "v1").await?;

@@ -40,8 +40,11 @@ async fn held_up(site: &Site, line: &str, bytes: u64) -> Result<(Child, Link)> {
     link.hold_at(bytes);
     let mut command = Command::new(&site.cluster.admin.program);
     command.args(line.split(' ')).args(["--server", &format!("http://{}", link.address)]);
-    let mut process =
-        command.env("TROW_TOKEN_FILE", &site.cluster.admin.token_file).kill_on_drop(true).spawn()?;
+    let mut process = command
+        .env("TROW_TOKEN_FILE", &site.cluster.admin.token_file)
+        .kill_on_drop(true)
+        .process_group(chaos_tests::cleanup::group())
+        .spawn()?;
     while link.passed() < bytes {
         ensure!(process.try_wait()?.is_none(), "trow {line} ended by itself");
         tokio::time::sleep(Duration::from_millis(10)).await;

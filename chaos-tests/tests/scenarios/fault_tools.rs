@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::Write;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -69,6 +70,25 @@ fn a_small_disk_is_full_and_has_room_again() {
     fs::write(&filler, vec![0; 8 << 20]).unwrap();
 }
 
+#[test]
+fn faults_are_rejected_on_a_disk_that_is_not_mounted() {
+    if !require::loop_disks() {
+        return;
+    }
+    let scratch = tempfile::tempdir().unwrap();
+    let (room, dir) = (Room::new().unwrap(), scratch.path());
+    // If the check is broken, the faults hit this outer disk instead of the machine's.
+    let outer = Disk::new(&room, &dir.join("outer.img"), 16 << 20, &dir.join("outer")).unwrap();
+    let inner = Disk::new(&room, &dir.join("inner.img"), 16 << 20, &outer.mounted.join("inner")).unwrap();
+    inner.unmount(&room).unwrap();
+
+    for result in [inner.stall(&room).map(drop), inner.turn_read_only(&room), inner.cut(&room)] {
+        let error = result.unwrap_err().to_string();
+        assert!(error.contains("is not a loop mount"), "{error}");
+    }
+    write(&room.seen(&outer.mounted).join("intact"), true);
+}
+
 /// Writes and syncs two files in turn, and notes in a third how each went.
 struct Syncer(Child);
 
@@ -78,8 +98,13 @@ impl Syncer {
             format!("dd if=/dev/zero of={name} bs=1 count=1 conv=fsync 2>/dev/null; echo {name} $? >>log")
         };
         let script = format!("while [ -d . ]; do {}; {}; sleep 0.02; done", one("a"), one("b"));
-        let child =
-            Command::new("sh").args(["-c", &script]).current_dir(dir).stdin(Stdio::null()).spawn().unwrap();
+        let child = Command::new("sh")
+            .args(["-c", &script])
+            .current_dir(dir)
+            .stdin(Stdio::null())
+            .process_group(chaos_tests::cleanup::group())
+            .spawn()
+            .unwrap();
         Syncer(child)
     }
 

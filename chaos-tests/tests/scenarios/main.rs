@@ -10,6 +10,7 @@ mod at_once;
 mod audit;
 mod backup;
 mod bench;
+mod cleanup;
 mod client;
 mod clients;
 mod compare_and_set;

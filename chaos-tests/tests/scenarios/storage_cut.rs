@@ -4,6 +4,7 @@
 //! In a whole node the next append would sync what an earlier step left out, so the steps are done one
 //! at a time by `storage_probe`, an example program of the raft crate that stands still after each.
 
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -38,7 +39,14 @@ impl Probe {
         let mut command = Command::new(&enter[0]);
         command.args(&enter[1..]).arg(program).arg(dir).arg(step).env("TROW_PLANTED", planted);
         let said = std::fs::File::create(speak).context("where the probe speaks")?;
-        Ok(Probe(command.stdin(Stdio::null()).stdout(said).spawn().context("start the probe")?))
+        Ok(Probe(
+            command
+                .stdin(Stdio::null())
+                .stdout(said)
+                .process_group(chaos_tests::cleanup::group())
+                .spawn()
+                .context("start the probe")?,
+        ))
     }
 }
 

@@ -6,12 +6,13 @@ mod ports;
 
 use std::fs::File;
 use std::net::TcpStream;
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::run::{Run, command, trow, until};
+use crate::run::{Run, cleanup, command, trow, until};
 use ports::Ports;
 
 /// `trow dev`; stopped when dropped.
@@ -50,6 +51,7 @@ impl Dev {
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(log)
+            .process_group(cleanup::group())
             .spawn()
             .unwrap();
         let mut line = String::new();
@@ -138,7 +140,7 @@ impl Dev {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null());
-        Restarted(command.spawn().unwrap())
+        Restarted(command.process_group(cleanup::group()).spawn().unwrap())
     }
 
     /// Sends SIGTERM; it must end with 0, and so must its nodes.

@@ -1,9 +1,13 @@
 //! Starts the built program, and asks it.
 #![allow(dead_code, reason = "each test uses its part")]
 
+#[path = "../../../chaos-tests/src/cleanup.rs"]
+pub mod cleanup;
+
 use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -168,6 +172,7 @@ impl Node {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(File::create(&log).unwrap())
+            .process_group(cleanup::group())
             .spawn()
             .unwrap();
         let started = until("the node to say where it listens", || {

@@ -19,7 +19,10 @@ const SIZE: u64 = 50_000;
 async fn cut_off(site: &Site, line: &str, bytes: u64) -> Result<()> {
     let link = Link::to(&site.address).await?;
     link.hold_at(bytes);
-    let mut process = site.command(&format!("{line} --server http://{}", link.address)).spawn()?;
+    let mut process = site
+        .command(&format!("{line} --server http://{}", link.address))
+        .process_group(chaos_tests::cleanup::group())
+        .spawn()?;
     while link.passed() < bytes {
         ensure!(process.try_wait()?.is_none(), "trow {line} ended by itself");
         tokio::time::sleep(Duration::from_millis(10)).await;

@@ -108,6 +108,7 @@ async fn again_and_again(admin: &Admin, asked: &str) -> Result<()> {
         .env("TROW_TOKEN_FILE", &admin.token_file)
         .stdout(Stdio::piped())
         .kill_on_drop(true)
+        .process_group(chaos_tests::cleanup::group())
         .spawn()?;
     let mut lines = BufReader::new(watching.stdout.take().context("its output")?).lines();
     let mut verdicts = 0;
