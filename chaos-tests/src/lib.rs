@@ -21,7 +21,7 @@
 //! - [`fault`], [`failpoint`], [`disk`], [`powered`], [`strace`], [`steps`], [`link`], [`away`]: what is
 //!   done to it;
 //! - [`kubernetes`]: a real Kubernetes, and Trow on it;
-//! - [`report`]: what a scenario found;
+//! - [`report`], [`timing`]: what a scenario found, and whether it was fast enough;
 //! - [`release`]: every fault with every other, until each has happened often enough.
 //!
 //! Invariant: whatever a scenario starts or mounts is gone when its handle is dropped or its test is killed.
@@ -76,5 +76,6 @@ pub mod kubernetes;
 
 pub mod release;
 pub mod report;
+pub mod timing;
 
 mod shutdown;

@@ -1,7 +1,7 @@
 //! The clients that people use, as they use them, against three nodes: each pushes through one node,
 //! pulls through another and deletes through the third.
 //!
-//! Clients are Debian's packages, or built from source by `.ci/run`. What comes back is checked by digest
+//! Clients are Debian's packages, or built by `cargo xtask setup`. What comes back is checked by digest
 //! against what went in, and what was deleted must be gone on every node. Of a client that has no verb to
 //! delete with, the harness deletes the work. No client reaches more than loopback.
 //!

@@ -11,7 +11,7 @@ use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::image::Image;
 use chaos_tests::load::Load;
 use chaos_tests::report::{judge, median_and_worst, scenario_alone};
-use chaos_tests::{audit, fault};
+use chaos_tests::{audit, fault, timing};
 use futures::future::try_join_all;
 
 const CLIENTS: usize = 8;
@@ -53,7 +53,7 @@ async fn run(kills: u64) -> Result<()> {
     cluster.settled(Duration::from_secs(120)).await?;
     if let Some((median, worst)) = median_and_worst(waits) {
         eprintln!("first write after killing the leader: median {median:.2?}, worst {worst:.2?}");
-        ensure!(median <= WRITES_BACK, "writes are back after {median:.2?}");
+        timing::check("the median failover", median, WRITES_BACK)?;
     }
     let expect = Expect { no_failed_reads: true, faults: 3 * kills as usize, acknowledged: 10 };
     judge("kills", &shared.history, expect)?;

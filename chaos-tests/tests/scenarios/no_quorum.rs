@@ -9,6 +9,7 @@ use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::content::Content;
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::report::scenario_alone;
+use chaos_tests::timing;
 
 const REPO: &str = "alone/image";
 
@@ -42,12 +43,12 @@ async fn run() -> Result<()> {
         "a tag read without a quorum does not say that it is stale: {:?}",
         by_tag.headers
     );
-    ensure!(began.elapsed() < Duration::from_secs(4), "a stale tag took {:?}", began.elapsed());
+    timing::check("reading a stale tag", began.elapsed(), Duration::from_secs(4))?;
     let began = Instant::now();
     for _ in 0..5 {
         ensure!(last.manifest(REPO, "v1").await?.stale(), "a tag is not called stale the second time");
     }
-    ensure!(began.elapsed() < Duration::from_secs(2), "five tags more took {:?}", began.elapsed());
+    timing::check("reading five more tags", began.elapsed(), Duration::from_secs(2))?;
 
     let missing = last.manifest(REPO, "v2").await?;
     later(&missing, "a miss")?;

@@ -13,6 +13,7 @@ use chaos_tests::client::Client;
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::metrics;
 use chaos_tests::report::{median_and_worst, scenario_alone};
+use chaos_tests::timing;
 use futures::{StreamExt, TryStreamExt, stream};
 use trow_raft::Digest;
 
@@ -75,7 +76,7 @@ async fn run(many: usize) -> Result<()> {
         "{} requests, {during} of them between its start and the installation: median {median:?}, slowest {worst:?}",
         times.len()
     );
-    ensure!(worst < BOUND, "a request took {worst:?}");
+    timing::check("the slowest request", worst, BOUND)?;
 
     away::agree(&cluster, leader, follower, Duration::from_secs(60)).await?;
     for node in [leader, follower] {

@@ -3,6 +3,7 @@
 //! Each time it was away until the log was cut, so that nothing but the whole state brings it back; each time
 //! it is started again, and its state hash is the leader's. Of the syncs of the rows, which are many and alike,
 //! the first three are such steps unless `TROW_KILLS` says how many.
+//! With `TROW_KILLS=1`, the stream is interrupted only near its start, middle and end.
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
@@ -187,7 +188,7 @@ async fn tenths() -> Result<()> {
     let whole = metrics::read(&cluster.nodes[follower], "trow_raft_snapshot_bytes_total", &came).await?;
     let whole = whole as u64;
     ensure!(whole > 4_000_000, "only {whole} bytes came: not the state");
-    for tenth in 1..=9 {
+    for tenth in [1, 5, 9, 3, 7, 2, 4, 6, 8].into_iter().take(3 * fault::kills()) {
         left_behind(&mut cluster, follower).await?;
         let at = links[follower].passed() + whole * tenth / 10;
         links[follower].hold_at(at);

@@ -11,7 +11,7 @@ use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::content::Content;
 use chaos_tests::report::scenario;
 use chaos_tests::upload::{Gate, Upload};
-use chaos_tests::{audit, metrics};
+use chaos_tests::{audit, metrics, timing};
 use reqwest::Method;
 
 const REPO: &str = "paused/blobs";
@@ -53,7 +53,7 @@ impl Stage {
         let answer = upload.patch(&self.nodes[self.third], None).await??;
         eprintln!("{what} stands still: a PATCH takes {:.2} s", began.elapsed().as_secs_f64());
         ensure!(answer.status == 202, "{what} stands still, PATCH: {answer}");
-        ensure!(began.elapsed() < TAKEN_OVER, "{what} stands still, PATCH took {:?}", began.elapsed());
+        timing::check(&format!("PATCH while {what} is paused"), began.elapsed(), TAKEN_OVER)?;
         Ok(())
     }
 
@@ -139,7 +139,7 @@ async fn a_home_sleeps_through_the_last_request() -> Result<()> {
     let began = Instant::now();
     let answer = upload.put(&stage.nodes[stage.third], true).await?;
     ensure!(answer.status == 201, "PUT while the home stands still: {answer}");
-    ensure!(began.elapsed() < TAKEN_OVER, "PUT took {:?}", began.elapsed());
+    timing::check("PUT", began.elapsed(), TAKEN_OVER)?;
     stage.cluster.nodes[stage.home].resume();
     for with_rest in [false, true] {
         for node in [stage.home, stage.mirror, stage.third] {
@@ -200,7 +200,7 @@ async fn a_home_stands_still_in_mid_patch() -> Result<()> {
     eprintln!("the home stands still in mid-PATCH: {} after {:.2} s", answer.status, took.as_secs_f64());
     // What only the home has cannot be had from anybody else: the client sends it again.
     ensure!(answer.status == 503, "PATCH: {answer}");
-    ensure!(took < TAKEN_OVER, "the PATCH was answered after {took:?}");
+    timing::check("PATCH", took, TAKEN_OVER)?;
     upload.ask(&[third]).await?;
     stage.cluster.nodes[stage.home].resume();
     stage.finish(&mut upload).await?;

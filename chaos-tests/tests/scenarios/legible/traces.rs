@@ -9,6 +9,7 @@ use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::content::Content;
 use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
+use chaos_tests::timing;
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
     TraceService, TraceServiceServer,
 };
@@ -140,11 +141,7 @@ async fn run() -> Result<()> {
     for _ in 0..50 {
         let began = Instant::now();
         pull(&nodes[asked], &digest).await?;
-        ensure!(
-            began.elapsed() < Duration::from_secs(2),
-            "a pull without a collector took {:?}",
-            began.elapsed()
-        );
+        timing::check("a pull without a collector", began.elapsed(), Duration::from_secs(2))?;
     }
     cluster.healthy(LIMIT).await?;
     cluster.done();

@@ -1,0 +1,14 @@
+//! Assertions about elapsed time, which a busy machine can fail.
+//!
+//! The default and system suites turn them off with `TROW_CHECK_TIMES=0`. The release suite checks them.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+
+/// Checks that `operation` took less than `limit`.
+pub fn check(operation: &str, elapsed: Duration, limit: Duration) -> Result<()> {
+    let is_off = std::env::var_os("TROW_CHECK_TIMES").is_some_and(|value| value == "0");
+    ensure!(is_off || elapsed < limit, "{operation} took {elapsed:.2?}, and the limit is {limit:?}");
+    Ok(())
+}
