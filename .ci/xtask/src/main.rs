@@ -1,6 +1,9 @@
 //! Development tasks, run with `cargo xtask`.
 
+mod binaries;
 mod nextest;
+mod report;
+mod runner;
 mod suite;
 mod workspace;
 
@@ -8,17 +11,24 @@ use std::env;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-const USAGE: &str = "\
-Usage: cargo xtask test [FILTER]... [NEXTEST OPTIONS]
+use suite::Suite;
 
-Builds Trow and runs the default test suite with cargo-nextest, which is installed
-under target/ if it is missing. A filter selects the tests whose names contain it.
-Options are passed to `cargo nextest run`.
+const USAGE: &str = "\
+Usage:
+  cargo xtask test [SUITE] [FILTER]... [NEXTEST OPTIONS]   build and run tests
+  cargo xtask list [SUITE] [FILTER]... [NEXTEST OPTIONS]   list tests
+  cargo xtask lint                                         run all lints
+  cargo xtask setup                                        install test tools and linters (root, Debian)
+
+Suites:
+  default   unit and HTTP tests, checks of the docs, a few three-node scenarios
+  system    real clients, faults, upgrades, browser, Kubernetes; needs root and `setup`
+  release   all scenarios at full size, and the Kubernetes stories; needs the same
 
 Examples:
-  cargo xtask test                        the whole suite
-  cargo xtask test retention              tests with `retention` in their names
-  cargo xtask test --test documents       build and run one test binary
+  cargo xtask test                        the default suite
+  cargo xtask test retention              its tests with `retention` in their names
+  cargo xtask test system --test chart    build and run one test binary
   cargo xtask test kills:: --no-capture   show the output while a test runs";
 
 const USAGE_ERROR: u8 = 2;
@@ -29,18 +39,27 @@ fn main() -> ExitCode {
         println!("{USAGE}");
         return ExitCode::SUCCESS;
     }
-    match arguments.split_first() {
-        Some((task, options)) if task == "test" => suite::run(options).unwrap_or_else(|error| {
-            eprintln!("error: {error:#}");
-            ExitCode::FAILURE
-        }),
-        Some((task, _)) => {
-            eprintln!("error: unknown task `{}`\n\n{USAGE}", task.display());
-            ExitCode::from(USAGE_ERROR)
-        }
-        None => {
-            eprintln!("{USAGE}");
-            ExitCode::from(USAGE_ERROR)
-        }
-    }
+    let Some((task, arguments)) = arguments.split_first() else { return usage_error("no task given") };
+    let (suite, options) = match arguments.first().and_then(|name| Suite::named(name)) {
+        Some(suite) => (suite, &arguments[1..]),
+        None => (Suite::Default, arguments),
+    };
+    let task = task.to_string_lossy();
+    let result = match (&*task, arguments) {
+        ("test", _) => runner::test(suite, options),
+        ("list", _) => runner::list(suite, options),
+        ("lint" | "setup", []) => workspace::exit_code(&mut workspace::script(&task)).map(ExitCode::from),
+        ("lint" | "setup", _) => return usage_error(&format!("`{task}` takes no arguments")),
+        ("provide", [variable]) => binaries::provide(&variable.to_string_lossy()).map(|()| ExitCode::SUCCESS),
+        _ => return usage_error(&format!("unknown task `{task}`")),
+    };
+    result.unwrap_or_else(|error| {
+        eprintln!("error: {error:#}");
+        ExitCode::FAILURE
+    })
+}
+
+fn usage_error(message: &str) -> ExitCode {
+    eprintln!("error: {message}\n\n{USAGE}");
+    ExitCode::from(USAGE_ERROR)
 }

@@ -1,49 +1,104 @@
-//! Runs the default test suite, which `.ci/nextest.toml` defines.
+//! The three test suites: which tests they contain, and at what size.
+//!
+//! The constants are [nextest filtersets](https://nexte.st/docs/filtersets/).
 
-use std::ffi::OsString;
-use std::process::ExitCode;
-use std::{env, thread};
+use std::ffi::OsStr;
+use std::thread;
 
-use anyhow::{Context, Result};
+/// The integration tests of `chaos-tests`.
+const SCENARIOS: &str = "package(chaos-tests) & kind(test)";
 
-use crate::{nextest, workspace};
+/// The scenarios in the default suite: checks of the docs, and a few with three nodes.
+const QUICK_SCENARIOS: &str = "
+    test(/^(clients::documented|legible::pages)::/)
+    | test(=the_table_of_values_is_made_from_their_comments)
+    | test(=alerts_and_dashboard_are_those_of_the_documentation)
+    | test(=the_kubernetes_object_takes_the_language_of_policies)
+    | test(=the_version_is_that_of_the_program)
+    | test(/^(growth|kills|pull_through::names|pull_through::warm|admission::copies)::/)";
 
-/// nextest's exit code when the filters select no test.
-const NO_TESTS_RUN: u8 = 4;
+/// Other tests that need root, strace or docker-registry.
+const NEED_TOOLS: &str = "
+    test(/^(consensus::tests::full_disk|blobs::store::tests::crash)::/)
+    | test(=blobs::store::tests::a_full_disk_refuses_writes_serves_reads_and_recovers)
+    | test(=server::listener::close::tests::nobody_is_connected_who_is_not_accepted)
+    | test(=upstream::tests::without_rules_it_answers_as_docker_registry_does)";
 
-/// Builds Trow, runs nextest with `options`, and returns its exit code.
-pub fn run(options: &[OsString]) -> Result<ExitCode> {
-    let target_dir = workspace::target_dir()?;
-    let mut nextest = workspace::command(nextest::find_or_install(&target_dir)?);
+/// Other tests that are too slow for the default suite.
+const SLOW: &str = "
+    test(/^(blobs::simulation::|blobs::store::tests::large::|schedules::c7_)/)
+    | test(=run::tests::pods_found_a_cluster_and_those_that_are_scaled_away_leave_it)
+    | binary_id(trow::blobs)
+    | binary_id(trow::program) & test(/^(moved|webhook)::/)";
 
-    // Without `--workspace`, dependencies would get other features than the tests need and be built twice.
-    workspace::run(workspace::cargo().args(["build", "--workspace", "--bin", "trow"]))
-        .context("failed to build trow")?;
-    let trow = target_dir.join("debug/trow").into_os_string();
+/// The Kubernetes stories, and unit tests whose subject is elapsed time.
+const RELEASE_ONLY: &str = "
+    binary(stories)
+    | test(=blobs::replica_counts::tests::asking_takes_less_than_a_second_whatever_there_is)
+    | test(=blobs::tests::takeover::a_node_that_hangs_is_waited_for_two_seconds)";
 
-    // Many tests wait for timers or the disk, so more of them run at a time than there are cores.
-    let threads = thread::available_parallelism().map_or(1, usize::from) + 4;
-    let defaults = [
-        // Scenarios would run cargo themselves without these.
-        ("TROW_BIN", trow.clone()),
-        ("TROW_DEBUG_BIN", trow),
-        // This suite needs no optional tool. A scenario that lacks one must not pass unnoticed.
-        ("TROW_REQUIRE_ALL", "1".into()),
-        ("NEXTEST_TEST_THREADS", threads.to_string().into()),
-    ];
-    let status = nextest
-        .envs(defaults.into_iter().filter(|(name, _)| env::var_os(name).is_none()))
-        .args(["nextest", "run", "--workspace", "--config-file"])
-        .arg(workspace::root().join(".ci/nextest.toml"))
-        .args(options)
-        .status()
-        .context("failed to start cargo-nextest")?;
+/// A test suite.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Suite {
+    /// Quick tests that need neither root nor optional tools.
+    Default,
+    /// All other tests that CI runs.
+    System,
+    /// Every scenario at full size, and the tests that CI does not run.
+    Release,
+}
 
-    let code = status.code().and_then(|code| u8::try_from(code).ok());
-    if code == Some(NO_TESTS_RUN) {
-        eprintln!(
-            "No test of the default suite matches. Run other tests with `cargo test --workspace FILTER`."
-        );
+impl Suite {
+    /// The suite with this name.
+    pub fn named(name: &OsStr) -> Option<Self> {
+        [Suite::Default, Suite::System, Suite::Release].into_iter().find(|suite| name == suite.name())
     }
-    code.map(ExitCode::from).with_context(|| format!("cargo-nextest ended with {status}"))
+
+    /// Its name, which is also the name of its profile in `.ci/nextest.toml`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Suite::Default => "default",
+            Suite::System => "system",
+            Suite::Release => "release",
+        }
+    }
+
+    /// Its tests. The first two filters are complements, so every test is in a suite.
+    pub fn filter(self) -> String {
+        let system = format!("(({SCENARIOS}) - ({QUICK_SCENARIOS})) | ({NEED_TOOLS}) | ({SLOW})");
+        match self {
+            Suite::Default => format!("all() - ({system}) - ({RELEASE_ONLY})"),
+            Suite::System => format!("({system}) - ({RELEASE_ONLY})"),
+            Suite::Release => format!("({SCENARIOS}) | ({RELEASE_ONLY})"),
+        }
+    }
+
+    /// Environment variables that size the scenarios. `chaos-tests/README.md` describes them.
+    pub fn variables(self) -> &'static [(&'static str, &'static str)] {
+        match self {
+            Suite::Default => &[("TROW_CHECK_TIMES", "0")],
+            Suite::System => &[("TROW_CHECK_TIMES", "0"), ("TROW_KILLS", "1"), ("TROW_UPLOAD_MIB", "2")],
+            Suite::Release => &[
+                ("TROW_CONFORMANCE", "all"),
+                ("TROW_KILLS", "40"),
+                ("TROW_LAYER_MIB", "1024"),
+                ("TROW_MANIFESTS", "20000"),
+                ("TROW_MEMORY_MIB", "512"),
+                ("TROW_REPLACED", "500"),
+                ("TROW_ROLLING_OPS", "10000"),
+                ("TROW_RUNS", "40"),
+                ("TROW_UPLOAD_MIB", "64"),
+            ],
+        }
+    }
+
+    /// How many tests run at a time. Many wait for timers or the disk, so this can exceed the number of cores.
+    pub fn threads(self) -> usize {
+        let cores = thread::available_parallelism().map_or(1, usize::from);
+        match self {
+            Suite::Default => cores + 4,
+            Suite::System => cores / 2 + 2,
+            Suite::Release => 1,
+        }
+    }
 }

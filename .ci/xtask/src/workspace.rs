@@ -37,10 +37,22 @@ pub fn cargo() -> Command {
     command(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
 }
 
+/// A script in `.ci`.
+pub fn script(name: &str) -> Command {
+    command(root().join(".ci").join(name))
+}
+
 /// Runs a command, and fails unless it succeeds.
 pub fn run(command: &mut Command) -> Result<()> {
+    let code = exit_code(command)?;
+    ensure!(code == 0, "{} failed with exit code {code}", command.get_program().display());
+    Ok(())
+}
+
+/// Runs a command, and returns its exit code.
+pub fn exit_code(command: &mut Command) -> Result<u8> {
     let program = command.get_program().display().to_string();
     let status = command.status().with_context(|| format!("failed to start {program}"))?;
-    ensure!(status.success(), "{program} ended with {status}");
-    Ok(())
+    let code = status.code().and_then(|code| u8::try_from(code).ok());
+    code.with_context(|| format!("{program} ended with {status}"))
 }

@@ -93,7 +93,7 @@ impl Browser {
 
     async fn load_axe(&self) -> Result<bool> {
         let Ok(axe) = std::fs::read_to_string(target().join("axe/axe.min.js")) else {
-            crate::require::not_run("axe-core is not in target/axe (.ci/axe puts it there)");
+            crate::require::not_run("axe-core is not in target/axe (`cargo xtask setup` installs it)");
             return Ok(false);
         };
         self.run(&axe).await.map(|_| true)

@@ -58,7 +58,7 @@ fn can_run() -> bool {
         return false;
     }
     if !programs().join("built").is_file() {
-        require::not_run("the programs of Kubernetes are not built (chaos-tests/kubernetes/build.sh)");
+        require::not_run("Kubernetes is not installed");
         return false;
     }
     require::tools(&["buildah", "containerd", "ip", "iptables", "jq", "nsenter", "skopeo", "unshare"])

@@ -1,4 +1,4 @@
-//! What people do with Trow on Kubernetes, each told against a real one: `cargo test --workspace --test stories`.
+//! What people do with Trow on Kubernetes, each told against a real one: `cargo xtask test release --test stories`.
 //!
 //! They take an hour or two together, so `cargo test` without their name leaves them out; the target `kubernetes` is short.
 
