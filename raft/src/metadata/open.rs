@@ -63,6 +63,8 @@ pub(super) async fn open(settings: Settings) -> Result<Metadata, OpenError> {
     };
     let raft = Raft::new(me.0, config, network, log.clone(), machine.clone());
     let raft = raft.await.map_err(|error| OpenError::Consensus(error.to_string()))?;
+    // openraft's metrics have no voters and no vote until its task has started. It updates them before it serves a request.
+    raft.with_raft_state(|_| ()).await.map_err(|error| OpenError::Consensus(error.to_string()))?;
 
     let tasks = Tasks::new();
     let meter = Meter::default();

@@ -7,5 +7,6 @@ mod forged;
 mod left_behind;
 mod membership;
 mod metadata;
+mod restart;
 mod schedules;
 mod went_back;
