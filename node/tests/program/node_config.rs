@@ -44,6 +44,13 @@ fn several_files_are_shown_with_their_paths_and_one_as_it_is() {
 }
 
 #[test]
+fn the_config_path_reminder_does_not_name_the_default_directory_after_writing_elsewhere() {
+    let dir = tempfile::tempdir().unwrap();
+    let run = trow(&["node-config", "containerd", "--write", dir.path().to_str().unwrap()]).expect(0);
+    assert!(run.err.contains("config_path") && !run.err.contains("/etc/containerd"), "{}", run.err);
+}
+
+#[test]
 fn files_of_others_are_left_alone_unless_forced() {
     let dir = tempfile::tempdir().unwrap();
     let at = dir.path().to_str().unwrap();

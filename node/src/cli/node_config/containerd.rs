@@ -9,13 +9,14 @@ use super::config_file::{ConfigFile, Existing, Settings};
 
 pub(super) const DIRECTORY: &str = "/etc/containerd/certs.d";
 
+/// These name no path: `--write` can be any directory, and in a Pod it differs from the path on the host.
 pub(super) const TO_DO: [&str; 4] = [
     "containerd reads these files on every pull, so no restart is needed",
-    "config_path in containerd's config.toml must be exactly this one directory: with containerd 2's default of two \
-     directories, its transfer service silently ignores mirrors",
-    "containerd 2: plugins.\"io.containerd.cri.v1.images\".registry.config_path = \"/etc/containerd/certs.d\", \
-     and the same for plugins.\"io.containerd.transfer.v1.local\".config_path; containerd 1: \
-     plugins.\"io.containerd.grpc.v1.cri\".registry.config_path; restart containerd if you changed it",
+    "config_path in containerd's config.toml must list only the host's directory for these files: with containerd 2's \
+     default of two directories, its transfer service silently ignores mirrors",
+    "in containerd 2, set config_path under plugins.\"io.containerd.cri.v1.images\".registry and \
+     plugins.\"io.containerd.transfer.v1.local\"; in containerd 1, under \
+     plugins.\"io.containerd.grpc.v1.cri\".registry; restart containerd if you changed it",
     "Trow's own image must be available while Trow is down: keep the upstream in these files as a fallback",
 ];
 
