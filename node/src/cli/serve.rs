@@ -114,7 +114,7 @@ pub struct ServeFlags {
     /// Bootstrap a new cluster of this many nodes, including this one [cluster.bootstrap_expect]
     #[arg(long, value_name = "N")]
     pub bootstrap_expect: Option<String>,
-    /// Allow a new cluster although the data directory has blobs; unused ones are deleted after gc.grace [cluster.bootstrap_with_blobs]
+    /// Bootstrap even if the data directory contains blobs; unreferenced blobs are deleted after gc.grace [cluster.bootstrap_with_blobs]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub bootstrap_with_blobs: Option<String>,
     /// Move this node to the recovered cluster with this ID [cluster.join_recovered]
