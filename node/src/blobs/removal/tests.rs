@@ -1,5 +1,6 @@
 //! Removal in a simulated cluster, by rule C2 of `docs/development/protocol.md`.
 
+mod busy_owners;
 mod evidence;
 
 use std::collections::BTreeSet;

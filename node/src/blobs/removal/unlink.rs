@@ -15,6 +15,8 @@ use crate::blobs::store::{Deleted, FileCount, SMALL, Store, StoreError};
 
 /// A replica that was verified so recently is not read again, unless it is the only one. This spares the replicas of a push.
 const RECENT: Duration = Duration::from_secs(30);
+/// Outdated confirmations are renewed for this many blobs at a time, few enough to delete before the owners fence again.
+const RENEWAL: usize = 16;
 
 /// Deletes files of one store. Cheap to clone.
 #[derive(Clone)]
@@ -35,20 +37,64 @@ impl Unlinker {
     ) -> Result<Vec<Digest>, RemovalError> {
         let mut confirmed = self.ask_owners(digests).await?;
         let mut unlinked = Vec::new();
-        for digest in digests {
-            let (state, confirmed) = (self.state.clone(), confirmed.remove(digest).unwrap_or_default());
-            let deleted = self.store.delete(digest, move |blob| {
-                let view = (state.view)().ok()?;
-                blob.collected(&view, &state.collected)
-                    .or_else(|| blob.replicated(&view, state.me, &confirmed))
-            });
-            match deleted.await {
-                Ok(deleted) if deleted == Deleted::default() => {}
-                Ok(_) => unlinked.push(*digest),
-                Err(err) => *failed = Some(err),
+        for chunk in digests.chunks(RENEWAL) {
+            self.renew_outdated(chunk, &mut confirmed).await?;
+            for digest in chunk {
+                match self.delete(digest, confirmed.remove(digest).unwrap_or_default()).await {
+                    Ok(deleted) if deleted == Deleted::default() => {}
+                    Ok(_) => unlinked.push(*digest),
+                    Err(err) => *failed = Some(err),
+                }
             }
         }
         Ok(unlinked)
+    }
+
+    async fn delete(&self, digest: &Digest, confirmed: Vec<Evidence>) -> Result<Deleted, StoreError> {
+        let state = self.state.clone();
+        let deleted = self.store.delete(digest, move |blob| {
+            let view = (state.view)().ok()?;
+            blob.collected(&view, &state.collected).or_else(|| blob.replicated(&view, state.me, &confirmed))
+        });
+        deleted.await
+    }
+
+    /// Requests a new confirmation from each owner that has fenced its store since it confirmed one of `digests`.
+    ///
+    /// While clients push, owners fence every few seconds, and confirming and verifying a batch can take longer than that.
+    /// Only existing confirmations are renewed, so a blob that failed verification still has none.
+    async fn renew_outdated(
+        &self,
+        digests: &[Digest],
+        confirmed: &mut HashMap<Digest, Vec<Evidence>>,
+    ) -> Result<(), RemovalError> {
+        let mut questions: HashMap<NodeId, Vec<Digest>> = HashMap::new();
+        {
+            let view = (self.state.view)()?;
+            for digest in digests {
+                for evidence in confirmed.get(digest).into_iter().flatten() {
+                    if view.member(evidence.node)?.is_some_and(|owner| owner.generation > evidence.generation)
+                    {
+                        questions.entry(evidence.node).or_default().push(*digest);
+                    }
+                }
+            }
+        }
+        self.confirm(questions, confirmed).await;
+        Ok(())
+    }
+
+    /// Asks each node about its digests, and adds the confirmations to `confirmed`.
+    async fn confirm(
+        &self,
+        questions: HashMap<NodeId, Vec<Digest>>,
+        confirmed: &mut HashMap<Digest, Vec<Evidence>>,
+    ) {
+        for (_, answers) in self.others.confirm_all(questions).await {
+            for (digest, evidence) in answers {
+                confirmed.entry(digest).or_default().extend(evidence);
+            }
+        }
     }
 
     /// Deletes the quarantined files of a blob if all of its owners have a replica.
@@ -84,12 +130,8 @@ impl Unlinker {
             }
         }
         questions.remove(&self.state.me);
-        let mut confirmed: HashMap<Digest, Vec<Evidence>> = HashMap::new();
-        for (_, answers) in self.others.confirm_all(questions).await {
-            for (digest, evidence) in answers {
-                confirmed.entry(digest).or_default().extend(evidence);
-            }
-        }
+        let mut confirmed = HashMap::new();
+        self.confirm(questions, &mut confirmed).await;
         // Confirming a large blob reads none of its bytes, so one owner must verify it.
         for (digest, owners) in large {
             let given: &[Evidence] = confirmed.get(&digest).map(Vec::as_slice).unwrap_or_default();
