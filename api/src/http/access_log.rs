@@ -99,7 +99,7 @@ impl Drop for LoggedBody {
         // When the length was stated, nobody polls the body for its end.
         let whole = self.ended || self.body.is_end_stream() || self.line.length == Some(sent);
         self.line.span.in_scope(|| match whole {
-            true => tracing::info!(target: ACCESS_LOG, status, sent, ms, "answered"),
+            true => tracing::info!(target: ACCESS_LOG, status, sent, ms, "response sent"),
             false => {
                 tracing::info!(target: ACCESS_LOG, status, sent, ms, "response interrupted");
             }

@@ -131,7 +131,7 @@ mod tests {
             let span = tracing::info_span!("request", path, method = %path, caller = Empty).entered();
             callers.iter().for_each(|caller| _ = span.record("caller", caller));
             tracing::warn!(path, "meanwhile");
-            tracing::info!(target: ACCESS_LOG, status = 200, sent = 7u64, "answered");
+            tracing::info!(target: ACCESS_LOG, status = 200, sent = 7u64, "response sent");
         });
         let text = std::fs::read_to_string(file.path()).unwrap();
         assert!(text.lines().all(|line| line.matches(r#""caller":"#).count() <= 2));

@@ -219,8 +219,9 @@ fn log_lines_name_the_caller_and_no_secret() {
     request(&node, "GET", "/-/trow/v1/status", &format!("Authorization: Bearer {}\r\n", node.token()));
     for caller in ["alice", "admin"] {
         until("the answered request to be logged", || {
-            let of =
-                |line: &serde_json::Value| line["message"] == "answered" && line["span"]["caller"] == caller;
+            let of = |line: &serde_json::Value| {
+                line["message"] == "response sent" && line["span"]["caller"] == caller
+            };
             node.log().iter().any(of).then_some(())
         });
     }
