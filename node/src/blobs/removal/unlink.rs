@@ -18,6 +18,9 @@ const RECENT: Duration = Duration::from_secs(30);
 /// Outdated confirmations are renewed for this many blobs at a time, few enough to delete before the owners fence again.
 const RENEWAL: usize = 16;
 
+/// The owners' confirmations of each blob.
+type Confirmations = HashMap<Digest, Vec<Evidence>>;
+
 /// Deletes files of one store. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Unlinker {
@@ -36,6 +39,7 @@ impl Unlinker {
         failed: &mut Option<StoreError>,
     ) -> Result<Vec<Digest>, RemovalError> {
         let mut confirmed = self.ask_owners(digests).await?;
+        self.discard_unverified(digests, &mut confirmed).await?;
         let mut unlinked = Vec::new();
         for chunk in digests.chunks(RENEWAL) {
             self.renew_outdated(chunk, &mut confirmed).await?;
@@ -59,14 +63,53 @@ impl Unlinker {
         deleted.await
     }
 
+    /// Deletes the quarantined files of a blob if all of its owners have a replica.
+    pub(super) async fn unlink_quarantined(&self, digest: &Digest) -> Result<FileCount, RemovalError> {
+        let state = self.state.clone();
+        if (state.view)()?.blob(digest)?.is_none() {
+            return Ok(FileCount::default());
+        }
+        let mut confirmed = self.ask_owners(&[*digest]).await?;
+        // An owner verifies its own replica below.
+        if !(state.view)()?.partition(digest.partition())?.owned_by(state.me) {
+            self.discard_unverified(&[*digest], &mut confirmed).await?;
+        }
+        let mut confirmed = confirmed.remove(digest).unwrap_or_default();
+        // This disk has returned wrong bytes before, so its replica counts only after a complete read.
+        if let Ok(Some(true)) = self.store.verify_paced(digest, |_| async {}).await {
+            confirmed.extend(self.store.confirm(digest).await?.map(|held| held.evidence(state.me)));
+        }
+        let deleted = self.store.delete(digest, move |blob| blob.replaced(&(state.view)().ok()?, &confirmed));
+        Ok(deleted.await?.quarantined)
+    }
+
+    /// Fresh evidence of the other owners for each blob that the state knows.
+    async fn ask_owners(&self, digests: &[Digest]) -> Result<Confirmations, RemovalError> {
+        let mut questions: HashMap<NodeId, Vec<Digest>> = HashMap::new();
+        {
+            let view = (self.state.view)()?;
+            for digest in digests {
+                if view.blob(digest)?.is_some() {
+                    for owner in view.partition(digest.partition())?.owners {
+                        questions.entry(owner.node).or_default().push(*digest);
+                    }
+                }
+            }
+        }
+        questions.remove(&self.state.me);
+        let mut confirmed = Confirmations::new();
+        self.confirm(questions, &mut confirmed).await;
+        Ok(confirmed)
+    }
+
     /// Requests a new confirmation from each owner that has fenced its store since it confirmed one of `digests`.
     ///
     /// While clients push, owners fence every few seconds, and confirming and verifying a batch can take longer than that.
-    /// Only existing confirmations are renewed, so a blob that failed verification still has none.
+    /// Only existing confirmations are renewed, so a blob that was not verified still has none.
     async fn renew_outdated(
         &self,
         digests: &[Digest],
-        confirmed: &mut HashMap<Digest, Vec<Evidence>>,
+        confirmed: &mut Confirmations,
     ) -> Result<(), RemovalError> {
         let mut questions: HashMap<NodeId, Vec<Digest>> = HashMap::new();
         {
@@ -85,63 +128,42 @@ impl Unlinker {
     }
 
     /// Asks each node about its digests, and adds the confirmations to `confirmed`.
-    async fn confirm(
-        &self,
-        questions: HashMap<NodeId, Vec<Digest>>,
-        confirmed: &mut HashMap<Digest, Vec<Evidence>>,
-    ) {
-        for (_, answers) in self.others.confirm_all(questions).await {
+    async fn confirm(&self, questions: HashMap<NodeId, Vec<Digest>>, confirmed: &mut Confirmations) {
+        for (node, answers) in self.others.confirm_all(questions).await {
+            if answers.is_empty() {
+                // The request failed. Otherwise, each later renewal would wait for this node again.
+                confirmed.values_mut().for_each(|given| given.retain(|evidence| evidence.node != node));
+            }
             for (digest, evidence) in answers {
                 confirmed.entry(digest).or_default().extend(evidence);
             }
         }
     }
 
-    /// Deletes the quarantined files of a blob if all of its owners have a replica.
-    pub(super) async fn unlink_quarantined(&self, digest: &Digest) -> Result<FileCount, RemovalError> {
-        let state = self.state.clone();
-        if (state.view)()?.blob(digest)?.is_none() {
-            return Ok(FileCount::default());
-        }
-        let mut confirmed = self.ask_owners(&[*digest]).await?.remove(digest).unwrap_or_default();
-        // This disk has returned wrong bytes before, so its replica counts only after a complete read.
-        if let Ok(Some(true)) = self.store.verify_paced(digest, |_| async {}).await {
-            confirmed.extend(self.store.confirm(digest).await?.map(|held| held.evidence(state.me)));
-        }
-        let deleted = self.store.delete(digest, move |blob| blob.replaced(&(state.view)().ok()?, &confirmed));
-        Ok(deleted.await?.quarantined)
-    }
-
-    /// Fresh evidence of the owners for each blob that the state knows.
-    async fn ask_owners(&self, digests: &[Digest]) -> Result<HashMap<Digest, Vec<Evidence>>, RemovalError> {
-        let mut questions: HashMap<NodeId, Vec<Digest>> = HashMap::new();
-        let mut large: Vec<(Digest, Vec<NodeId>)> = Vec::new();
-        {
-            let view = (self.state.view)()?;
-            for digest in digests {
-                let Some(row) = view.blob(digest)? else { continue };
-                let owners = view.partition(digest.partition())?.owners;
-                if row.size > SMALL {
-                    large.push((*digest, owners.iter().map(|owner| owner.node).collect()));
+    /// Discards the confirmations of each large blob, unless every owner has confirmed it and one has verified it.
+    ///
+    /// Confirming a large blob reads none of its bytes. An incomplete set is discarded too, because the owner that is
+    /// missing from it may be removed before the deletion.
+    async fn discard_unverified(
+        &self,
+        digests: &[Digest],
+        confirmed: &mut Confirmations,
+    ) -> Result<(), RemovalError> {
+        for digest in digests {
+            let Some(given) = confirmed.get(digest) else { continue };
+            let owners: Vec<NodeId> = {
+                let view = (self.state.view)()?;
+                if view.blob(digest)?.is_some_and(|row| row.size <= SMALL) {
+                    continue;
                 }
-                for owner in owners {
-                    questions.entry(owner.node).or_default().push(*digest);
-                }
-            }
-        }
-        questions.remove(&self.state.me);
-        let mut confirmed = HashMap::new();
-        self.confirm(questions, &mut confirmed).await;
-        // Confirming a large blob reads none of its bytes, so one owner must verify it.
-        for (digest, owners) in large {
-            let given: &[Evidence] = confirmed.get(&digest).map(Vec::as_slice).unwrap_or_default();
+                view.partition(digest.partition())?.owners.iter().map(|owner| owner.node).collect()
+            };
             let has_all = owners.iter().all(|owner| given.iter().any(|it| it.node == *owner));
-            // If this node is an owner, only quarantined files are at stake, and it verifies its own replica for those.
-            if has_all && !self.is_intact_on_any(&owners, digest).await {
-                confirmed.remove(&digest);
+            if !has_all || !self.is_intact_on_any(&owners, *digest).await {
+                confirmed.remove(digest);
             }
         }
-        Ok(confirmed)
+        Ok(())
     }
 
     /// Whether one of the owners has verified all bytes of the blob.
