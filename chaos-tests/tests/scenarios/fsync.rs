@@ -21,6 +21,8 @@ use trow_raft::Digest;
 const REPO: &str = "synced/image";
 /// An entry goes to one of these.
 const LOG: [&str; 2] = ["log.redb", "log.wal"];
+/// The most pushes that are traced to find one that overlaps no background sync.
+const TRACES_MAX: usize = 40;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_failing_fsync_of_a_push_ends_the_node_unacknowledged() {
@@ -70,7 +72,7 @@ async fn run() -> Result<()> {
     // The directories of these digests are made and synced now, once and for all.
     ensure!(image.push(&cluster.nodes[0].client(), REPO, "first").await?.status == 201, "the push fails");
     acked.push(Acked::Manifest(REPO.to_owned(), image));
-    watch(&cluster).await?;
+    check_coverage(&cluster).await?;
     for sync in ALL {
         fails(&mut cluster, sync, &mut acked).await.with_context(|| format!("{sync:?}"))?;
     }
@@ -78,35 +80,39 @@ async fn run() -> Result<()> {
     Ok(())
 }
 
-/// Every path that a push syncs belongs to one of [`ALL`], so that none is left out below.
-async fn watch(cluster: &Cluster) -> Result<()> {
-    let node = &cluster.nodes[0];
-    let strace = Strace::watch(node.pid().context("it runs")?, &cluster.root().join("watch"))?;
-    let (image, client) = (Image::random(&[300_000]), node.client());
-    ensure!(image.push(&client, REPO, "watched").await?.status == 201, "the push fails");
-    let synced: BTreeSet<PathBuf> = strace.synced().into_iter().map(|(path, _)| path).collect();
-    drop(strace);
-    let relative = |path: &Path| path.strip_prefix(&node.data_dir).map(Path::to_owned);
-    for path in &synced {
-        let path =
-            relative(path).with_context(|| format!("{} is outside the data directory", path.display()))?;
-        let known = ["staging", "checksums", "blobs"].iter().any(|dir| path.starts_with(dir))
-            || LOG.iter().any(|name| path.ends_with(name))
-            // These come when they come; a push does not wait for them.
-            || path.starts_with("audit")
-            || path.starts_with("raft/state")
-            // The list of unknown files, and the data directory that it is renamed in.
-            || path.to_string_lossy().starts_with("unknown.")
-            || path.as_os_str().is_empty();
-        ensure!(known, "a push syncs {}, which no case below covers", path.display());
-    }
-    for what in ["staging", "checksums", "blobs"] {
-        let some = synced.iter().filter_map(|path| relative(path).ok()).any(|path| path.starts_with(what));
-        ensure!(some, "a push syncs nothing in {what}: {synced:?}");
-    }
+/// Checks that [`ALL`] covers every path that a push syncs.
+///
+/// Background tasks sync files too, and strace cannot tell them from the push. A push's own syncs occur every time,
+/// so one trace without an uncovered path is enough.
+async fn check_coverage(cluster: &Cluster) -> Result<()> {
     let is_log = |path: &PathBuf| LOG.iter().any(|name| path.ends_with(name));
-    ensure!(synced.iter().any(is_log), "a push does not sync the log: {synced:?}");
-    Ok(())
+    let mut uncovered = Vec::new();
+    for _ in 0..TRACES_MAX {
+        let synced = trace_push(cluster).await?;
+        ensure!(synced.iter().any(is_log), "a push does not sync the log: {synced:?}");
+        let mut others: Vec<_> = synced.iter().filter(|path| !is_log(path)).cloned().collect();
+        for name in ["staging", "checksums", "blobs"] {
+            let dir = cluster.nodes[0].data_dir.join(name);
+            let is_inside = |path: &PathBuf| path.starts_with(&dir);
+            ensure!(synced.iter().any(is_inside), "a push syncs nothing in {name}: {synced:?}");
+            others.retain(|path| !is_inside(path));
+        }
+        if others.is_empty() {
+            return Ok(());
+        }
+        eprintln!("also synced during the push: {others:?}");
+        uncovered = others;
+    }
+    bail!("each of {TRACES_MAX} pushes synced a path that no case covers; the last synced {uncovered:?}")
+}
+
+/// Pushes a new image, and returns the paths that the node synced meanwhile.
+async fn trace_push(cluster: &Cluster) -> Result<BTreeSet<PathBuf>> {
+    let node = &cluster.nodes[0];
+    let (image, client) = (Image::random(&[300_000]), node.client());
+    let strace = Strace::watch(node.pid().context("it runs")?, &cluster.root().join("watch"))?;
+    ensure!(image.push(&client, REPO, "watched").await?.status == 201, "the push fails");
+    Ok(strace.synced().into_iter().map(|(path, _)| path).collect())
 }
 
 /// Pushes while `sync` fails: no acknowledgement, the node ends with 1, and all that was acknowledged
