@@ -11,6 +11,7 @@ use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::content::Content;
 use chaos_tests::report::scenario;
 use futures::future::try_join_all;
+use trow_raft::Digest;
 
 const REPO: &str = "big/blobs";
 const LIMIT: u64 = 150_000_000;
@@ -23,19 +24,17 @@ async fn eight_big_pushes_and_pulls_at_once_stay_below_150_mb() {
 }
 
 async fn run(len: u64) -> Result<()> {
+    let (first, second) = (blobs(AT_ONCE / 2, len), blobs(AT_ONCE, len));
     let mut cluster = Cluster::start(Plan::of(3)).await?;
     let nodes: Vec<_> =
         cluster.clients().into_iter().map(|node| node.within(Duration::from_secs(900))).collect();
     for node in &cluster.nodes {
         eprintln!("{} idle: {} MB resident", node.name, node.resident_memory()? / 1_000_000);
     }
-    let first: Vec<Content> = (0..AT_ONCE as u64 / 2).map(|turn| Content::random(len + turn)).collect();
     push(&nodes, &first).await?;
-    let second: Vec<Content> = (0..AT_ONCE as u64).map(|turn| Content::random(len + turn)).collect();
-    let pulls = first.iter().chain(&first).enumerate().map(async |(turn, content)| {
-        let (digest, node) = (content.digest(), &nodes[(turn + 1) % nodes.len()]);
-        let pulled = node.pull_blob(REPO, &digest).await?;
-        ensure!(pulled.status == 200 && pulled.digest == digest, "{pulled:?} instead of {digest}");
+    let pulls = first.iter().chain(&first).enumerate().map(async |(turn, (_, digest))| {
+        let pulled = nodes[(turn + 1) % nodes.len()].pull_blob(REPO, digest).await?;
+        ensure!(pulled.status == 200 && pulled.digest == *digest, "{pulled:?} instead of {digest}");
         Ok(())
     });
     futures::future::try_join(push(&nodes, &second), try_join_all(pulls)).await?;
@@ -48,9 +47,18 @@ async fn run(len: u64) -> Result<()> {
     Ok(())
 }
 
-async fn push(nodes: &[chaos_tests::client::Client], contents: &[Content]) -> Result<()> {
-    let pushes = contents.iter().enumerate().map(async |(turn, content)| {
-        let answer = nodes[turn % nodes.len()].push_blob_by_patch(REPO, *content, &content.digest()).await?;
+/// Random blobs with their digests.
+///
+/// Hashing them can take over ten seconds. Inside the joined transfers it would delay the requests of connections that
+/// are already open, and a node closes a connection that sends no request for that long.
+fn blobs(count: usize, len: u64) -> Vec<(Content, Digest)> {
+    let contents = (0..count as u64).map(|turn| Content::random(len + turn));
+    contents.map(|content| (content, content.digest())).collect()
+}
+
+async fn push(nodes: &[chaos_tests::client::Client], blobs: &[(Content, Digest)]) -> Result<()> {
+    let pushes = blobs.iter().enumerate().map(async |(turn, (content, digest))| {
+        let answer = nodes[turn % nodes.len()].push_blob_by_patch(REPO, *content, digest).await?;
         ensure!(answer.status == 201, "push {turn}: {}", answer);
         Ok(())
     });
