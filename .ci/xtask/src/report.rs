@@ -7,7 +7,10 @@ use std::path::Path;
 use std::{fmt, fs};
 
 use anyhow::Result;
-use roxmltree::Document;
+use roxmltree::{Document, Node};
+
+/// The most characters of a failure's cause that are shown.
+const CAUSE_MAX: usize = 400;
 
 /// The results of a run.
 #[derive(Debug, Default)]
@@ -31,8 +34,9 @@ impl Report {
             let name = ["classname", "name"].map(|key| test.attribute(key).unwrap_or_default()).join(" ");
             let has = |tag| test.children().any(|child| child.has_tag_name(tag));
             let mut output = test.children().filter_map(|child| child.text()).flat_map(str::lines);
-            if has("failure") || has("error") {
-                report.failed.push(name);
+            let is_failure = |child: &Node| child.has_tag_name("failure") || child.has_tag_name("error");
+            if let Some(failure) = test.children().find(is_failure) {
+                report.failed.push(format!("{name}\n  cause: {}", cause(failure)));
             } else if let Some(reason) = output.find_map(skip_reason) {
                 report.skipped.push(format!("{name}: {reason}"));
             } else if !name.starts_with("@setup-script:") && !has("skipped") {
@@ -49,6 +53,15 @@ impl Report {
     pub fn has_skipped(&self) -> bool {
         !self.skipped.is_empty()
     }
+}
+
+/// The first line of the panic message, or else the kind of failure, such as a timeout.
+///
+/// The summary repeats it because the end of a CI log may be all that is kept.
+fn cause(failure: Node) -> String {
+    let mut lines = failure.text().unwrap_or_default().lines();
+    let message = lines.find(|line| line.contains(" panicked at ")).and_then(|_| lines.next());
+    message.or(failure.attribute("type")).unwrap_or("unknown").chars().take(CAUSE_MAX).collect()
 }
 
 fn skip_reason(line: &str) -> Option<&str> {
@@ -104,7 +117,20 @@ mod tests {
     fn a_failure_counts_even_if_part_of_the_test_was_skipped() {
         for tag in ["failure", "error"] {
             let text = report("trow", &format!("<{tag}/><system-err>not run: no helm</system-err>"));
-            assert_eq!(text, "FAILED trow a\nResult: 0 passed, 1 failed, 0 skipped");
+            assert_eq!(text, "FAILED trow a\n  cause: unknown\nResult: 0 passed, 1 failed, 0 skipped");
+        }
+    }
+
+    #[test]
+    fn a_failure_is_listed_with_its_cause() {
+        let long = "é".repeat(CAUSE_MAX);
+        for (output, cause) in [
+            ("thread 'a' (1) panicked at a.rs:1:1:\nno quorum\nstack backtrace:", "no quorum"),
+            (&format!("thread 'a' (1) panicked at a.rs:1:1:\n{long} and more"), &long),
+            ("", "test timeout"),
+        ] {
+            let text = report("trow", &format!(r#"<failure type="test timeout">{output}</failure>"#));
+            assert!(text.starts_with(&format!("FAILED trow a\n  cause: {cause}\n")), "{text}");
         }
     }
 
