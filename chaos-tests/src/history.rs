@@ -141,8 +141,13 @@ impl History {
 
     /// Whether an operation of each kind was acknowledged.
     pub fn has_each_kind(&self) -> bool {
+        !self.acknowledged_counts().contains(&0)
+    }
+
+    /// How many operations of each kind were acknowledged, in the order of [`Op::EACH`].
+    pub fn acknowledged_counts(&self) -> [usize; Op::EACH.len()] {
         let events = self.events.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-        Op::EACH.iter().all(|op| events.iter().any(|event| event.f == *op && event.kind == Kind::Ok))
+        Op::EACH.map(|op| events.iter().filter(|event| event.f == op && event.kind == Kind::Ok).count())
     }
 
     /// All events so far.

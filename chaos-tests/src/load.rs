@@ -5,8 +5,9 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use anyhow::{Result, ensure};
 use rand::Rng;
 use rand::seq::IndexedRandom;
 use tokio::task::JoinSet;
@@ -78,6 +79,28 @@ impl Load {
             clients.spawn(work(index, name.clone(), nodes.to_vec(), pause, Arc::clone(&shared)));
         }
         Load { shared, clients }
+    }
+
+    /// Waits until `count` more operations of each kind are acknowledged.
+    ///
+    /// # Errors
+    /// That takes more than a minute.
+    pub async fn wait_for_more(&self, count: usize) -> Result<()> {
+        let history = &self.shared.history;
+        let wanted = history.acknowledged_counts().map(|before| before + count);
+        let deadline = Instant::now() + Duration::from_secs(60);
+        loop {
+            let counts = history.acknowledged_counts();
+            if counts.iter().zip(&wanted).all(|(count, wanted)| count >= wanted) {
+                return Ok(());
+            }
+            ensure!(
+                Instant::now() < deadline,
+                "the load is stalled: expected {wanted:?} of {:?} to be acknowledged, found {counts:?}",
+                Op::EACH
+            );
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
     }
 
     /// Lets each client finish what it is doing.

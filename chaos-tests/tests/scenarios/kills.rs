@@ -32,7 +32,7 @@ async fn run(kills: u64) -> Result<()> {
     let load = Load::start(CLIENTS, &nodes);
     let mut waits = Vec::new();
     for turn in 0..kills {
-        work_for_a_while(&load).await?;
+        load.wait_for_more(5).await?;
         let leader = cluster.leader(Duration::from_secs(30)).await?;
         let victim = if turn % 2 == 0 { leader } else { (leader + 1 + (turn as usize / 2) % 2) % 3 };
         fault::kill(&mut cluster.nodes[victim], &load.shared.history);
@@ -48,7 +48,7 @@ async fn run(kills: u64) -> Result<()> {
         fault::ready(node, &load.shared.history, Duration::from_secs(60)).await?;
         cluster.healthy(Duration::from_secs(60)).await.context("the killed node catches up")?;
     }
-    work_for_a_while(&load).await?;
+    load.wait_for_more(5).await?;
     let shared = load.stop().await;
     cluster.settled(Duration::from_secs(120)).await?;
     if let Some((median, worst)) = median_and_worst(waits) {
@@ -63,16 +63,6 @@ async fn run(kills: u64) -> Result<()> {
     eprintln!("{} acknowledged blobs and manifests read through every node", acked.len());
     audit::same_state(&cluster.admin, &nodes).await?;
     cluster.done();
-    Ok(())
-}
-
-/// Lets the clients get a few things acknowledged, so that no kill meets an idle cluster.
-async fn work_for_a_while(load: &Load) -> Result<()> {
-    let (before, until) = (load.shared.acked().len(), Instant::now() + Duration::from_secs(60));
-    while load.shared.acked().len() < before + 3 * CLIENTS {
-        ensure!(Instant::now() < until, "8 clients got less than {} pushes through in a minute", 3 * CLIENTS);
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
     Ok(())
 }
 

@@ -19,14 +19,14 @@ async fn run() -> Result<()> {
     let nodes = cluster.clients();
     let load = Load::start(6, &nodes);
     for _ in 0..2 {
-        tokio::time::sleep(Duration::from_millis(1500)).await;
+        load.wait_for_more(10).await?;
         let leader = cluster.leader(Duration::from_secs(10)).await?;
         fault::pause(&cluster.nodes[leader], &load.shared.history);
         // Longer than twice the upper election bound: the others have moved on when it wakes.
         tokio::time::sleep(Duration::from_millis(3500)).await;
         fault::resume(&cluster.nodes[leader], &load.shared.history);
     }
-    tokio::time::sleep(Duration::from_millis(1500)).await;
+    load.wait_for_more(10).await?;
     let shared = load.stop().await;
     cluster.settled(Duration::from_secs(90)).await?;
     judge("pauses", &shared.history, Expect { no_failed_reads: true, faults: 4, acknowledged: 5 })?;
