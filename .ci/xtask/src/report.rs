@@ -55,13 +55,17 @@ impl Report {
     }
 }
 
-/// The first line of the panic message, or else the kind of failure, such as a timeout.
+/// The panic message on one line, or else the kind of failure, such as a timeout.
 ///
 /// The summary repeats it because the end of a CI log may be all that is kept.
 fn cause(failure: Node) -> String {
-    let mut lines = failure.text().unwrap_or_default().lines();
-    let message = lines.find(|line| line.contains(" panicked at ")).and_then(|_| lines.next());
-    message.or(failure.attribute("type")).unwrap_or("unknown").chars().take(CAUSE_MAX).collect()
+    let lines = failure.text().unwrap_or_default().lines();
+    let after_location = lines.skip_while(|line| !line.contains(" panicked at ")).skip(1);
+    let message: Vec<_> = after_location.take_while(|line| *line != "stack backtrace:").collect();
+    if message.is_empty() {
+        return failure.attribute("type").unwrap_or("unknown").to_owned();
+    }
+    message.join(" | ").chars().take(CAUSE_MAX).collect()
 }
 
 fn skip_reason(line: &str) -> Option<&str> {
@@ -125,7 +129,7 @@ mod tests {
     fn a_failure_is_listed_with_its_cause() {
         let long = "é".repeat(CAUSE_MAX);
         for (output, cause) in [
-            ("thread 'a' (1) panicked at a.rs:1:1:\nno quorum\nstack backtrace:", "no quorum"),
+            ("thread 'a' (1) panicked at a.rs:1:1:\none\ntwo\nstack backtrace:\n0: a", "one | two"),
             (&format!("thread 'a' (1) panicked at a.rs:1:1:\n{long} and more"), &long),
             ("", "test timeout"),
         ] {
