@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::content::Content;
-use chaos_tests::report::scenario;
+use chaos_tests::report::scenario_alone;
 use futures::future::try_join_all;
 use trow_raft::Digest;
 
@@ -20,7 +20,7 @@ const AT_ONCE: usize = 8;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn eight_big_pushes_and_pulls_at_once_stay_below_150_mb() {
     let mib: u64 = std::env::var("TROW_MEMORY_MIB").ok().and_then(|text| text.parse().ok()).unwrap_or(64);
-    scenario("memory", Duration::from_secs(120 + 2 * mib), run(mib << 20)).await;
+    scenario_alone("memory", Duration::from_secs(120 + 2 * mib), run(mib << 20)).await;
 }
 
 async fn run(len: u64) -> Result<()> {
