@@ -135,6 +135,15 @@ async fn attack() -> Result<()> {
                 let mut answers = Vec::new();
                 for path in [cached, missing].map(|digest| blob("open.example", digest)) {
                     let get = || client.request(Method::GET, &path);
+                    // The upstream's last 404 is cached briefly. It must not expire between the compared requests.
+                    if !is_up {
+                        until("the cached 404 expires", async || {
+                            let answer = client.send("a hostile blob", get()).await?;
+                            ensure!([404, 503].contains(&answer.status), "{path}: {answer}");
+                            Ok(answer.status == 503)
+                        })
+                        .await?;
+                    }
                     let requests = [
                         get(),
                         get().header("range", "bytes=5-90"),
