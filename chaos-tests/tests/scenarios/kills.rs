@@ -32,7 +32,7 @@ async fn run(kills: u64) -> Result<()> {
     let load = Load::start(CLIENTS, &nodes);
     let mut waits = Vec::new();
     for turn in 0..kills {
-        load.wait_for_more(5).await?;
+        load.wait_for_more(CLIENTS).await?;
         let leader = cluster.leader(Duration::from_secs(30)).await?;
         let victim = if turn % 2 == 0 { leader } else { (leader + 1 + (turn as usize / 2) % 2) % 3 };
         fault::kill(&mut cluster.nodes[victim], &load.shared.history);
@@ -48,7 +48,7 @@ async fn run(kills: u64) -> Result<()> {
         fault::ready(node, &load.shared.history, Duration::from_secs(60)).await?;
         cluster.healthy(Duration::from_secs(60)).await.context("the killed node catches up")?;
     }
-    load.wait_for_more(5).await?;
+    load.wait_for_more(CLIENTS).await?;
     let shared = load.stop().await;
     cluster.settled(Duration::from_secs(120)).await?;
     if let Some((median, worst)) = median_and_worst(waits) {
