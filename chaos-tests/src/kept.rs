@@ -1,11 +1,15 @@
-//! HTTP/1.1 over connections that are kept, by a client that tries again only where nobody listens.
+//! A strict HTTP/1.1 client with keep-alive connections.
 //!
-//! Always holds: a request that a server may have taken is never sent again, and whatever breaks it is an
-//! [`Unknown`]. A refused connection leads to the next node. A kept connection that the server closed
-//! before the request is replaced, as curl and Go's client do: it is looked at just before it is used. One
-//! may still be closed between the look and the request, which no server can help that closes idle
-//! connections: that is forgiven where the connection was idle for as long as servers must wait at least,
-//! and counted. On a connection that was used since, it is a failure like any other.
+//! It retries a request in three cases, and counts each. Every other error is an [`Unknown`].
+//!
+//! - The connection is refused. The request goes to the next node.
+//! - The server closed a keep-alive connection before the request was written. curl and Go's client also retry this.
+//! - The connection closes without a response, and the client had sent nothing for 500 ms before the request. No server
+//!   that closes idle connections can avoid this race.
+
+mod idle;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -22,11 +26,13 @@ use reqwest::header::{AUTHORIZATION, CONTENT_LENGTH, HOST};
 use reqwest::{Body, Method};
 use sha2::Digest as _;
 use tokio::net::TcpStream;
+use tokio_util::io::InspectWriter;
 use trow_raft::Digest;
 
 use crate::client::{Answer, Unknown};
 use crate::content;
 use crate::process::Node;
+use idle::IdleClock;
 
 /// A request, its answer included, takes no longer.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -74,8 +80,9 @@ struct Connection {
     requests: SendRequest<Body>,
     /// The same socket, to look at.
     socket: Socket,
-    /// When the last answer on it ended.
-    used: Option<Instant>,
+    idle: IdleClock,
+    /// Whether a response has arrived on it.
+    is_reused: bool,
 }
 
 /// What was answered.
@@ -147,22 +154,23 @@ impl Kept {
                 builder = builder.header(AUTHORIZATION, authorization);
             }
             let request = make(builder).map_err(|error| error.to_string())?;
-            let idle = connection.used.map(|used| used.elapsed());
+            connection.idle.begin_request();
+            let was_idle = || connection.idle.before_request(Instant::now()) >= IDLE;
             let reply = match connection.requests.try_send_request(request).await {
                 Ok(reply) => reply,
                 // Nothing of it was written.
-                Err(error) if idle.is_some() && error.message().is_some() => {
+                Err(error) if error.message().is_some() && (connection.is_reused || was_idle()) => {
                     self.replaced += 1;
                     continue;
                 }
-                Err(error) if idle.is_some_and(|idle| idle >= IDLE) && is_close(error.error()) => {
+                Err(error) if is_close(error.error()) && was_idle() => {
                     self.crossed += 1;
                     continue;
                 }
                 Err(error) => return Err(chain(error.error())),
             };
             let reply = read(node, method, reply).await?;
-            connection.used = Some(Instant::now());
+            connection.is_reused = true;
             // One that is to be closed is found closed when it is to be used.
             self.open.insert(self.at, connection);
             return Ok(reply);
@@ -189,10 +197,13 @@ impl Kept {
         let stream = stream.into_std().map_err(io)?;
         let socket = stream.try_clone().map_err(io)?;
         let stream = TcpStream::from_std(stream).map_err(io)?;
+        let idle = IdleClock::since(began);
+        let writes = idle.clone();
+        let stream = InspectWriter::new(stream, move |_| writes.record_write(Instant::now()));
         let (requests, connection) =
             http1::handshake(TokioIo::new(stream)).await.map_err(|error| chain(&error))?;
         tokio::spawn(connection);
-        Ok(Some(Connection { requests, socket, used: None }))
+        Ok(Some(Connection { requests, socket, idle, is_reused: false }))
     }
 }
 

@@ -68,6 +68,17 @@ pub struct Tally {
     pub crossed: u64,
 }
 
+impl Tally {
+    /// Checks that no operation failed.
+    ///
+    /// # Errors
+    /// The number of failures, and the first one.
+    pub fn ensure_no_failures(&self) -> anyhow::Result<()> {
+        let Some(Failure { at, what, saw, .. }) = self.failures.first() else { return Ok(()) };
+        anyhow::bail!("failed operations: {}; the first at {at:.1?}: {what}: {saw}", self.failures.len())
+    }
+}
+
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let count =

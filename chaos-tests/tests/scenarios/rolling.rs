@@ -74,7 +74,7 @@ async fn run(nodes: usize) -> Result<()> {
     }
     let (shared, tally) = load.stop().await;
     eprintln!("{name}: {rounds} rounds in {:.0?}: {tally}", shared.elapsed());
-    ensure!(tally.failures.is_empty(), "{} things that no client may see", tally.failures.len());
+    tally.ensure_no_failures()?;
     // On a machine that is slow enough, two seconds may pass before a read is confirmed.
     ensure!(tally.stale * 20 <= tally.done, "{} answers said that they are stale", tally.stale);
     ensure!(tally.refused + tally.replaced > 0, "no client met a node that was stopped");

@@ -152,7 +152,7 @@ async fn three(released: &Path, fixture: Option<&str>) -> Result<()> {
     for failure in tally.failures.iter().take(20) {
         eprintln!("at {:.1?}: {}: {}", failure.at, failure.what, failure.saw);
     }
-    ensure!(tally.failures.is_empty(), "{} things that no client may see", tally.failures.len());
+    tally.ensure_no_failures()?;
     ensure!(tally.refused + tally.replaced > 0, "no client met a node that was stopped");
     cluster.healthy(LIMIT).await?;
     let name = format!("upgraded-from-level-{}", record.level);
