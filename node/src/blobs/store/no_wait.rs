@@ -25,10 +25,16 @@ pub(super) fn read(file: &File, into: &mut [u8], offset: u64) -> Option<()> {
     (read == into.len()).then_some(())
 }
 
+#[cfg(test)]
+thread_local! {
+    /// Makes this thread's next access block. On a fast disk, even reads of uncached files may never have to.
+    pub(super) static BLOCK_NEXT: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
 fn may_try() -> Option<()> {
     // A simulation must decide how long every access takes.
     #[cfg(test)]
-    if crate::blobs::simulation::scheduler::is_running() {
+    if crate::blobs::simulation::scheduler::is_running() || BLOCK_NEXT.take() {
         return None;
     }
     Some(())

@@ -161,6 +161,8 @@ struct OpenBlob {
     sums: Checksums,
     purpose: Purpose,
     /// Whether a chunk had to be waited for. It stays set: what follows may be in memory only because it was read ahead.
+    ///
+    /// If the disk is always ahead of the reader, this is never set, and the blob stays in the page cache like any other file.
     was_cold: AtomicBool,
 }
 

@@ -48,15 +48,17 @@ async fn neither_its_push_nor_a_copy_fills_the_memory_and_it_is_whole() {
     let file = path(dir.path(), &digest);
     let most = KEPT + (length - KEPT) / 2;
     let after_push = in_memory(&file);
-    assert!(after_push < most, "{after_push} bytes");
+    assert!(after_push < most, "{after_push} bytes in the page cache after the push");
 
     fadvise(File::open(&file).unwrap(), 0, None, Advice::DontNeed).unwrap();
-    let copied = store.open_to_copy(&digest).await.unwrap().try_fold(0, async |at, chunk| {
+    let body = store.open_to_copy(&digest).await.unwrap();
+    no_wait::BLOCK_NEXT.set(true);
+    let copied = body.try_fold(0, async |at, chunk| {
         assert!(chunk == bytes[at..at + chunk.len()], "at {at}");
         Ok(at + chunk.len())
     });
     assert_eq!(copied.await.unwrap(), bytes.len());
     let after_copy = in_memory(&file);
-    assert!(after_copy < most, "{after_copy} bytes");
+    assert!(after_copy < most, "{after_copy} bytes in the page cache after the copy");
     assert!(read(&store, &digest, None).await.0 == bytes);
 }
