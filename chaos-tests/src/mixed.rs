@@ -1,4 +1,4 @@
-//! Clients that push and pull without a pause and forgive nothing but a refused connection.
+//! Clients that push and pull continuously, and retry only in the cases that [`crate::kept`] lists.
 //!
 //! Blobs go up in one request, in two and in several, from a few KiB to 64 MiB; images are pushed and
 //! tags moved; everything that was acknowledged is read back by tag and by digest, and each byte checked.

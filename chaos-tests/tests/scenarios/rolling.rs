@@ -1,9 +1,9 @@
 //! Planned stops are silent: every node is told to end and started again, one after the other, the next as
 //! soon as `/readyz` of the last is 200, while 16 clients push and pull.
 //!
-//! A client tries again only where its connection is refused. It sees no 5xx, no short body, no broken
-//! connection, no stale answer; each node ends with 0 within 30 s. In a full run (`TROW_ROLLING_OPS=10000`)
-//! all nodes go round at least twice, until there were so many operations; otherwise once.
+//! A client retries only if a connection is refused or an idle one is closed. It must see no 5xx, truncated body or broken
+//! connection, and at most 5 % stale responses. Each node exits with 0 within 30 s. A full run (`TROW_ROLLING_OPS=10000`)
+//! restarts every node at least twice and continues until that many operations are done. Other runs stop after 300.
 
 use std::time::{Duration, Instant};
 
