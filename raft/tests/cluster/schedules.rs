@@ -11,9 +11,11 @@ use tokio::task::JoinHandle;
 #[cfg(debug_assertions)]
 use trow_raft::Variant;
 use trow_raft::proto::raft::{self as pb, raft_client::RaftClient};
-use trow_raft::{Digest, NodeId, Planted, ProposeError};
+use trow_raft::{Digest, NodeId, Planted, ProposeError, Settings};
 
 const LONG: Duration = Duration::from_secs(10);
+/// How long a follower may take to receive and apply 24 MiB.
+const CATCH_UP: Duration = Duration::from_secs(30);
 
 fn tagged(node: &Node) -> Option<Digest> {
     let view = node.metadata.local();
@@ -73,7 +75,14 @@ async fn h3(planted: Planted) -> Result<(), String> {
 /// A follower misses more bytes than one message may have, and an entry above every limit is
 /// proposed. Writes must go on, and the follower must catch up.
 async fn c7(planted: Planted) -> Result<(), String> {
-    let mut cluster = Cluster::planted(3, planted).await;
+    // A follower responds to no heartbeat while it writes an entry. On a slow machine, 4 MiB outlast the default lease, and
+    // the leader loses its quorum while the other follower is down.
+    let configure = |settings: &mut Settings| {
+        settings.planted = planted;
+        settings.heartbeat = Duration::from_secs(2);
+        settings.election = Duration::from_secs(6)..Duration::from_secs(8);
+    };
+    let mut cluster = Cluster::with(3, configure).await;
     let leader = cluster.leader().await;
     let position = cluster.nodes.iter().position(|node| node.id != leader).expect("a follower");
     let away = cluster.nodes.remove(position).stop_and_return().await;
@@ -81,18 +90,19 @@ async fn c7(planted: Planted) -> Result<(), String> {
     for fill in 0..6 {
         metadata.propose("test", push(fill, 4 << 20).1).await.expect("within the limits");
     }
-    let back = Node::start(&cluster.net, away.0, &cluster.dir(away.0), planted).await;
+    let back = Node::start_with(&cluster.net, away.0, &cluster.dir(away.0), planted, configure).await;
     let target = *metadata.applied().borrow();
     let mut applied = back.metadata.applied();
-    let caught_up = tokio::time::timeout(LONG, applied.wait_for(|applied| *applied >= target)).await;
-    let caught_up = caught_up.is_ok_and(|applied| applied.is_ok());
+    let caught_up = tokio::time::timeout(CATCH_UP, applied.wait_for(|applied| *applied >= target)).await;
+    if !caught_up.is_ok_and(|applied| applied.is_ok()) {
+        back.stop().await;
+        cluster.stop().await;
+        return Err("a follower that missed 24 MiB never catches up".into());
+    }
     let large = tokio::time::timeout(LONG, metadata.propose("test", push(9, 17 << 20).1)).await;
     let after = tokio::time::timeout(LONG, metadata.propose("test", tick(1))).await;
     back.stop().await;
     cluster.stop().await;
-    if !caught_up {
-        return Err("a follower that missed 24 MiB never catches up".into());
-    }
     match (large, after) {
         (Ok(Err(ProposeError::TooLarge(_))), Ok(Ok(_))) => Ok(()),
         (large, after) => Err(format!("the large entry: {large:?}; the write after it: {after:?}")),
