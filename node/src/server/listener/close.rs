@@ -53,7 +53,15 @@ pub(super) async fn close(listener: TcpListener, mut take: impl FnMut(TcpStream,
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use tokio::sync::Semaphore;
+
     use super::*;
+
+    /// How many connections may wait to be accepted. This must stay below the backlog: when the accept queue is full, the
+    /// kernel can drop the last packet of a handshake that the client already counts as a connection.
+    const MAX_QUEUED: usize = 32;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn nobody_is_connected_who_is_not_accepted() {
@@ -67,13 +75,20 @@ mod tests {
             for _ in 0..2 {
                 let Ok(listener) = TcpListener::bind(address).await else { continue };
                 let address = listener.local_addr().unwrap();
+                let slots = Arc::new(Semaphore::new(MAX_QUEUED));
                 let connecting: Vec<_> =
-                    (0..4).map(|_| tokio::spawn(connect_until_refused(address))).collect();
+                    (0..4).map(|_| tokio::spawn(connect_until_refused(address, slots.clone()))).collect();
                 let mut accepted = 0;
-                while accepted < 50 {
-                    accepted += usize::from(listener.accept().await.is_ok());
+                let mut count = || {
+                    accepted += 1;
+                    slots.add_permits(1);
+                };
+                for _ in 0..50 {
+                    listener.accept().await.unwrap();
+                    count();
                 }
-                close(listener, |_, _| accepted += 1).await;
+                close(listener, |_, _| count()).await;
+                slots.close();
                 let mut connected = 0;
                 for clients in connecting {
                     connected += clients.await.unwrap();
@@ -83,10 +98,15 @@ mod tests {
         }
     }
 
-    /// How often it connected before it was refused. Any other error fails the test.
-    async fn connect_until_refused(address: SocketAddr) -> usize {
+    /// Returns the number of connections made before one was refused. Any other error fails the test.
+    ///
+    /// Each attempt uses up one of `slots`, until that is closed.
+    async fn connect_until_refused(address: SocketAddr, slots: Arc<Semaphore>) -> usize {
         let mut connected = 0;
         loop {
+            if let Ok(slot) = slots.acquire().await {
+                slot.forget();
+            }
             match TcpStream::connect(address).await {
                 Ok(_) => connected += 1,
                 Err(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => return connected,
