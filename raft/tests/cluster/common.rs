@@ -193,6 +193,15 @@ impl Cluster {
     }
 }
 
+/// Sets Raft timers that keep the leader in office under load, for tests that need no failover.
+///
+/// A follower does not respond to heartbeats while it writes entries. On a slow machine, large or many entries outlast the
+/// default lease. The leader then loses its quorum, and proposals time out.
+pub fn long_timers(settings: &mut Settings) {
+    settings.heartbeat = Duration::from_secs(2);
+    settings.election = Duration::from_secs(6)..Duration::from_secs(8);
+}
+
 /// Waits until `holds`, at most 20 s.
 pub async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     let start = Instant::now();

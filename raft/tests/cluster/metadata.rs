@@ -136,7 +136,7 @@ async fn a_follower_of_a_leader_without_a_quorum_knows_that_there_is_none() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_thousand_proposals_at_once_each_apply_once_and_share_fsyncs() {
-    let cluster = Cluster::new(3).await;
+    let cluster = Cluster::with(3, common::long_timers).await;
     let leader = cluster.leader().await;
     let other = cluster.nodes.iter().find(|node| node.id != leader).expect("a follower");
     let before = cluster.node(leader).metadata.metrics().log_fsyncs;

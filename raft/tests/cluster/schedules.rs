@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use crate::common::net::Fault;
-use crate::common::{Cluster, Node, eventually, push, repo, tick};
+use crate::common::{Cluster, Node, eventually, long_timers, push, repo, tick};
 use tokio::task::JoinHandle;
 #[cfg(debug_assertions)]
 use trow_raft::Variant;
@@ -75,12 +75,9 @@ async fn h3(planted: Planted) -> Result<(), String> {
 /// A follower misses more bytes than one message may have, and an entry above every limit is
 /// proposed. Writes must go on, and the follower must catch up.
 async fn c7(planted: Planted) -> Result<(), String> {
-    // A follower responds to no heartbeat while it writes an entry. On a slow machine, 4 MiB outlast the default lease, and
-    // the leader loses its quorum while the other follower is down.
     let configure = |settings: &mut Settings| {
         settings.planted = planted;
-        settings.heartbeat = Duration::from_secs(2);
-        settings.election = Duration::from_secs(6)..Duration::from_secs(8);
+        long_timers(settings);
     };
     let mut cluster = Cluster::with(3, configure).await;
     let leader = cluster.leader().await;
