@@ -4,6 +4,7 @@
 //! What each client makes of an answer was read in its sources; the tests do the same over HTTP.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use reqwest::{Method, RequestBuilder, Response};
 use serde_json::Value;
@@ -389,11 +390,18 @@ async fn users_reach_the_nodes_one_after_another() {
 #[tokio::test]
 async fn until_all_nodes_know_tokens_everything_is_as_before() {
     let (dir, id) = (tempfile::tempdir().unwrap(), NodeId(1));
-    let metadata = Metadata::open(trow_raft::Settings::alone(id, dir.path())).await.unwrap();
+    // Without a delay, the node would raise the feature level by itself during the test.
+    let level_delay = Duration::from_secs(3600);
+    let settings = trow_raft::Settings { level_delay, ..trow_raft::Settings::alone(id, dir.path()) };
+    let metadata = Metadata::open(settings).await.unwrap();
     metadata.initialize([id].into()).await.unwrap();
     let mut old = member(id);
     old.max_level = 3;
     tokio::time::timeout(BOUND, metadata.bootstrap(1, vec![old])).await.unwrap();
+    // Wait until the node has published the level that it supports. The cluster must still be at the old level.
+    let mut applied = metadata.applied();
+    let published = applied.wait_for(|_| metadata.local().member(id).unwrap().unwrap().max_level > 3);
+    tokio::time::timeout(BOUND, published).await.unwrap().unwrap();
     let open = node(&metadata, auth(true)).await;
     let closed = node(&metadata, auth(false)).await;
     for (registry, status) in [(&open, 200), (&closed, 401)] {
@@ -405,10 +413,8 @@ async fn until_all_nodes_know_tokens_everything_is_as_before() {
     assert_eq!(problem(open.get("/v2/token").await).await, (404, "UNSUPPORTED".into()));
     assert_eq!(problem(closed.get("/v2/token").await).await, (401, "UNAUTHORIZED".into()));
 
-    for command in [Command::ChangeMember { member: member(id) }, Command::SetLevel { level: 4 }] {
-        let applied = metadata.propose("test", command).await.unwrap();
-        assert_eq!(applied.outcome, trow_raft::Outcome::Done);
-    }
+    let raised = metadata.propose("test", Command::SetLevel { level: 4 }).await.unwrap();
+    assert_eq!(raised.outcome, trow_raft::Outcome::Done);
     for registry in [&open, &closed] {
         assert_eq!(registry.get("/v2/token").await.status(), 200);
         let greeting = registry.get("/v2/").await;

@@ -11,7 +11,9 @@ const HOUR: Duration = Duration::from_secs(3600);
 /// The metadata of a cluster whose members know `level`.
 async fn cluster(level: u32) -> (Metadata, tempfile::TempDir) {
     let (dir, id) = (tempfile::tempdir().unwrap(), NodeId(1));
-    let metadata = Metadata::open(trow_raft::Settings::alone(id, dir.path())).await.unwrap();
+    // Without a delay, the node would raise the feature level by itself.
+    let settings = trow_raft::Settings { level_delay: HOUR, ..trow_raft::Settings::alone(id, dir.path()) };
+    let metadata = Metadata::open(settings).await.unwrap();
     metadata.initialize(BTreeSet::from([id])).await.unwrap();
     let member = Member {
         id,
