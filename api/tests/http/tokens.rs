@@ -390,7 +390,7 @@ async fn users_reach_the_nodes_one_after_another() {
 #[tokio::test]
 async fn until_all_nodes_know_tokens_everything_is_as_before() {
     let (dir, id) = (tempfile::tempdir().unwrap(), NodeId(1));
-    // Without a delay, the node would raise the feature level by itself during the test.
+    // Without a delay, the leader would raise the feature level automatically during the test.
     let level_delay = Duration::from_secs(3600);
     let settings = trow_raft::Settings { level_delay, ..trow_raft::Settings::alone(id, dir.path()) };
     let metadata = Metadata::open(settings).await.unwrap();

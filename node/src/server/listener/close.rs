@@ -100,7 +100,7 @@ mod tests {
 
     /// Returns the number of connections made before one was refused. Any other error fails the test.
     ///
-    /// Each attempt uses up one of `slots`, until that is closed.
+    /// Each attempt consumes a permit from `slots`. Once the semaphore is closed, attempts no longer wait.
     async fn connect_until_refused(address: SocketAddr, slots: Arc<Semaphore>) -> usize {
         let mut connected = 0;
         loop {
