@@ -5,7 +5,6 @@
 # It is for machines like the one that builds it. `.ci/release` makes one for amd64 and arm64.
 
 # Debian 12, whose C library finds names by /etc/hosts and DNS without further files.
-# The compiler is the one that node/used-functions.txt was made with.
 ARG RUST=docker.io/library/rust:1.95.0-slim-bookworm
 
 FROM ${RUST} AS build
