@@ -16,8 +16,8 @@ COPY . .
 ARG TROW_REVISION=unknown
 # Kernels for arm64 have pages of 4, 16 or 64 KiB, and jemalloc ends at once where they are larger than it was built for.
 RUN if [ "$(uname -m)" = aarch64 ]; then export JEMALLOC_SYS_WITH_LG_PAGE=16; fi \
-    && cargo build --release --locked --bin trow \
-    && node/image/root.sh target/release/trow /root-of-image
+    && cargo build --profile dist --locked --bin trow \
+    && node/image/root.sh target/dist/trow /root-of-image
 
 # archive.sh uses the lines from here on too.
 FROM scratch

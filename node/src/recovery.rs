@@ -17,7 +17,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use trow_raft::metadata::SuccessorError;
-use trow_raft::{ClusterId, Metadata, ProposeError, StateError, Unconfirmed, boxed};
+use trow_raft::{ClusterId, Metadata, ProposeError, StateError, Unconfirmed};
 
 use crate::blobs::store::blocking;
 use crate::cluster::replacement::{self, Replacement, Role};
@@ -93,7 +93,7 @@ impl Founder {
     {
         let turn = self.take_turn()?;
         let (founder, written) = (self.clone(), write(replacement::next_dir(&self.data_dir)));
-        let work = boxed::spawn(async move {
+        let work = tokio::spawn(async move {
             let written = written.await;
             blocking(move || founder.change_over(written, turn)).await
         });
@@ -108,7 +108,7 @@ impl Founder {
     {
         let turn = self.take_turn()?;
         let (data_dir, written) = (self.data_dir.clone(), write(replacement::next_dir(&self.data_dir)));
-        let work = boxed::spawn(async move {
+        let work = tokio::spawn(async move {
             let written = written.await;
             // If this fails, the next attempt or the next start deletes it.
             let _ = blocking(move || replacement::discard_next(&data_dir)).await;

@@ -39,7 +39,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use trow_raft::{Planted, boxed};
+use trow_raft::Planted;
 
 use crate::cluster::former_members;
 use crate::cluster::peers::probe;
@@ -155,30 +155,26 @@ async fn run_once(
     let mut listeners = webhook::join(clients, webhook);
 
     // Membership, and the work in the background that comes with it.
-    boxed::spawn_in(
-        &mut tasks,
-        initial_sync::new(config, &cluster, &content, &upkeep, &startup.newcomer, planted).watch(),
-    );
-    boxed::spawn_in(&mut tasks, disk::follow_growth(content.store.clone(), cluster.metadata.clone()));
+    tasks.spawn(initial_sync::new(config, &cluster, &content, &upkeep, &startup.newcomer, planted).watch());
+    tasks.spawn(disk::follow_growth(content.store.clone(), cluster.metadata.clone()));
     let membership =
         cluster.bootstrap(config, &disk, startup.newcomer, has_orphaned_blobs, kubernetes, planted);
     let (data_dir, peers, metadata) = (disk.data.path(), cluster.peers.clone(), cluster.metadata.clone());
-    boxed::spawn_in(&mut tasks, probe::run(peers.clone(), former_members::load(data_dir)));
-    boxed::spawn_in(
-        &mut tasks,
-        changeover::report_unrecovered(
-            data_dir.to_owned(),
-            metadata.clone(),
-            cluster.problems.clone(),
-            config.gc_grace,
-        ),
-    );
+    tasks.spawn(probe::run(peers.clone(), former_members::load(data_dir)));
+    tasks.spawn(changeover::report_unrecovered(
+        data_dir.to_owned(),
+        metadata.clone(),
+        cluster.problems.clone(),
+        config.gc_grace,
+    ));
     upkeep.start(&cluster, &content, &mut tasks);
     let workloads = kubernetes::workloads(config, kubernetes, &cluster.metadata, &mut tasks);
-    boxed::spawn_in(
-        &mut tasks,
-        reclaim::run(cluster.metadata.clone(), content.reclaim, content.reclaim_meter.clone(), workloads),
-    );
+    tasks.spawn(reclaim::run(
+        cluster.metadata.clone(),
+        content.reclaim,
+        content.reclaim_meter.clone(),
+        workloads,
+    ));
     if let Some(kubernetes) = kubernetes {
         let webhook = (trust, startup.webhook_open);
         kubernetes::start(config, kubernetes, &cluster, &content, webhook, &mut tasks)?;

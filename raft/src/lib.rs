@@ -11,7 +11,6 @@
 //! Rules like C1 or H3 are explained in `docs/development/protocol.md`.
 
 pub mod backup;
-pub mod boxed;
 pub mod changes;
 pub mod codec;
 pub mod command;

@@ -15,7 +15,7 @@ mod tests;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use trow_raft::{Metadata, StateError, boxed};
+use trow_raft::{Metadata, StateError};
 
 use super::pause::{Moment, PauseDetector};
 use crate::policy::Policy;
@@ -87,7 +87,7 @@ impl CurrentPolicy {
     /// Also asks the quorum regularly for as long as the value lives. Needs a Tokio runtime.
     pub(super) fn new(metadata: Metadata, max_staleness: Duration) -> Arc<CurrentPolicy> {
         let current = Arc::new(CurrentPolicy::with(PauseDetector::new(), metadata, max_staleness));
-        boxed::spawn(confirm_regularly(
+        tokio::spawn(confirm_regularly(
             Arc::downgrade(&current),
             (max_staleness / 10).clamp(IDLE_INTERVALS.1, IDLE_INTERVALS.0),
         ));

@@ -8,8 +8,6 @@
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use trow_raft::boxed;
-
 /// A gap this long between two readings of the clock counts as a pause. A policy change waits one second for
 /// each reachable member, so after a shorter pause half of that is left to receive it.
 pub(super) const PAUSE: Duration = Duration::from_millis(500);
@@ -46,7 +44,7 @@ impl PauseDetector {
     /// Uses the machine's clock and looks at it for as long as the value lives. Needs a Tokio runtime.
     pub(super) fn new() -> Arc<PauseDetector> {
         let detector = Arc::new(PauseDetector::with_clock(Box::new(since_boot)));
-        boxed::spawn(check_regularly(Arc::downgrade(&detector)));
+        tokio::spawn(check_regularly(Arc::downgrade(&detector)));
         detector
     }
 

@@ -12,7 +12,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use tokio::sync::{Semaphore, watch};
-use trow_raft::boxed;
 
 use super::fingerprint::{Fingerprint, RemovedLines};
 use super::htpasswd::Htpasswd;
@@ -154,7 +153,7 @@ impl Users {
         state.pending.insert(key, verdict.clone());
         let (inner, file) = (self.0.clone(), state.file.clone());
         let (name, password) = (name.to_owned(), password.to_owned());
-        boxed::spawn(async move {
+        tokio::spawn(async move {
             let _slot = inner.slots.acquire().await;
             let check = {
                 let file = file.clone();

@@ -5,15 +5,14 @@
 
 use tokio::task::{JoinError, JoinHandle};
 use tracing::Instrument as _;
-use trow_raft::boxed;
 
 use super::request_id;
 
 /// Starts `work` on behalf of the current request.
 pub fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     match request_id::current() {
-        Some(id) => boxed::spawn(id.scope(work).in_current_span()),
-        None => boxed::spawn(work.in_current_span()),
+        Some(id) => tokio::spawn(id.scope(work).in_current_span()),
+        None => tokio::spawn(work.in_current_span()),
     }
 }
 

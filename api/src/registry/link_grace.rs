@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
 use trow_raft::command::SYSTEM;
-use trow_raft::{Applied, Command, Digest, Metadata, ProposeError, RepoName, StateError, View, boxed};
+use trow_raft::{Applied, Command, Digest, Metadata, ProposeError, RepoName, StateError, View};
 
 /// How long a HEAD waits for the renewal.
 const WAIT: Duration = Duration::from_secs(3);
@@ -55,7 +55,7 @@ impl LinkGrace {
 
     fn with(propose: Propose, grace: Duration) -> Self {
         let (requests, received) = mpsc::channel(PENDING_MAX);
-        boxed::spawn(run(propose, received));
+        tokio::spawn(run(propose, received));
         LinkGrace { grace, requests }
     }
 

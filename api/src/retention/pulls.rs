@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use trow_raft::command::{RECLAIM_LEVEL, SYSTEM};
 use trow_raft::limits::STEP;
-use trow_raft::{Command, Digest, Metadata, View, boxed};
+use trow_raft::{Command, Digest, Metadata, View};
 
 /// How long pulls are gathered while there are rules, and while there are none.
 const GATHER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
@@ -27,7 +27,7 @@ impl Pulls {
     /// Needs a Tokio runtime. The task ends when this is dropped.
     pub(crate) fn start(metadata: Metadata, grace: Duration) -> Arc<Pulls> {
         let pulls = Arc::<Pulls>::default();
-        boxed::spawn(run(Arc::downgrade(&pulls), metadata, resolution(grace)));
+        tokio::spawn(run(Arc::downgrade(&pulls), metadata, resolution(grace)));
         pulls
     }
 

@@ -13,7 +13,7 @@ use futures::FutureExt;
 use futures::future::{self, BoxFuture, Shared};
 use tokio::sync::Semaphore;
 use trow_raft::command::SYSTEM;
-use trow_raft::{Command, Digest, Metadata, Outcome, StateError, boxed};
+use trow_raft::{Command, Digest, Metadata, Outcome, StateError};
 
 use super::key::PublicKey;
 use super::reader::SignatureReader;
@@ -159,7 +159,7 @@ impl Inner {
             return future::ready(Answer::now(Fact::Unknown(why))).boxed().shared();
         }
         // A task of its own, since whoever asked first may leave while others still wait.
-        let task = boxed::spawn(self.clone().search(question.clone()));
+        let task = tokio::spawn(self.clone().search(question.clone()));
         let search = async move {
             task.await.unwrap_or_else(|error| {
                 tracing::warn!(cause = %error, "signature lookup aborted");
@@ -196,7 +196,7 @@ impl Inner {
         };
         tracing::debug!(%image, revision, ?names, "signature lookup finished");
         if purpose == Purpose::Run && !names.is_empty() {
-            boxed::spawn(store(self.metadata.clone(), image, revision, names.clone()));
+            tokio::spawn(store(self.metadata.clone(), image, revision, names.clone()));
         }
         Answer::now(Fact::Known(names))
     }

@@ -28,7 +28,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use trow_raft::command::SYSTEM;
-use trow_raft::{Command, Digest, Outcome, PartitionId, Touched, boxed};
+use trow_raft::{Command, Digest, Outcome, PartitionId, Touched};
 
 use crate::blobs::AgreedState;
 use crate::blobs::other_nodes::OtherNodes;
@@ -198,7 +198,7 @@ impl Repair {
         for digest in self.work.start_fetches() {
             let (store, agreed, others) = (self.store.clone(), self.agreed.clone(), self.others.clone());
             let limit = Arc::clone(&self.limit);
-            boxed::spawn_in(&mut self.tasks, async move {
+            self.tasks.spawn(async move {
                 TaskDone::Fetch(digest, fetch::fetch(&store, &agreed, &others, &limit, digest).await)
             });
         }
@@ -207,7 +207,7 @@ impl Repair {
     fn start_settling(&mut self) {
         let Some(asked) = self.work.start_settling() else { return };
         let (store, agreed, others) = (self.store.clone(), self.agreed.clone(), self.others.clone());
-        boxed::spawn_in(&mut self.tasks, async move {
+        self.tasks.spawn(async move {
             let left = settle::settle(&store, &agreed, &others, asked.clone()).await;
             TaskDone::Settle { asked, left }
         });
@@ -217,7 +217,7 @@ impl Repair {
     fn start_reporting(&mut self) {
         let Some(partitions) = self.work.start_reporting() else { return };
         let (agreed, generation) = (self.agreed.clone(), self.store.generation());
-        boxed::spawn_in(&mut self.tasks, async move {
+        self.tasks.spawn(async move {
             let node = agreed.me;
             let command = Command::PartitionReady { node, generation, partitions: partitions.clone() };
             let reported = (agreed.propose)(SYSTEM, command).await;
@@ -244,7 +244,7 @@ impl Repair {
     fn record_lost(&mut self, digest: Digest, seen: u64) {
         tracing::error!(%digest, "blob has no replicas, marking it as lost");
         let propose = Arc::clone(&self.agreed.propose);
-        boxed::spawn_in(&mut self.tasks, async move {
+        self.tasks.spawn(async move {
             let _ = propose(SYSTEM, Command::SetLost { digests: vec![digest], seen }).await;
             TaskDone::RecordLost
         });

@@ -27,7 +27,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use tracing::debug;
-use trow_raft::{NodeId, Planted, boxed};
+use trow_raft::{NodeId, Planted};
 
 use super::AgreedState;
 use super::peers::PeerBlobs;
@@ -74,7 +74,7 @@ impl Uploads {
         let issuer = TicketIssuer::new(secret, limits.expiry);
         let sessions = Arc::new(Sessions::new(limits));
         let every = limits.expiry.clamp(Duration::from_secs(1), EXPIRE_EVERY);
-        boxed::spawn(expire(Arc::downgrade(&sessions), every));
+        tokio::spawn(expire(Arc::downgrade(&sessions), every));
         let table = Arc::downgrade(&sessions);
         store.space().drop_uploads_with(Box::new(move |is_needed| {
             table.upgrade().map(|table| table.drop_abandoned(Instant::now(), is_needed)).unwrap_or_default()

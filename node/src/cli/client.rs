@@ -54,16 +54,8 @@ fn server_name(text: &str) -> Result<ServerName<'static>, &'static str> {
 
 /// Runs the calls of a command to their end.
 pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let mut result = None;
-    run(Box::pin(async { result = Some(work.await) }))?;
-    result.expect("the work has run")
-}
-
-/// Not generic, so that the runtime is compiled once and not for each command.
-fn run(work: futures::future::LocalBoxFuture<'_, ()>) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| Failure::Failed(format!("start the runtime: {error}")))?.block_on(work);
-    Ok(())
+    runtime.map_err(|error| Failure::Failed(format!("start the runtime: {error}")))?.block_on(work)
 }
 
 /// Why a call failed.

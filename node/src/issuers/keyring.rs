@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
-use trow_raft::boxed;
 
 use super::fetch::Fetcher;
 use super::files::KeyFiles;
@@ -105,7 +104,7 @@ impl Keyring {
     /// Fetches if it `is_due` when its turn has come. In a task, so that a client that hangs up spoils it for no other.
     async fn in_turn(self: &Arc<Self>, is_due: fn(&mut Option<Instant>) -> bool) {
         let this = self.clone();
-        let task = boxed::spawn(async move {
+        let task = tokio::spawn(async move {
             let mut turn = this.turn.lock().await;
             if is_due(&mut turn) {
                 this.fetch().await;

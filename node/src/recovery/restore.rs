@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use trow_raft::command::{BACKUP_LEVEL, RestoreStep, SYSTEM};
-use trow_raft::{BackupId, ClusterId, Command, Metadata, Outcome, Refusal, View, boxed};
+use trow_raft::{BackupId, ClusterId, Command, Metadata, Outcome, Refusal, View};
 
 use super::Founder;
 use super::RecoveryError::{self, Refused, Unavailable};
@@ -155,7 +155,7 @@ struct Received {
 impl Received {
     fn of(body: Body) -> Received {
         let (sender, pieces) = mpsc::channel(4);
-        boxed::spawn(async move {
+        tokio::spawn(async move {
             let mut body = body.into_data_stream();
             while let Some(piece) = body.next().await
                 && sender.send(piece.map_err(io::Error::other)).await.is_ok()

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use trow_raft::boxed;
 
 use super::cluster::Cluster;
 use super::disk::OnDisk;
@@ -38,7 +37,7 @@ pub(super) fn start(
     let mut registry = health.registry()?;
     audit.register(&mut registry);
     events.register(&mut registry);
-    boxed::spawn_in(tasks, audit.clone().write());
-    boxed::spawn_in(tasks, events.run());
+    tasks.spawn(audit.clone().write());
+    tasks.spawn(events.run());
     Ok(AuditQueries { trails, closing: closing.clone(), records_pulls: config.audit.pulls })
 }

@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use trow_api::proxy::Upstreams;
 use trow_api::{Api, Auth};
-use trow_raft::{Metadata, boxed};
+use trow_raft::Metadata;
 
 use super::cluster::Cluster;
 use super::content::Content;
@@ -109,7 +109,7 @@ pub(super) fn serve(
     closing: &CancellationToken,
 ) -> JoinHandle<anyhow::Result<()>> {
     let (metadata, open, closing) = (metadata.clone(), open.clone(), closing.clone());
-    boxed::spawn(async move {
+    tokio::spawn(async move {
         tokio::select! {
             () = closing.cancelled() => return Ok(()),
             () = ready::until_caught_up(&metadata) => {}

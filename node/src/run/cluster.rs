@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::task::JoinHandle;
 use trow_api::AuthSettings;
 use trow_api::access::CurrentRules;
-use trow_raft::{ClusterId, Member, Metadata, Planted, boxed};
+use trow_raft::{ClusterId, Member, Metadata, Planted};
 
 use super::disk::OnDisk;
 use super::health::Health;
@@ -126,6 +126,6 @@ impl Cluster {
             planted,
         };
         let (peers, metadata) = (self.peers.clone(), self.metadata.clone());
-        boxed::spawn(async move { bootstrap::run(&peers, &metadata, bootstrap).await })
+        tokio::spawn(async move { bootstrap::run(&peers, &metadata, bootstrap).await })
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 use trow_api::ManifestCache;
 use trow_api::admission::{Explainer, Namespaces, SeenImages};
-use trow_raft::{Planted, boxed};
+use trow_raft::Planted;
 
 use super::cluster::Cluster;
 use super::disk::OnDisk;
@@ -181,18 +181,18 @@ pub(super) fn build(
 impl Upkeep {
     /// Starts the work in the background.
     pub(super) fn start(self, cluster: &Cluster, content: &Content, tasks: &mut JoinSet<()>) {
-        boxed::spawn_in(tasks, content.counts.clone().run());
-        boxed::spawn_in(tasks, content.scrub.clone().run(cluster.problems.clone()));
-        boxed::spawn_in(tasks, content.scrub.state.clone().run());
+        tasks.spawn(content.counts.clone().run());
+        tasks.spawn(content.scrub.clone().run(cluster.problems.clone()));
+        tasks.spawn(content.scrub.state.clone().run());
         let (disks, store) = (content.disks.clone(), content.store.clone());
         let (metadata, peers) = (cluster.metadata.clone(), cluster.peers.clone());
-        boxed::spawn_in(tasks, DiskWatch { disks, metadata, store, peers }.run());
-        boxed::spawn_in(tasks, store_health::watch(content.store.clone(), cluster.problems.clone()));
-        boxed::spawn_in(tasks, self.repair.run());
-        boxed::spawn_in(tasks, unrecovered::protect(content.store.clone(), self.data_dir));
-        boxed::spawn_in(tasks, content.removal.clone().run());
-        boxed::spawn_in(tasks, self.evictor.run());
-        boxed::spawn_in(tasks, expiry::run(cluster.metadata.clone()));
-        boxed::spawn_in(tasks, content.cache.logins.clone().run());
+        tasks.spawn(DiskWatch { disks, metadata, store, peers }.run());
+        tasks.spawn(store_health::watch(content.store.clone(), cluster.problems.clone()));
+        tasks.spawn(self.repair.run());
+        tasks.spawn(unrecovered::protect(content.store.clone(), self.data_dir));
+        tasks.spawn(content.removal.clone().run());
+        tasks.spawn(self.evictor.run());
+        tasks.spawn(expiry::run(cluster.metadata.clone()));
+        tasks.spawn(content.cache.logins.clone().run());
     }
 }

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use trow_raft::{ClusterId, boxed};
+use trow_raft::ClusterId;
 
 use crate::cluster::bootstrap::{self, BootstrapError};
 use crate::cluster::identity::Identity;
@@ -38,7 +38,7 @@ impl Signals {
         let mut terminate = signal(SignalKind::terminate()).context("catch SIGTERM")?;
         let mut interrupt = signal(SignalKind::interrupt()).context("catch SIGINT")?;
         let (caught, signals) = mpsc::channel(1);
-        boxed::spawn(async move {
+        tokio::spawn(async move {
             loop {
                 tokio::select! {
                     _ = terminate.recv() => {}

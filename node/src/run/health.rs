@@ -10,7 +10,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use trow_api::admission::AdmissionMetrics;
 use trow_api::{HttpMetrics, ManifestCache};
-use trow_raft::{NodeId, boxed};
+use trow_raft::NodeId;
 
 use super::cluster::Cluster;
 use super::content::{Content, Upkeep};
@@ -46,7 +46,7 @@ pub(super) fn serve(config: &Config, id: NodeId, listener: TcpListener, tasks: &
     let name: Arc<str> = config.cluster.name.as_str().into();
     let ops = Ops { name, id, readiness: readiness.clone(), registry: registry.clone() };
     let server = axum::serve(listener, ops::router(ops));
-    boxed::spawn_in(tasks, async move {
+    tasks.spawn(async move {
         if let Err(error) = server.await {
             tracing::error!(cause = %error, "ops listener failed, health checks and metrics are unavailable");
         }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use tokio::task::JoinSet;
 use trow_api::access::issuer::TokenVerifier;
-use trow_raft::boxed;
 
 use super::cluster::Cluster;
 use super::disk::OnDisk;
@@ -22,7 +21,7 @@ pub(super) fn start(
 ) -> anyhow::Result<Arc<dyn TokenVerifier>> {
     let issuers = Issuers::new(disk.data.path(), kubernetes.cloned().map(ask));
     health.registry()?.register_collector(Box::new(issuers.clone()));
-    boxed::spawn_in(tasks, issuers.clone().follow(cluster.rules.clone(), cluster.metadata.applied()));
+    tasks.spawn(issuers.clone().follow(cluster.rules.clone(), cluster.metadata.applied()));
     Ok(Arc::new(issuers))
 }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 use futures::future::BoxFuture;
 use tokio::task::JoinSet;
 use trow_api::admission::{Namespaces, NoNamespaces};
-use trow_raft::{Metadata, boxed};
+use trow_raft::Metadata;
 
 use super::cluster::Cluster;
 use super::content::Content;
@@ -34,35 +34,32 @@ pub(super) fn start(
 ) -> anyhow::Result<()> {
     let (metadata, silence) = (&cluster.metadata, cluster.peers.silence_fn());
     let copy = config.has_own_cluster_dir().then(|| ClusterFiles::read(&config.cluster.dir)).transpose()?;
-    boxed::spawn_in(tasks, kubernetes.clone().follow());
-    boxed::spawn_in(tasks, ClusterSecret(kubernetes.clone()).keep(metadata.clone(), copy));
-    boxed::spawn_in(tasks, finish_leaving(kubernetes.clone(), metadata.clone(), silence));
-    boxed::spawn_in(tasks, watch_spread(kubernetes.clone(), metadata.clone()));
+    tasks.spawn(kubernetes.clone().follow());
+    tasks.spawn(ClusterSecret(kubernetes.clone()).keep(metadata.clone(), copy));
+    tasks.spawn(finish_leaving(kubernetes.clone(), metadata.clone(), silence));
+    tasks.spawn(watch_spread(kubernetes.clone(), metadata.clone()));
     let (labels, agreed) = (NamespaceLabels(kubernetes.clone()), metadata.clone());
-    boxed::spawn_in(tasks, async move {
+    tasks.spawn(async move {
         labels.check_right().await;
         labels.watch(agreed).await;
     });
-    boxed::spawn_in(
-        tasks,
-        Budget(kubernetes.clone()).keep(metadata.clone(), cluster.peers.clone(), content.counts.clone()),
-    );
+    tasks.spawn(Budget(kubernetes.clone()).keep(
+        metadata.clone(),
+        cluster.peers.clone(),
+        content.counts.clone(),
+    ));
     let enforcement =
         tokio::sync::watch::Sender::new(match (config.webhook.listen, &config.kubernetes.webhooks) {
             (None, _) => Enforcement::Disabled,
             (_, None) => Enforcement::Unmanaged,
             _ => Enforcement::Pending,
         });
-    boxed::spawn_in(
-        tasks,
-        PolicyObject(kubernetes.clone()).keep(
-            metadata.clone(),
-            content.explainer.clone(),
-            enforcement.subscribe(),
-        ),
-    );
-    boxed::spawn_in(
-        tasks,
+    tasks.spawn(PolicyObject(kubernetes.clone()).keep(
+        metadata.clone(),
+        content.explainer.clone(),
+        enforcement.subscribe(),
+    ));
+    tasks.spawn(
         RoleWatch::new(kubernetes.clone(), metadata.clone(), cluster.rules.clone(), config.kubernetes.roles)
             .run(),
     );
@@ -70,10 +67,7 @@ pub(super) fn start(
         let (trust, is_open) = webhook;
         let certificate = config.webhook.tls.as_ref().map(|tls| tls.cert.clone());
         let sources = WebhookSources { file, trust, certificate, is_open };
-        boxed::spawn_in(
-            tasks,
-            WebhookConfigurations(kubernetes.clone()).keep(metadata.clone(), sources, enforcement),
-        );
+        tasks.spawn(WebhookConfigurations(kubernetes.clone()).keep(metadata.clone(), sources, enforcement));
     }
     Ok(())
 }
@@ -107,7 +101,7 @@ pub(super) fn workloads(
 ) -> Option<ListWorkloads> {
     let watch = Arc::new(WorkloadWatch::new(kubernetes.filter(|_| config.retention_running)?.clone()));
     let (running, metadata) = (watch.clone(), metadata.clone());
-    boxed::spawn_in(tasks, async move { running.run(&metadata).await });
+    tasks.spawn(async move { running.run(&metadata).await });
     Some(Arc::new(move || watch.list()))
 }
 

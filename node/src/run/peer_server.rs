@@ -5,7 +5,6 @@
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use trow_raft::boxed;
 
 use super::cluster::Cluster;
 use super::content::Content;
@@ -36,7 +35,7 @@ pub(super) fn start(listener: TcpListener, cluster: &Cluster, content: &Content)
         blobs: blobs.merge(audit.clone().peer_router()),
     };
     let closing = CancellationToken::new();
-    let task = boxed::spawn(listener::serve(listener, peers.clone(), routes, closing.clone()));
+    let task = tokio::spawn(listener::serve(listener, peers.clone(), routes, closing.clone()));
     PeerServer { task, closing }
 }
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use tokio::task::JoinSet;
-use trow_raft::{MemberState, Metadata, StateError, boxed};
+use trow_raft::{MemberState, Metadata, StateError};
 
 use super::cluster::Cluster;
 use super::disk::OnDisk;
@@ -53,14 +53,11 @@ impl Startup {
         tasks: &mut JoinSet<()>,
     ) -> anyhow::Result<Startup> {
         let confirmed = Arc::new(AtomicBool::new(false));
-        boxed::spawn_in(tasks, confirm(cluster.metadata.clone(), confirmed.clone()));
+        tasks.spawn(confirm(cluster.metadata.clone(), confirmed.clone()));
         let newcomer =
             Newcomer::load(disk.data.path(), disk.identity.id()).context("read the newcomer file")?;
         let is_stalled = Arc::new(AtomicBool::new(false));
-        boxed::spawn_in(
-            tasks,
-            stall::watch(cluster.metadata.clone(), cluster.peers.clone(), is_stalled.clone()),
-        );
+        tasks.spawn(stall::watch(cluster.metadata.clone(), cluster.peers.clone(), is_stalled.clone()));
         Ok(Startup {
             is_stalled,
             confirmed,

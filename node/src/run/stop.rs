@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
-use trow_raft::{Metadata, boxed};
+use trow_raft::Metadata;
 
 use super::cluster::Cluster;
 use super::health::Health;
@@ -43,7 +43,7 @@ impl Running {
     pub(super) async fn stop(mut self, within: Duration) {
         tracing::info!("stopping");
         self.health.readiness.stop();
-        let watchdog = boxed::spawn(give_up_after(within.saturating_sub(SPARE)));
+        let watchdog = tokio::spawn(give_up_after(within.saturating_sub(SPARE)));
         self.closing.cancel();
         hand_over(self.listeners, &self.cluster.metadata, &self.uploads).await;
         self.tasks.shutdown().await;

@@ -2,7 +2,6 @@
 
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use trow_raft::boxed;
 
 use crate::config::{Config, Sources, read_again};
 use crate::proxy::upstream::{Registries, ViaName};
@@ -27,6 +26,6 @@ pub(super) fn open(
     }
     let (file, closing) = (sources.file.clone(), closing.clone());
     let read_settings = read_again::upstream_settings(sources.clone(), config.clone());
-    boxed::spawn_in(tasks, registries.clone().reload_on_change(file, read_settings, closing));
+    tasks.spawn(registries.clone().reload_on_change(file, read_settings, closing));
     registries
 }

@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use trow_api::admission::{self, Admission, Namespaces};
 use trow_api::proxy::Prefixes;
-use trow_raft::{Metadata, boxed};
+use trow_raft::Metadata;
 
 use super::clients::BACKLOG;
 use super::cluster::Cluster;
@@ -103,7 +103,7 @@ impl Webhook {
         closing: CancellationToken,
     ) -> JoinHandle<anyhow::Result<()>> {
         let Webhook { socket, tls } = self;
-        boxed::spawn(async move {
+        tokio::spawn(async move {
             tokio::select! {
                 () = closing.cancelled() => return Ok(()),
                 () = ready::until_caught_up(&metadata) => {}
@@ -135,7 +135,7 @@ pub(super) fn join(
     webhook: Option<JoinHandle<anyhow::Result<()>>>,
 ) -> JoinHandle<anyhow::Result<()>> {
     let Some(webhook) = webhook else { return clients };
-    boxed::spawn(async move {
+    tokio::spawn(async move {
         tokio::try_join!(async { clients.await? }, async { webhook.await? })?;
         Ok(())
     })

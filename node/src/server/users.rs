@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 
 use tokio_util::sync::CancellationToken;
 use trow_api::auth::{Htpasswd, Users};
-use trow_raft::boxed;
 
 use crate::problems::Problems;
 use crate::watch::{self, Content};
@@ -50,7 +49,7 @@ pub fn serve(path: PathBuf, problems: Problems, closing: CancellationToken) -> R
     }
     let users = Users::new(file);
     let current = users.clone();
-    boxed::spawn(watch::on_change([path.clone()], [content], closing, move |[content]| {
+    tokio::spawn(watch::on_change([path.clone()], [content], closing, move |[content]| {
         reload(&path, content, &current, &problems);
     }));
     Ok(users)

@@ -21,7 +21,6 @@ use rustls::ServerConfig;
 use rustls::crypto::ring::default_provider;
 use rustls::server::{NoServerSessionStorage, ResolvesServerCert};
 use tokio_util::sync::CancellationToken;
-use trow_raft::boxed;
 
 pub use callers::check as check_client_ca;
 pub use keeper::ServerNames;
@@ -97,7 +96,7 @@ pub fn start(
             let served = ServedCertificate::default();
             let keyring = Keyring { agreed, cluster };
             let keeper = Keeper { keyring, names: settings.names, served: served.clone(), stored: None };
-            boxed::spawn(keeper.run(closing.clone()));
+            tokio::spawn(keeper.run(closing.clone()));
             (Certificate::OwnAuthority(served.clone()), Arc::new(served))
         }
     };

@@ -19,7 +19,6 @@ use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_util::sync::CancellationToken;
-use trow_raft::boxed;
 
 use crate::tls::files::{CertificateFiles, CertificateOf};
 use crate::watch::{self, Content};
@@ -96,7 +95,7 @@ pub fn follow(files: &CertificateFiles, closing: CancellationToken) -> Result<Se
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     let (of, paths) = (files.of, [files.cert.clone(), files.key.clone()]);
     let (served, files) = (current.clone(), files.clone());
-    boxed::spawn(watch::on_change(paths, held, closing.clone(), move |contents| {
+    tokio::spawn(watch::on_change(paths, held, closing.clone(), move |contents| {
         match parse(&files, contents) {
             Ok(pair) => {
                 tracing::info!(file = %files.cert.display(), expires = %pair.expiry, "reloaded {}", of.description());
@@ -112,7 +111,7 @@ pub fn follow(files: &CertificateFiles, closing: CancellationToken) -> Result<Se
             }
         }
     }));
-    boxed::spawn(expiry::remind(closing, of, {
+    tokio::spawn(expiry::remind(closing, of, {
         let current = current.clone();
         move || current.0.load().expiry
     }));

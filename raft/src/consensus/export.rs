@@ -18,7 +18,6 @@ use super::meter::{Direction, Meter};
 use super::state_files::StateFiles;
 use super::types::{SnapshotMeta, Vote};
 use super::wire;
-use crate::boxed;
 use crate::proto::raft as pb;
 use crate::proto::raft::snapshot_part::Part;
 use crate::state::{Exported, FORMAT, State, StateError, View};
@@ -144,7 +143,7 @@ impl Export {
             let (path, given_up, written) = (self.path.clone(), self.given_up.clone(), self.written.clone());
             let files = self.files.clone();
             // In a task, because others may wait for the file when this caller goes away.
-            boxed::spawn(async move {
+            tokio::spawn(async move {
                 let write = move || write(&view, &path, &given_up, &files);
                 let result = match tokio::task::spawn_blocking(write).await {
                     Ok(result) => result.map_err(|error| error.to_string()),
@@ -211,7 +210,7 @@ impl Export {
 
     /// Keeps the file a while for other members, and for the time `log` also the log that follows it.
     pub(crate) fn linger(self: Arc<Self>, log: Duration) {
-        boxed::spawn(async move {
+        tokio::spawn(async move {
             tokio::time::sleep(log).await;
             self.keepers.fetch_add(1, Ordering::Relaxed);
             tokio::time::sleep(LINGER.saturating_sub(log)).await;

@@ -36,7 +36,6 @@ use super::snapshot::{SnapshotData, position};
 use super::state_files::{FilesError, StateFiles};
 use super::task::join;
 use super::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
-use crate::boxed;
 use crate::changes::Changes;
 use crate::disk::collected::Collected;
 use crate::disk::fatal;
@@ -292,7 +291,7 @@ impl Machine {
         let has_rows = state.freeze();
         drop(changing);
         let machine = self.clone();
-        boxed::spawn(async move {
+        tokio::spawn(async move {
             let _saving = saving;
             if has_rows && !machine.0.planted.is(Variant::C5CheckpointAhead) {
                 let mut flushed = machine.0.flushed.clone();

@@ -7,7 +7,6 @@ use tokio::sync::mpsc;
 
 use super::Metadata;
 use super::snapshot::recover::{self, Room};
-use crate::boxed;
 use crate::consensus::background;
 use crate::id::NodeId;
 use crate::state::check;
@@ -76,7 +75,7 @@ impl Metadata {
         let applied = self.local().applied().map_err(|error| error.to_string())?;
         let (_, file) = recover::fetch(&self.0.settings, &machine, applied, node, Room::SpareTheLog).await?;
         // In a task, which goes on to its end if the caller goes away.
-        let replaced = boxed::spawn(async move {
+        let replaced = tokio::spawn(async move {
             let replaced = machine.replace(&file.path, &log, installs).await;
             drop(file);
             replaced

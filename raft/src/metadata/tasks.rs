@@ -2,8 +2,6 @@
 
 use tokio::sync::watch;
 
-use crate::boxed;
-
 /// Starts tasks and stops them all. Clones share them.
 #[derive(Clone)]
 pub(super) struct Tasks {
@@ -18,7 +16,7 @@ impl Tasks {
     /// Runs `task` until it ends or the node stops.
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let mut stopped = self.stopped.subscribe();
-        boxed::spawn(async move {
+        tokio::spawn(async move {
             tokio::select! {
                 _ = stopped.wait_for(|stopped| *stopped) => {}
                 () = task => {}

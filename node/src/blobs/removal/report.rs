@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
-use trow_raft::{StateError, boxed};
+use trow_raft::StateError;
 
 use super::worklist::Portion;
 use super::{Removal, RemovalError};
@@ -84,7 +84,7 @@ impl Removal {
         let is_current = matches!(timeout(WAIT, applied.wait_for(|it| *it >= index)).await, Ok(Ok(_)));
         // On a large store the scan continues in the background, for the next report.
         let removal = self.clone();
-        let _ = timeout(WAIT, boxed::spawn(async move { removal.scan().await })).await;
+        let _ = timeout(WAIT, tokio::spawn(async move { removal.scan().await })).await;
         let mut deleted = DeletedFiles::default();
         let failed = if delete { self.delete_now(&mut deleted).await.err() } else { None };
         let removal = self.clone();

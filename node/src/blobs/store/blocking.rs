@@ -1,7 +1,5 @@
 //! Running work that blocks.
 
-use std::any::Any;
-
 use tokio::task::JoinHandle;
 
 #[cfg(test)]
@@ -14,10 +12,7 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
         scheduler::wait_for_disk().await;
         return work();
     }
-    // One type of task for all callers, for the reason that `trow_raft::boxed` gives.
-    let work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send> = Box::new(move || Box::new(work()));
-    let result = joined(&mut tokio::task::spawn_blocking(work)).await;
-    *result.downcast().expect("it is what `work` returned")
+    joined(&mut tokio::task::spawn_blocking(work)).await
 }
 
 /// The result of a blocking task. If the task panicked, this panics too. If the runtime shuts down and did not run the

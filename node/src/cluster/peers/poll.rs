@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
-use trow_raft::{Metadata, NodeId, boxed};
+use trow_raft::{Metadata, NodeId};
 
 use super::hooks::Hooks;
 use super::status::{PeerStatus, StatusFn};
@@ -26,8 +26,8 @@ const MISSING: Duration = Duration::from_secs(2);
 /// Starts to answer the peers' questions from `metadata` and `status`, and to ask the members theirs. To be called once.
 pub fn start(peers: &Peers, metadata: &Metadata, status: StatusFn) {
     peers.0.hooks.store(Some(Arc::new(Hooks::of(metadata.clone(), status))));
-    boxed::spawn(follow_state(peers.clone(), metadata.clone()));
-    boxed::spawn(poll(peers.clone()));
+    tokio::spawn(follow_state(peers.clone(), metadata.clone()));
+    tokio::spawn(poll(peers.clone()));
 }
 
 /// Keeps the cluster id and the members as the state has them.

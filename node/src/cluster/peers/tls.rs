@@ -18,7 +18,7 @@ use rustls::{
     RootCertStore, ServerConfig, SignatureScheme,
 };
 use tokio_util::sync::CancellationToken;
-use trow_raft::{NodeId, boxed};
+use trow_raft::NodeId;
 
 use crate::cluster::directory::ClusterDir;
 use crate::cluster::identity::{Identity, IdentityError, LEAF_VALIDITY, Leaf, dns_name};
@@ -79,7 +79,7 @@ impl Tls {
     ) -> Result<Tls, TlsError> {
         let leaf = Arc::new(CurrentLeaf(ArcSwap::from(certified(identity.mint(&cluster)?)?)));
         let tls = Tls::presenting(&cluster, Arc::clone(&leaf))?;
-        boxed::spawn(async move {
+        tokio::spawn(async move {
             tokio::select! {
                 () = closing.cancelled() => {}
                 () = renew(&identity, &cluster, &leaf) => {}

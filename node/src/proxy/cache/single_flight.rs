@@ -12,7 +12,6 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-use trow_raft::boxed;
 
 type Outcome<T> = Shared<BoxFuture<'static, Option<T>>>;
 
@@ -52,7 +51,7 @@ where
         let flight = Flight { begun: Instant::now(), outcome: outcome.map(Result::ok).boxed().shared() };
         open.insert(key.clone(), flight.clone());
         let (work, all) = (begin(), self.open.clone());
-        boxed::spawn(async move {
+        tokio::spawn(async move {
             let outcome = work.await;
             lock(&all).remove(&key);
             // Nobody may be waiting.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use trow_raft::command::SYSTEM;
-use trow_raft::{Command, Digest, RepoName, StateError, View, boxed};
+use trow_raft::{Command, Digest, RepoName, StateError, View};
 
 use super::{BATCH, DAY};
 use crate::blobs::AgreedState;
@@ -28,7 +28,7 @@ impl UsageRecorder {
     /// Needs a Tokio runtime.
     pub fn new(state: AgreedState) -> UsageRecorder {
         let (pulls, pulled) = mpsc::channel(WAITING_MAX);
-        boxed::spawn(propose(state.clone(), pulled));
+        tokio::spawn(propose(state.clone(), pulled));
         UsageRecorder { state, pulls }
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::Mutex;
-use trow_raft::{Metadata, boxed};
+use trow_raft::Metadata;
 
 use crate::blobs::repair::Limit;
 
@@ -43,7 +43,7 @@ impl OwnRows {
         }
         // In a task, so that a peer that gives up and asks again does not begin a second reading beside this one.
         let (metadata, limit) = (metadata.clone(), self.limit.clone());
-        let reading = boxed::spawn(async move {
+        let reading = tokio::spawn(async move {
             let pace = |bytes| limit.take(bytes);
             let damage = match metadata.state_damage(pace).await {
                 // What a second reading does not find was not on the disk.

@@ -17,7 +17,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use trow_api::Auth;
 use trow_api::access::ClusterRight;
-use trow_raft::boxed;
 
 use super::error::AdminError;
 use super::json;
@@ -60,7 +59,7 @@ impl AuditQueries {
         let (pieces, body) = mpsc::channel(1);
         let query = Query::new(self.trails.clone(), filter);
         let follower = follow.then(|| (auth.clone(), head.clone(), self.closing.clone()));
-        boxed::spawn(async move {
+        tokio::spawn(async move {
             tokio::select! {
                 () = pieces.closed() => {}
                 sent = send(query, follower, &pieces) => if let Err(error) = sent {

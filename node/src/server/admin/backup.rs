@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use trow_api::registry::storage::Blobs as _;
 use trow_raft::command::{BACKUP_LEVEL, DATA_SAFETY_LEVEL};
-use trow_raft::{BackupId, ClusterId, Command, Digest, Metadata, Outcome, Refusal, backup, boxed};
+use trow_raft::{BackupId, ClusterId, Command, Digest, Metadata, Outcome, Refusal, backup};
 
 use super::error::AdminError;
 use super::metadata::{CONFIRM_FOR_CHANGE, change};
@@ -152,7 +152,7 @@ pub(super) async fn rows(metadata: &Metadata, id: BackupId) -> Result<Response, 
     let (pieces, body) = mpsc::channel(2);
     let sender =
         Sender { pieces: pieces.clone(), metadata: metadata.clone(), id, runtime: Handle::current() };
-    boxed::spawn(async move {
+    tokio::spawn(async move {
         let write = move || {
             let mut to = BufWriter::with_capacity(PIECE, sender);
             backup::write(&view, &mut to).map_err(io::Error::other).and_then(|()| to.flush())

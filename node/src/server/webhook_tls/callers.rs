@@ -11,7 +11,6 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::{CertificateError, Error, OtherError, RootCertStore};
 use tokio_util::sync::CancellationToken;
-use trow_raft::boxed;
 use x509_parser::extensions::GeneralName;
 
 use crate::server::listener::Epoch;
@@ -46,7 +45,7 @@ pub(super) fn verifier(
     let verifier =
         ClientVerifier::new(cas(&path, &held)?, move |certificate| check_name(certificate, &names));
     let (current, file) = (verifier.clone(), path.clone());
-    boxed::spawn(watch::on_change([path], [held], closing, move |[content]| match cas(&file, content) {
+    tokio::spawn(watch::on_change([path], [held], closing, move |[content]| match cas(&file, content) {
         Ok(cas) => {
             current.replace(cas);
             epoch.end();

@@ -18,7 +18,6 @@ use super::new_file::{NewFile, NewFileError, ReceivedFile};
 use super::parts::{IDLE, Parts};
 use super::refuse;
 use super::turn::Turns;
-use crate::boxed;
 use crate::consensus::fork::{self, Fork};
 use crate::consensus::machine::Machine;
 use crate::consensus::meter::Direction;
@@ -116,7 +115,7 @@ impl SnapshotReceiver {
         let file = self.receive_file(Transfer { peer, vote, size, last, parts, replaced }).await?;
         // In a task, because an installation must not be interrupted when the sender goes away.
         let installer = self.installer.clone();
-        let installing = boxed::spawn(async move {
+        let installing = tokio::spawn(async move {
             let reply = installer.install(peer, vote, meta, file).await;
             drop((begun, turn));
             reply

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::join_all;
 use tracing::info;
-use trow_raft::{Digest, Evidence, NodeId, Planted, Variant, boxed};
+use trow_raft::{Digest, Evidence, NodeId, Planted, Variant};
 
 use super::feed::{Feed, PIECE};
 use super::slow_mirrors::{SLOW, SlowMirrors};
@@ -260,7 +260,7 @@ impl Mirrors {
         let ticket = self.issuer.issue(session);
         for node in std::mem::take(&mut state.leftovers) {
             let (peers, repo, ticket) = (self.peers.clone(), session.repo.clone(), ticket.clone());
-            boxed::spawn(async move {
+            tokio::spawn(async move {
                 let _ = client::discard(&peers, node, Upload { repo: &repo, ticket: &ticket }).await;
             });
         }

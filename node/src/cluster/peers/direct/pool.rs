@@ -17,11 +17,11 @@ use tokio::io::AsyncBufReadExt as _;
 use tokio::time::timeout;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
+use trow_raft::NodeId;
 use trow_raft::metadata::DirectConnection;
 use trow_raft::proto::raft::direct_call::Call;
 use trow_raft::proto::raft::direct_reply::Reply;
 use trow_raft::proto::raft::{DirectCall, DirectReply, Header};
-use trow_raft::{NodeId, boxed};
 
 use super::{PREFACE, expect_preface, receive, say, send};
 use crate::cluster::peers::dial::{self, PeerStream};
@@ -83,7 +83,7 @@ impl Pools {
         drop(pools);
         let place = Place { pools: self.clone(), node, is_opening: free.is_none(), sound: None };
         let Some(stream) = free else {
-            boxed::spawn(place.open());
+            tokio::spawn(place.open());
             return None;
         };
         Some(Box::new(move |call, headers| Box::pin(place.call(stream, call, headers))))

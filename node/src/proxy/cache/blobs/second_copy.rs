@@ -6,7 +6,7 @@
 use futures::StreamExt as _;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use trow_raft::{Digest, NodeId, boxed};
+use trow_raft::{Digest, NodeId};
 
 use crate::blobs::peers::PeerBlobs;
 use crate::proxy::cache::fetcher_ring::FetcherRing;
@@ -24,7 +24,7 @@ impl SecondCopies {
     /// Starts making second copies of what is in the store of `me`. Needs a runtime.
     pub fn start(me: NodeId, ring: FetcherRing, peers: PeerBlobs, origins: Origins) -> SecondCopies {
         let (queue, wanted) = mpsc::channel(QUEUE);
-        boxed::spawn(async move {
+        tokio::spawn(async move {
             let copy = |digest| copy(me, &ring, &peers, &origins, digest);
             ReceiverStream::new(wanted).for_each_concurrent(AT_ONCE, copy).await;
         });

@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 use tracing::debug;
 use trow_api::proxy::UpstreamName;
 use trow_raft::command::NewManifest;
-use trow_raft::{Digest, RepoName, Tag, boxed};
+use trow_raft::{Digest, RepoName, Tag};
 
 use super::last_answers::LastAnswers;
 use crate::blobs::AgreedState;
@@ -114,7 +114,7 @@ impl Recorder {
             known.insert(key.clone(), None);
         }
         let this = Arc::clone(self);
-        boxed::spawn(async move {
+        tokio::spawn(async move {
             let attempt = this.try_often(&key, &parsed.manifest).await;
             drop(room);
             this.finish(key, attempt, now);
@@ -160,7 +160,7 @@ impl Recorder {
     /// Removes a tag that the upstream deleted, if it still points to `manifest`. Nobody waits for it.
     pub fn delete_tag(self: &Arc<Self>, repo: &RepoName, tag: &Tag, manifest: Digest) {
         let (this, repo, tag) = (Arc::clone(self), repo.clone(), tag.clone());
-        boxed::spawn(async move {
+        tokio::spawn(async move {
             let Ok(_turn) = this.at_once.acquire().await else { return };
             this.proposer.delete_tag(repo, tag, manifest).await;
         });

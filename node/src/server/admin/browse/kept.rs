@@ -89,7 +89,7 @@ impl KeptListings {
     fn keep(&self, new: Kept) {
         let mut kept = self.lock();
         if kept.is_empty() {
-            trow_raft::boxed::spawn(self.clone().forget_idle());
+            tokio::spawn(self.clone().forget_idle());
         }
         kept.retain(|one| one.of != new.of);
         kept.push(new);
