@@ -11,7 +11,6 @@
 
 mod apply;
 pub(crate) mod backup;
-mod branch_cache;
 pub(crate) mod check;
 mod error;
 mod export;
@@ -42,6 +41,7 @@ use bytes::Bytes;
 
 pub use error::StateError;
 pub(crate) use export::FORMAT;
+pub use file::FileOptions;
 pub(crate) use import::Import;
 pub(crate) use incoming::ImportError;
 pub use row::{
@@ -55,7 +55,6 @@ pub use view::{
 
 use crate::command::{Applied, Envelope};
 use crate::digest::Digest;
-use crate::disk::reserve::Reserve;
 use crate::journal::Record;
 use crate::planted::Planted;
 use overlay::{Base, Overlay};
@@ -113,7 +112,7 @@ impl State {
     /// # Errors
     /// The file is in use, damaged, or of a feature level above this build's.
     pub fn open(file: &Path, planted: Planted) -> Result<State, StateError> {
-        State::open_on(file, planted, None)
+        State::open_with(file, planted, &FileOptions::default())
     }
 
     /// An empty state without a file.
@@ -122,13 +121,13 @@ impl State {
         State::on(file::in_memory()?, Planted::NONE)
     }
 
-    /// As [`State::open`]. On a full disk the file grows from `reserve`.
-    pub(crate) fn open_on(
+    /// Like [`State::open`], with a custom cache size or reserved disk space.
+    pub(crate) fn open_with(
         file: &Path,
         planted: Planted,
-        reserve: Option<&Arc<Reserve>>,
+        options: &FileOptions,
     ) -> Result<State, StateError> {
-        let state = State::on(file::open(file, planted, reserve)?, planted)?;
+        let state = State::on(file::open(file, planted, options)?, planted)?;
         match state.view()?.level()? {
             level if level > crate::command::max_level() => Err(StateError::Level { level }),
             _ => Ok(state),

@@ -161,6 +161,9 @@ fn timers(config: &Config, r: &mut Reader) {
     if raft.log_limit.0 < 1 << 20 {
         r.problem("raft.log_limit", "must be at least 1MiB");
     }
+    if raft.cache_size.0 < 1 << 20 {
+        r.problem("raft.cache_size", "must be at least 1MiB");
+    }
     if config.gc_grace.is_zero() {
         r.problem(
             "gc.grace",

@@ -98,6 +98,13 @@ fn every_bad_value_is_reported_at_once() {
 }
 
 #[test]
+fn the_metadata_cache_must_be_at_least_1_mib() {
+    assert_eq!(load("raft.cache_size = \"1MiB\"", &[], vec![]).unwrap().raft.cache_size.0, 1 << 20);
+    let problems = load("raft.cache_size = \"1023KiB\"", &[], vec![]).unwrap_err().concat();
+    assert!(problems.contains("raft.cache_size") && problems.contains("at least 1MiB"), "{problems}");
+}
+
+#[test]
 fn every_section_can_be_set_by_variables() {
     let env = [
         ("TROW_DATA_DIR", "/d"),

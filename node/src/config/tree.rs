@@ -141,6 +141,8 @@ pub struct Raft {
     pub election: Range<Duration>,
     /// The log is cut when it has grown by this much.
     pub log_limit: ByteSize,
+    /// The size of the metadata store's page cache.
+    pub cache_size: ByteSize,
     /// Whether a corrupt or missing log is rebuilt at the start.
     pub repair_log: bool,
 }
@@ -252,6 +254,7 @@ impl Config {
             heartbeat: r.or("raft.heartbeat", Duration::from_millis(150)),
             election: r.or("raft.election", Duration::from_millis(500)..Duration::from_millis(800)),
             log_limit: r.or("raft.log_limit", ByteSize(trow_raft::Settings::LOG_LIMIT)),
+            cache_size: r.or("raft.cache_size", ByteSize(trow_raft::Settings::CACHE_SIZE as u64)),
             repair_log: r.or("raft.repair_log", false),
         };
         let factor = r.or("replication.factor", 3_u64);

@@ -78,6 +78,7 @@ pub(super) async fn open(
         level_delay: config.cluster.level_delay,
         tick: settings::tick(config),
         log_limit: config.raft.log_limit.0,
+        cache_size: usize::try_from(config.raft.cache_size.0).unwrap_or(usize::MAX),
         repair_log: config.raft.repair_log,
         planted,
         connect: peers.connect(),

@@ -39,11 +39,10 @@ use super::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::changes::Changes;
 use crate::disk::collected::Collected;
 use crate::disk::fatal;
-use crate::disk::reserve::Reserve;
 use crate::id::NodeId;
 use crate::journal::Journal;
 use crate::planted::{Planted, Variant};
-use crate::state::{Import, ImportError, State, View};
+use crate::state::{FileOptions, Import, ImportError, State, View};
 
 type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
@@ -100,9 +99,9 @@ impl Machine {
         dir: &Path,
         flushed: watch::Receiver<u64>,
         planted: Planted,
-        reserve: Option<Arc<Reserve>>,
+        options: FileOptions,
     ) -> Result<Machine, FilesError> {
-        let (files, state) = StateFiles::open(dir, planted, reserve)?;
+        let (files, state) = StateFiles::open(dir, planted, options)?;
         let applied = watch::Sender::new(state.view()?.applied()?);
         Ok(Machine(Arc::new(Inner {
             files: Arc::new(files),

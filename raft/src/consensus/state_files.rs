@@ -5,15 +5,14 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustix::fs::statvfs;
 
 use crate::disk::atomic_file;
-use crate::disk::reserve::{RESERVE, Reserve};
+use crate::disk::reserve::RESERVE;
 use crate::planted::Planted;
-use crate::state::{State, StateError};
+use crate::state::{FileOptions, State, StateError};
 
 const CURRENT: &str = "CURRENT";
 /// The state file of a new directory.
@@ -23,7 +22,7 @@ const FIRST: &str = "state-0.redb";
 #[derive(Debug)]
 pub(crate) struct StateFiles {
     dir: PathBuf,
-    reserve: Option<Arc<Reserve>>,
+    options: FileOptions,
     next: AtomicU64,
 }
 
@@ -33,10 +32,10 @@ impl StateFiles {
     pub(crate) fn open(
         dir: &Path,
         planted: Planted,
-        reserve: Option<Arc<Reserve>>,
+        options: FileOptions,
     ) -> Result<(StateFiles, State), FilesError> {
         fs::create_dir_all(dir)?;
-        let files = StateFiles { dir: dir.to_owned(), reserve, next: AtomicU64::new(1) };
+        let files = StateFiles { dir: dir.to_owned(), options, next: AtomicU64::new(1) };
         let (number, state) = match fs::read_to_string(dir.join(CURRENT)) {
             Ok(name) => {
                 let name = name.trim();
@@ -75,7 +74,8 @@ impl StateFiles {
     pub(crate) fn create_with(dir: &Path, from: &Path) -> io::Result<()> {
         fs::create_dir(dir)?;
         fs::rename(from, dir.join(FIRST))?;
-        StateFiles { dir: dir.to_owned(), reserve: None, next: AtomicU64::new(1) }.set_current(FIRST)
+        StateFiles { dir: dir.to_owned(), options: FileOptions::default(), next: AtomicU64::new(1) }
+            .set_current(FIRST)
     }
 
     /// The file that `CURRENT` in `dir` names.
@@ -134,7 +134,7 @@ impl StateFiles {
 
     /// Opens a state file at any path. On a full disk it grows from the reserve.
     pub(crate) fn open_at(&self, path: &Path, planted: Planted) -> Result<State, StateError> {
-        State::open_on(path, planted, self.reserve.as_ref())
+        State::open_with(path, planted, &self.options)
     }
 
     fn set_current(&self, name: &str) -> io::Result<()> {

@@ -200,7 +200,7 @@ async fn open_storage(settings: &Settings) -> Result<Storage, OpenError> {
     // With a low limit, cutting would otherwise leave the log longer than the limit.
     log.keep_at_most(settings.log_limit / 4);
     let path = dir.join("state");
-    let machine = Machine::open(&path, log.flushed(), settings.planted, Some(reserve.clone()))
+    let machine = Machine::open(&path, log.flushed(), settings.planted, settings.file_options(&reserve))
         .map_err(|error| OpenError::State { path, why: error.to_string() })?;
     machine.collected().persist_in(&dir, reserve.clone());
     machine.terms().persist_in(&dir);

@@ -61,8 +61,9 @@ fn repair(settings: &Settings, reserve: &Arc<Reserve>) -> Result<(), OpenError> 
     let (dir, path, state) = (&settings.dir, settings.dir.join(LOG), settings.dir.join("state"));
     let failed =
         |why: &dyn std::fmt::Display| OpenError::LogRepair { path: path.clone(), why: why.to_string() };
-    let machine = Machine::open(&state, watch::channel(0).1, settings.planted, Some(reserve.clone()))
-        .map_err(|error| OpenError::State { path: state, why: error.to_string() })?;
+    let machine =
+        Machine::open(&state, watch::channel(0).1, settings.planted, settings.file_options(reserve))
+            .map_err(|error| OpenError::State { path: state, why: error.to_string() })?;
     let applied = position(&machine.view()).map_err(|error| failed(&error))?.last_log_id;
     let applied = applied.ok_or_else(|| failed(&"the node has not saved any metadata to rebuild it from"))?;
     drop(machine);

@@ -11,10 +11,12 @@ use futures::future::BoxFuture;
 use tonic::metadata::MetadataMap;
 
 use crate::consensus::network::{Connect, ConnectError, Direct};
+use crate::disk::reserve::Reserve;
 use crate::id::NodeId;
 use crate::journal::Journal;
 use crate::member::Member;
 use crate::planted::Planted;
+use crate::state::FileOptions;
 
 /// Adds to a call what the peer should know about its cause, such as a request's id. Runs in the task that
 /// proposes.
@@ -55,6 +57,8 @@ pub struct Settings {
     /// The log is cut when it has this many bytes. The newest 12 MiB stay, or a quarter of a smaller limit. A
     /// member that needs what was cut is sent the state.
     pub log_limit: u64,
+    /// The size of the metadata store's page cache in bytes.
+    pub cache_size: usize,
     /// Whether a corrupt or missing log is rebuilt. Otherwise the node does not start with one.
     pub repair_log: bool,
     /// The wrong rule in force, in a test build.
@@ -78,6 +82,8 @@ impl Settings {
     pub const TICK: Duration = Duration::from_secs(60);
     /// [`Settings::log_limit`], unless a test wants another.
     pub const LOG_LIMIT: u64 = 256 << 20;
+    /// The default for [`Settings::cache_size`].
+    pub const CACHE_SIZE: usize = 32 << 20;
 
     /// A node that has no peers, with the default timers: a single-node registry, or a test.
     pub fn alone(id: NodeId, dir: impl Into<PathBuf>) -> Self {
@@ -91,6 +97,7 @@ impl Settings {
             level_delay: Duration::ZERO,
             tick: Settings::TICK,
             log_limit: Settings::LOG_LIMIT,
+            cache_size: Settings::CACHE_SIZE,
             repair_log: false,
             planted: Planted::NONE,
             connect: Arc::new(|node| {
@@ -106,5 +113,9 @@ impl Settings {
             }),
             journal: None,
         }
+    }
+
+    pub(super) fn file_options(&self, reserve: &Arc<Reserve>) -> FileOptions {
+        FileOptions { cache_size: self.cache_size, reserve: Some(reserve.clone()) }
     }
 }

@@ -9,24 +9,36 @@ use redb::backends::FileBackend;
 use redb::{Builder, Database, ReadableDatabase as _, StorageBackend};
 
 use super::StateError;
-use super::branch_cache::BranchCache;
 use super::key::Table;
 use super::pending::Pending;
 use crate::disk::database_file::{DatabaseFile, Synced, Syncs};
 use crate::disk::reserve::Reserve;
 use crate::planted::{Planted, Variant};
 
-/// Bytes of pages that redb caches. More would not help: the inner pages of the trees are cached by
-/// [`BranchCache`], the kernel caches the file too, and other pages are seldom read again. And a larger cache
-/// makes each read slower.
-const CACHE: usize = 12 << 20;
+/// The page cache size of temporary copies, which are read or written once in key order.
+const TEMP_CACHE_SIZE: usize = 12 << 20;
+
+/// Options for opening a metadata file. The default suits a temporary copy.
+#[derive(Clone, Debug)]
+pub struct FileOptions {
+    /// The size of redb's page cache in bytes.
+    pub cache_size: usize,
+    /// Reserved space that lets the file grow on a full disk.
+    pub(crate) reserve: Option<Arc<Reserve>>,
+}
+
+impl Default for FileOptions {
+    fn default() -> Self {
+        FileOptions { cache_size: TEMP_CACHE_SIZE, reserve: None }
+    }
+}
 
 /// Makes a new file with all its tables. It does not use the reserve: it is only a copy, and the log may need
 /// the space.
 pub(super) fn create(file: &Path) -> Result<Database, StateError> {
     let inner = FileBackend::new(OpenOptions::new().read(true).write(true).create_new(true).open(file)?)?;
     let mut builder = Builder::new();
-    builder.set_cache_size(CACHE);
+    builder.set_cache_size(TEMP_CACHE_SIZE);
     let database = builder.create_with_backend(Synced { inner, syncs: Syncs::default() })?;
     make_tables(&database)?;
     sync_directory_of(file)?;
@@ -34,19 +46,15 @@ pub(super) fn create(file: &Path) -> Result<Database, StateError> {
 }
 
 /// Opens or makes the file, with all its tables. On a full disk it grows from the reserve, if there is one.
-pub(super) fn open(
-    file: &Path,
-    planted: Planted,
-    reserve: Option<&Arc<Reserve>>,
-) -> Result<Database, StateError> {
+pub(super) fn open(file: &Path, planted: Planted, options: &FileOptions) -> Result<Database, StateError> {
     let is_new = !file.exists();
     let mut builder = Builder::new();
-    builder.set_cache_size(CACHE);
+    builder.set_cache_size(options.cache_size);
     let database = if planted.is(Variant::SkipFsyncCheckpoint) {
-        let options = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(file)?;
-        builder.create_with_backend(Unsynced(FileBackend::new(options)?))?
-    } else if let Some(reserve) = reserve {
-        let inner = BranchCache::new(DatabaseFile::open(file, reserve.clone())?);
+        let inner = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(file)?;
+        builder.create_with_backend(Unsynced(FileBackend::new(inner)?))?
+    } else if let Some(reserve) = &options.reserve {
+        let inner = DatabaseFile::open(file, reserve.clone())?;
         builder.create_with_backend(Synced { inner, syncs: Syncs::default() })?
     } else {
         builder.create(file)?

@@ -12,7 +12,7 @@ async fn a_checkpoint_whose_asker_went_away_is_waited_for() {
     let dir = TempDir::new().unwrap();
     let mut log = open_log(dir.path());
     let state = dir.path().join("state");
-    let mut machine = Machine::open(&state, log.flushed(), Planted::NONE, None).unwrap();
+    let mut machine = Machine::open(&state, log.flushed(), Planted::NONE, Default::default()).unwrap();
     append(&mut log, [membership(0)]).await;
     apply(&mut machine, [membership(0)]).await;
     for index in 1..=20 {
@@ -35,7 +35,7 @@ async fn entries_that_come_during_a_checkpoint_are_in_the_next() {
     append(&mut log, [membership(0)]).await;
     append(&mut log, (1..=40).map(|index| entry(1, index, 10))).await;
     let state = dir.path().join("state");
-    let mut machine = Machine::open(&state, log.flushed(), Planted::NONE, None).unwrap();
+    let mut machine = Machine::open(&state, log.flushed(), Planted::NONE, Default::default()).unwrap();
     apply(&mut machine, [membership(0)]).await;
     for index in 1..=40 {
         apply(&mut machine, [entry(1, index, 10)]).await;
@@ -62,7 +62,8 @@ async fn entries_that_come_during_a_checkpoint_are_in_the_next() {
 async fn a_checkpoint_is_made_on_a_disk_that_never_catches_up() {
     let dir = TempDir::new().unwrap();
     let flushed = tokio::sync::watch::Sender::new(0);
-    let mut machine = Machine::open(dir.path(), flushed.subscribe(), Planted::NONE, None).unwrap();
+    let mut machine =
+        Machine::open(dir.path(), flushed.subscribe(), Planted::NONE, Default::default()).unwrap();
     apply(&mut machine, [membership(0)]).await;
     for index in (1..=50).map(|turn| 2 * turn) {
         apply(&mut machine, [entry(1, index, 10)]).await;

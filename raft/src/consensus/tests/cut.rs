@@ -14,7 +14,7 @@ async fn starts(log: &Path, state: &Path) -> Result<(Option<LogId>, Option<LogId
     let (left, state) = (TempDir::new().unwrap(), copy(state));
     std::fs::copy(log.join("log.redb"), left.path().join("log.redb")).unwrap();
     let mut log = open_log(left.path());
-    let mut machine = Machine::open(state.path(), log.flushed(), Planted::NONE, None).unwrap();
+    let mut machine = Machine::open(state.path(), log.flushed(), Planted::NONE, Default::default()).unwrap();
     align::drop_what_was_replaced(&mut log, &mut machine).await.unwrap();
     let mut helper = StorageHelper::new(&mut log, &mut machine).with_id(1);
     helper.get_initial_state().await.map_err(|error| error.to_string())?;
@@ -25,7 +25,8 @@ async fn starts(log: &Path, state: &Path) -> Result<(Option<LogId>, Option<LogId
 async fn a_crash_at_any_step_of_cutting_the_log_loses_nothing() {
     let (log_dir, state_dir) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let mut log = open_log(log_dir.path());
-    let mut machine = Machine::open(state_dir.path(), log.flushed(), Planted::NONE, None).unwrap();
+    let mut machine =
+        Machine::open(state_dir.path(), log.flushed(), Planted::NONE, Default::default()).unwrap();
     append(&mut log, [membership(0)]).await;
     append(&mut log, (1..=20).map(|index| entry(1, index, 10))).await;
     log.save_committed(Some(log_id(1, 20))).await.unwrap();
@@ -46,7 +47,7 @@ async fn a_crash_at_any_step_of_cutting_the_log_loses_nothing() {
 async fn a_log_cut_soon_after_an_unclean_start(planted: Planted) -> Result<(), String> {
     let (log_dir, state_dir) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let mut log = open_log(log_dir.path());
-    let mut machine = Machine::open(state_dir.path(), log.flushed(), planted, None).unwrap();
+    let mut machine = Machine::open(state_dir.path(), log.flushed(), planted, Default::default()).unwrap();
     append(&mut log, [membership(0)]).await;
     append(&mut log, (1..=20).map(|index| entry(1, index, 10))).await;
     log.save_committed(Some(log_id(1, 20))).await.unwrap();
@@ -56,7 +57,7 @@ async fn a_log_cut_soon_after_an_unclean_start(planted: Planted) -> Result<(), S
     assert!(machine.checkpoint().await.is_some());
 
     let state = copy(state_dir.path());
-    let mut machine = Machine::open(state.path(), log.flushed(), planted, None).unwrap();
+    let mut machine = Machine::open(state.path(), log.flushed(), planted, Default::default()).unwrap();
     let mut helper = StorageHelper::new(&mut log, &mut machine).with_id(1);
     let begun = helper.get_initial_state().await.unwrap();
     assert_eq!(machine.applied_state().await.unwrap().0, Some(log_id(1, 20)), "it goes on from the log");
@@ -88,7 +89,8 @@ async fn a_tail_that_an_installed_state_replaced_is_dropped_whole() {
     append(&mut log, [membership(0)]).await;
     append(&mut log, (1..=10).map(|index| entry(1, index, 10))).await;
     append(&mut log, (11..=14).map(|index| entry(3, index, 10))).await;
-    let mut machine = Machine::open(state_dir.path(), log.flushed(), Planted::NONE, None).unwrap();
+    let mut machine =
+        Machine::open(state_dir.path(), log.flushed(), Planted::NONE, Default::default()).unwrap();
     apply(&mut machine, [membership(0)]).await;
     apply(&mut machine, (1..=10).map(|index| entry(1, index, 10))).await;
     apply(&mut machine, (11..=12).map(|index| entry(2, index, 10))).await;
@@ -106,10 +108,11 @@ async fn a_crash_between_an_install_and_the_cut_of_a_log_of_a_later_term_is_star
     append(&mut log, [membership(0)]).await;
     append(&mut log, (1..=10).map(|index| entry(1, index, 10))).await;
     append(&mut log, [entry(3, 11, 10)]).await;
-    let mut machine = Machine::open(state_dir.path(), log.flushed(), Planted::NONE, None).unwrap();
+    let mut machine =
+        Machine::open(state_dir.path(), log.flushed(), Planted::NONE, Default::default()).unwrap();
     // The others followed the leader of term 2, and their state ends with one of its entries.
     let flushed = tokio::sync::watch::Sender::new(u64::MAX).subscribe();
-    let mut theirs = Machine::open(leader.path(), flushed, Planted::NONE, None).unwrap();
+    let mut theirs = Machine::open(leader.path(), flushed, Planted::NONE, Default::default()).unwrap();
     apply(&mut theirs, [membership(0)]).await;
     apply(&mut theirs, (1..=10).map(|index| entry(1, index, 10))).await;
     for last in [11, 12] {

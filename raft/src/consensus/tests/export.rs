@@ -12,7 +12,7 @@ use crate::consensus::snapshot::SnapshotData;
 
 async fn filled(dir: &Path) -> Machine {
     let flushed = tokio::sync::watch::Sender::new(u64::MAX).subscribe();
-    let mut machine = Machine::open(dir, flushed, Planted::NONE, None).unwrap();
+    let mut machine = Machine::open(dir, flushed, Planted::NONE, Default::default()).unwrap();
     apply(&mut machine, [membership(0)]).await;
     apply(&mut machine, (1..=5).map(|index| entry(1, index, 10))).await;
     assert!(machine.checkpoint().await.is_some());

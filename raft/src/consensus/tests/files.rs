@@ -13,7 +13,7 @@ async fn filled(dir: &Path) -> std::path::PathBuf {
     append(&mut log, [membership(0)]).await;
     append(&mut log, (1..=5).map(|index| entry(1, index, 10))).await;
     let state = dir.join("state");
-    let mut machine = Machine::open(&state, log.flushed(), Planted::NONE, None).unwrap();
+    let mut machine = Machine::open(&state, log.flushed(), Planted::NONE, Default::default()).unwrap();
     apply(&mut machine, [membership(0)]).await;
     apply(&mut machine, (1..=5).map(|index| entry(1, index, 10))).await;
     assert!(machine.checkpoint().await.is_some());
@@ -21,7 +21,7 @@ async fn filled(dir: &Path) -> std::path::PathBuf {
 }
 
 fn open(state: &Path) -> Result<Machine, crate::consensus::state_files::FilesError> {
-    Machine::open(state, tokio::sync::watch::Sender::new(6).subscribe(), Planted::NONE, None)
+    Machine::open(state, tokio::sync::watch::Sender::new(6).subscribe(), Planted::NONE, Default::default())
 }
 
 #[tokio::test]
@@ -66,7 +66,8 @@ async fn a_received_state_that_stands_elsewhere_is_deleted_and_the_old_one_kept(
     let SnapshotData::Rows(rows) = sent.snapshot else { panic!("rows") };
     let rows = rows.into_view().unwrap();
     let mut machine =
-        Machine::open(dir.path(), open_log(other.path()).flushed(), Planted::NONE, None).unwrap();
+        Machine::open(dir.path(), open_log(other.path()).flushed(), Planted::NONE, Default::default())
+            .unwrap();
     let receive = |machine: &Machine, name| {
         let path = machine.scratch(name);
         crate::state::Import::copy(&rows, &path).unwrap();
@@ -99,7 +100,8 @@ async fn an_installed_snapshot_voids_what_readers_kept() {
     let mut source = open(&filled(other.path()).await).unwrap();
     let sent = source.get_current_snapshot().await.unwrap().unwrap();
     let flushed = tokio::sync::watch::Sender::new(9).subscribe();
-    let mut machine = Machine::open(&dir.path().join("state"), flushed, Planted::NONE, None).unwrap();
+    let mut machine =
+        Machine::open(&dir.path().join("state"), flushed, Planted::NONE, Default::default()).unwrap();
     apply(&mut machine, [membership(0), entry(1, 1, 10)]).await;
     let before = machine.view().stamp(&name, None, &digest).unwrap();
     assert!(before.holds());

@@ -81,7 +81,13 @@ async fn the_log_goes_on_when_the_disk_is_full() {
     let reserve = Arc::new(Reserve::open(&dir.path().join("reserve")).unwrap());
     let mut log = LogStore::open(&dir.path().join("log.redb"), reserve.clone(), Planted::NONE).unwrap();
     let state = dir.path().join("state");
-    let mut machine = Machine::open(&state, log.flushed(), Planted::NONE, Some(reserve)).unwrap();
+    let mut machine = Machine::open(
+        &state,
+        log.flushed(),
+        Planted::NONE,
+        crate::state::FileOptions { reserve: Some(reserve), ..Default::default() },
+    )
+    .unwrap();
     append(&mut log, [entry(1, 0, 10)]).await;
     // Another program fills the disk.
     let mut filler = std::fs::File::create(dir.path().join("filler")).unwrap();

@@ -24,7 +24,8 @@ impl Journal for Heard {
 async fn the_journal_hears_of_every_entry_and_is_synced_before_the_state() {
     let dir = TempDir::new().unwrap();
     let mut log = open_log(dir.path());
-    let mut machine = Machine::open(&dir.path().join("state"), log.flushed(), Planted::NONE, None).unwrap();
+    let mut machine =
+        Machine::open(&dir.path().join("state"), log.flushed(), Planted::NONE, Default::default()).unwrap();
     let heard = Arc::new(Heard(machine.clone(), Mutex::default()));
     machine.keep_journal(heard.clone());
     let mut found = crate::codec::decode_envelope(entry(1, 2, 1).payload.envelope.unwrap().0).unwrap();

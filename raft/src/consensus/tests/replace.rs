@@ -15,7 +15,8 @@ fn entries(last: u64) -> impl Iterator<Item = Entry> {
 /// A member that applied another entry 20 than its log has, one that applied the right one, and the state that the
 /// second one had at entry 10.
 async fn members(dir: &Path, log: &LogStore) -> (Machine, Machine, PathBuf) {
-    let open = |name| Machine::open(&dir.join(name), log.flushed(), Planted::NONE, None).unwrap();
+    let open =
+        |name| Machine::open(&dir.join(name), log.flushed(), Planted::NONE, Default::default()).unwrap();
     let (mut wrong, mut right) = (open("wrong"), open("right"));
     apply(&mut wrong, entries(19).chain([Entry::new_blank(log_id(1, 20))])).await;
     apply(&mut right, entries(10)).await;
@@ -35,7 +36,8 @@ async fn an_older_state_gets_every_applied_entry_and_no_other_before_it_takes_ov
     wrong.replace(&file, &log, 0).await.unwrap();
     assert_eq!((wrong.hashes(0), wrong.installs()), (right.hashes(20), 1));
     drop(wrong);
-    let reopened = Machine::open(&dir.path().join("wrong"), log.flushed(), Planted::NONE, None).unwrap();
+    let reopened =
+        Machine::open(&dir.path().join("wrong"), log.flushed(), Planted::NONE, Default::default()).unwrap();
     assert_eq!(reopened.hashes(0), right.hashes(20));
     assert_eq!(damage(&reopened.view(), &mut drop).unwrap(), None);
 }
@@ -60,7 +62,8 @@ async fn members_have_an_index_in_common_whatever_their_batches() {
     let log = open_log(dir.path());
     let mut hashes = Vec::new();
     for (name, first) in [("a", 100), ("b", 300)] {
-        let mut machine = Machine::open(&dir.path().join(name), log.flushed(), Planted::NONE, None).unwrap();
+        let mut machine =
+            Machine::open(&dir.path().join(name), log.flushed(), Planted::NONE, Default::default()).unwrap();
         apply(&mut machine, entries(first)).await;
         apply(&mut machine, entries(first + 450).skip(first as usize + 1)).await;
         hashes.push(machine.hashes(0)[&512]);

@@ -13,7 +13,8 @@ fn after_shutdown(dir: &Path) -> (LogStore, Machine, Handle) {
     let runtime = Runtime::new().unwrap();
     runtime.block_on(append(&mut open_log(dir), [membership(0)]));
     let log = open_log(dir);
-    let machine = Machine::open(&dir.join("state"), log.flushed(), Planted::NONE, None).unwrap();
+    let machine =
+        Machine::open(&dir.join("state"), log.flushed(), Planted::NONE, Default::default()).unwrap();
     (log, machine, runtime.handle().clone())
 }
 

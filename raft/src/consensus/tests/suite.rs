@@ -19,7 +19,8 @@ impl StoreBuilder<TypeConfig, LogStore, Machine, TempDir> for Builder {
         let log = if self.uses_wal { with_wal(log).await } else { log };
         // The suite applies entries that it never appends.
         let (_, flushed) = watch::channel(u64::MAX);
-        let machine = Machine::open(&dir.path().join("state"), flushed, Planted::NONE, None).unwrap();
+        let machine =
+            Machine::open(&dir.path().join("state"), flushed, Planted::NONE, Default::default()).unwrap();
         Ok((dir, log, machine))
     }
 }

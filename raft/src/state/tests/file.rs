@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::super::key::Table;
 use super::super::rows::Rows as _;
-use super::super::{ApplyEntry, Import, ImportError, State, StateError, View};
+use super::super::{ApplyEntry, FileOptions, Import, ImportError, State, StateError, View};
 use super::bench::{Bench, commit, held_by, manifest, put, repo, tag};
 use crate::command::{Command, Outcome};
 use crate::digest::Digest;
@@ -190,4 +190,22 @@ fn a_view_is_read_after_its_state_was_replaced() {
     drop(bench);
     std::fs::remove_file(&path).unwrap();
     assert_eq!(view.tag(&repo("r"), &tag("t")).unwrap().unwrap().digest, pushed.digest);
+}
+
+#[test]
+fn rows_are_served_from_memory_only_if_the_configured_cache_holds_them() {
+    let bench = filled();
+    bench.state.checkpoint().unwrap();
+    for (cache_size, is_cached) in [(0, false), (8 << 20, true)] {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("state.redb");
+        std::fs::copy(bench.dir.path().join("state.redb"), &file).unwrap();
+        let state =
+            State::open_with(&file, Planted::NONE, &FileOptions { cache_size, reserve: None }).unwrap();
+        let read = || state.view()?.tag(&repo("r"), &tag("t7"));
+        assert!(read().unwrap().is_some());
+        // From here on, every read from the file fails.
+        std::fs::File::create(&file).unwrap();
+        assert_eq!(read().is_ok(), is_cached, "with a cache of {cache_size} bytes");
+    }
 }
