@@ -9,7 +9,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use http::Method;
 use http::header::LINK;
-use trow_raft::{Command, Digest, Envelope, NodeId};
+use trow_raft_types::{Command, Digest, Envelope, NodeId, Reference};
 
 use crate::http::headers;
 use crate::http::page::{PAGE_MAX, Page};
@@ -22,7 +22,6 @@ use crate::registry::manifest::parse::{Parsed, parse};
 use crate::registry::storage::UploadToken;
 use crate::registry::upload;
 use crate::signature;
-use trow_raft::Reference;
 
 /// The path of a request, after a byte for the method. What is read from it must be the same when it is written
 /// as a path and read again.
@@ -214,10 +213,10 @@ pub fn manifests(bytes: &[u8]) -> bool {
         command,
         request: Default::default(),
     };
-    let entry = trow_raft::codec::encode_envelope(&envelope);
+    let entry = trow_raft_types::codec::encode_envelope(&envelope);
     // Digest lists are shorter than the JSON they come from; a type and annotations come again.
     assert!(entry.len() <= 3 * document.len() + 1024, "{} bytes become {}", document.len(), entry.len());
-    assert_eq!(trow_raft::codec::decode_envelope(entry).ok(), Some(envelope));
+    assert_eq!(trow_raft_types::codec::decode_envelope(entry).ok(), Some(envelope));
     true
 }
 

@@ -17,7 +17,8 @@ mod layers;
 
 use std::collections::BTreeSet;
 
-use trow_raft::{Digest, ManifestRow, RepoName, StateError, View};
+use trow_raft::{ManifestRow, StateError, View};
+use trow_raft_types::{Digest, RepoName};
 
 pub(crate) use layers::is_foreign;
 pub use layers::{blobs, is_listed_as_foreign, unreferenced_layers, users_of};

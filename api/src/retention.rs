@@ -13,7 +13,8 @@ pub mod running;
 
 use std::time::Duration;
 
-use trow_raft::{RepoName, StateError, Tag, View};
+use trow_raft::{StateError, View};
+use trow_raft_types::{RepoName, Tag};
 
 use crate::policy::Invalid;
 use crate::proxy::pattern::{Pattern, within};

@@ -10,7 +10,7 @@ use std::net::Ipv4Addr;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use trow_raft::RepoName;
+use trow_raft_types::RepoName;
 
 /// The first component of the names of all upstream repositories.
 pub const ROOT: &str = "f";

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use futures::{StreamExt, TryStreamExt, stream};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::admin::Admin;
 use crate::client::Client;

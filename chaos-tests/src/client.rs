@@ -12,7 +12,7 @@ use futures::{StreamExt, stream};
 use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderMap, LOCATION, RANGE};
 use reqwest::{Body, Method, RequestBuilder};
 use sha2::Digest as _;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::content::{self, Content};
 

@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 use bytes::Bytes;
 use rand::RngCore;
 use sha2::Digest as _;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 const CHUNK: usize = 64 * 1024;
 
@@ -81,7 +81,7 @@ impl Content {
 
 /// The digest of what `hasher` was given.
 pub fn finish(hasher: sha2::Sha256) -> Digest {
-    Digest::new(trow_raft::Algorithm::Sha256, &hasher.finalize()).expect("SHA-256 gives 32 bytes")
+    Digest::new(trow_raft_types::Algorithm::Sha256, &hasher.finalize()).expect("SHA-256 gives 32 bytes")
 }
 
 /// One chunk that does not compress, shared by all contents.

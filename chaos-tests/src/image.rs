@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use serde_json::json;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::client::{Answer, Client, Unknown};
 use crate::content::Content;

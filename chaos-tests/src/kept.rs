@@ -27,7 +27,7 @@ use reqwest::{Body, Method};
 use sha2::Digest as _;
 use tokio::net::TcpStream;
 use tokio_util::io::InspectWriter;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::client::{Answer, Unknown};
 use crate::content;

@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use sha2::Digest as _;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::content::{self, Content};
 use crate::image::MANIFEST;

@@ -11,7 +11,7 @@ use anyhow::{Result, ensure};
 use rand::Rng;
 use rand::seq::IndexedRandom;
 use tokio::task::JoinSet;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::client::{Answer, Client, Unknown};
 use crate::content::Content;

@@ -16,7 +16,7 @@ use rand::seq::IndexedRandom;
 use reqwest::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE};
 use reqwest::{Body, Method};
 use tokio::task::JoinSet;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::client::{Answer, Unknown, location};
 use crate::content::Content;

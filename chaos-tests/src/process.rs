@@ -255,7 +255,7 @@ impl Node {
     }
 
     /// Where the blob is, if the node has it.
-    pub fn file_of(&self, digest: &trow_raft::Digest) -> PathBuf {
+    pub fn file_of(&self, digest: &trow_raft_types::Digest) -> PathBuf {
         let hex = digest.hex();
         self.data_dir.join("blobs").join(digest.algorithm().as_str()).join(&hex[..2]).join(hex)
     }

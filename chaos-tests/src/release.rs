@@ -29,7 +29,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, ensure};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 pub use class::Class;
 pub use progress::{Goal, Progress};

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 use reqwest::{Body, Method};
 use tokio::sync::watch;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::client::{Answer, Client, Unknown, location};
 use crate::content::Content;

@@ -19,7 +19,7 @@ use anyhow::{Context, Result};
 use bytes::Bytes;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 pub use guard::Guard;
 pub use rule::{Hold, Rule, Twist};

@@ -13,7 +13,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use trow_raft::ClusterId;
+use trow_raft_types::ClusterId;
 
 use crate::image_layout::{BlobList, Layout, LayoutError, LayoutWriter};
 pub use contents::{Contents, LostBlobs};

@@ -30,7 +30,8 @@ use std::sync::Arc;
 use axum::Router;
 use axum::routing::any;
 use trow_api::Auth;
-use trow_raft::{Member, Metadata};
+use trow_raft::Metadata;
+use trow_raft_types::Member;
 
 use api::ApiError;
 use failure::Failure;

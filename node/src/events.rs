@@ -19,9 +19,10 @@ use std::time::Duration;
 use futures::future::join_all;
 use prometheus_client::registry::Registry;
 use tokio::time::{Instant, sleep};
-use trow_raft::command::{ACCESS_LEVEL, SYSTEM};
-use trow_raft::limits::RECEIVERS_MAX;
-use trow_raft::{Command, Leadership, Metadata, Outcome};
+use trow_raft::{Leadership, Metadata};
+use trow_raft_types::command::{ACCESS_LEVEL, SYSTEM};
+use trow_raft_types::limits::RECEIVERS_MAX;
+use trow_raft_types::{Command, Outcome};
 
 use crate::audit::Audit;
 use crate::audit::nodes::Trails;

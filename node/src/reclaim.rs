@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use trow_raft::Metadata;
-use trow_raft::command::RECLAIM_LEVEL;
+use trow_raft_types::command::RECLAIM_LEVEL;
 
 pub use meter::Meter;
 use running::ListWorkloads;

@@ -39,7 +39,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use trow_raft::Planted;
+use trow_raft_types::Planted;
 
 use crate::cluster::former_members;
 use crate::cluster::peers::probe;

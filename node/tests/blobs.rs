@@ -10,8 +10,9 @@ mod run;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use trow_raft_types::Digest;
+
 use client::Nodes;
-use trow_raft::Digest;
 
 const MIB: usize = 1 << 20;
 

@@ -13,9 +13,6 @@ use std::process::{Command, Stdio};
 
 use markdown::Document;
 
-/// The crates whose sources the code map shows.
-const CRATES: [&str; 4] = ["raft", "api", "node", "chaos-tests"];
-
 /// Variables that are no settings.
 const OTHER_VARIABLES: [&str; 11] = [
     "TROW_CA_FILE",
@@ -33,6 +30,14 @@ const OTHER_VARIABLES: [&str; 11] = [
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").canonicalize().unwrap()
+}
+
+/// The directories of the workspace's crates, except the build tool and the patched dependency.
+fn crates() -> Vec<String> {
+    let manifest: toml::Table = std::fs::read_to_string(root().join("Cargo.toml")).unwrap().parse().unwrap();
+    let mut members: Vec<String> = manifest["workspace"]["members"].clone().try_into().unwrap();
+    members.retain(|dir| ![".ci/xtask", "raft/histogram"].contains(&dir.as_str()));
+    members
 }
 
 /// Every document of the repository.
@@ -245,7 +250,7 @@ fn the_page_on_compatibility_names_every_data_format() {
         let named = page.contains(&format!("(../../chaos-tests/released/{name})"));
         assert!(named || entry.path().is_file(), "it does not name the data that {name} wrote");
     }
-    let level = trow_raft::command::LEVEL;
+    let level = trow_raft_types::command::LEVEL;
     assert!(page.contains(&format!("\n| {level} | ")), "it has no line for feature level {level}");
 }
 
@@ -253,8 +258,8 @@ fn the_page_on_compatibility_names_every_data_format() {
 fn the_code_map_names_every_file_of_the_first_level_and_none_that_does_not_exist() {
     let root = root();
     let map = std::fs::read_to_string(root.join("docs/development/code-map.md")).unwrap();
-    for of in CRATES {
-        let source = root.join(of).join("src");
+    for of in crates() {
+        let source = root.join(&of).join("src");
         let heading = format!("### {of}/src\n");
         let section = map.split(&heading).nth(1).unwrap_or_else(|| panic!("no section for {of}/src"));
         let rows = section.split("\n#").next().unwrap().lines().filter(|line| line.starts_with("| `"));

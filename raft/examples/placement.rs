@@ -8,7 +8,9 @@ use std::io::{Write, stdout};
 
 use sha2::{Digest as _, Sha256};
 use trow_raft::placement::plan;
-use trow_raft::{Algorithm, Digest, Generation, Member, MemberState, NodeId, Owner, Partition, PartitionId};
+use trow_raft_types::{
+    Algorithm, Digest, Generation, Member, MemberState, NodeId, Owner, Partition, PartitionId,
+};
 
 const BLOBS: u64 = 10_000_000;
 const COPIES: u32 = 3;

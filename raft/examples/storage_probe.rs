@@ -4,8 +4,8 @@
 
 use std::io::Write;
 
-use trow_raft::Planted;
 use trow_raft::probe::{Error, Probe};
+use trow_raft_types::Planted;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {

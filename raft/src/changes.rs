@@ -11,8 +11,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::command::Command;
-use crate::digest::{Digest, PartitionId};
+use trow_raft_types::{Command, Digest, PartitionId};
 
 /// This many changes are remembered one by one, older ones only by their partition.
 const REMEMBERED: usize = 8192;
@@ -317,7 +316,7 @@ mod tests {
     }
 
     fn member() -> Command {
-        Command::RemoveMember { node: crate::id::NodeId(1) }
+        Command::RemoveMember { node: trow_raft_types::NodeId(1) }
     }
 
     #[test]

@@ -10,11 +10,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::{Instant, MissedTickBehavior, interval};
+use trow_raft_types::command::{SYSTEM, max_level};
+use trow_raft_types::{Command, MemberState, NodeId};
 
-use crate::command::{Command, SYSTEM, max_level};
-use crate::id::NodeId;
 use crate::level_rise::{self, Noted};
-use crate::member::MemberState;
 use crate::metadata::{Liveness, Metadata};
 use crate::state::{StateError, View};
 use decide::{Observed, Step};
@@ -156,8 +155,8 @@ async fn propose(metadata: &Metadata, step: Step) {
     let done = match (step.command, step.voters) {
         (Some(command), None) => match metadata.propose(SYSTEM, command).await {
             Ok(applied) => match applied.outcome {
-                crate::command::Outcome::Done => Ok(()),
-                crate::command::Outcome::Refused(refusal) => Err(refusal.to_string()),
+                trow_raft_types::Outcome::Done => Ok(()),
+                trow_raft_types::Outcome::Refused(refusal) => Err(refusal.to_string()),
             },
             Err(error) => Err(error.to_string()),
         },

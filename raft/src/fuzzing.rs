@@ -5,11 +5,11 @@
 
 use bytes::Bytes;
 use prost::Message as _;
+use trow_raft_types::codec::{self, CodecError};
+use trow_raft_types::name::{REPO_NAME_MAX, TAG_MAX};
+use trow_raft_types::{Digest, RepoName, Tag};
 
-use crate::codec::{self, CodecError};
 use crate::consensus::fuzzing as consensus;
-use crate::digest::Digest;
-use crate::name::{REPO_NAME_MAX, RepoName, TAG_MAX, Tag};
 use crate::state::fuzzing as state;
 
 /// A repository name and a tag: exactly the spec's grammar, in one spelling.
@@ -62,7 +62,7 @@ pub fn log_entries(bytes: &[u8]) -> bool {
     let envelope = match codec::decode_envelope(bytes.clone()) {
         Ok(envelope) => envelope,
         Err(CodecError::Damaged(_)) => {
-            assert!(crate::proto::entry::Envelope::decode(bytes).is_err());
+            assert!(trow_raft_types::proto::Envelope::decode(bytes).is_err());
             return entry;
         }
         Err(_) => return entry,

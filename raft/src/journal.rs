@@ -3,11 +3,7 @@
 //! A [`Record`] depends only on the rows and the entry, so it is the same on all nodes. An entry that was refused, was a
 //! retry, changed nothing, or is the nodes' own bookkeeping has none.
 
-use crate::digest::Digest;
-use crate::id::{ClusterId, NodeId};
-use crate::member::Member;
-use crate::name::{Reference, RepoName, Tag};
-use crate::request::Origin;
+use trow_raft_types::{ClusterId, Digest, Member, NodeId, Origin, Reference, RepoName, Tag};
 
 /// Keeps the account.
 pub trait Journal: Send + Sync {

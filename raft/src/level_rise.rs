@@ -10,10 +10,8 @@ use std::fmt;
 use std::time::Duration;
 
 use prost::Message as _;
+use trow_raft_types::{Command, Member, NodeId};
 
-use crate::command::Command;
-use crate::id::NodeId;
-use crate::member::Member;
 use crate::proto::state as proto;
 use crate::state::{StateError, View};
 

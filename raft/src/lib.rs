@@ -12,46 +12,26 @@
 
 pub mod backup;
 pub mod changes;
-pub mod codec;
-pub mod command;
+pub mod collected;
 mod consensus;
 pub mod controller;
-pub mod digest;
-pub mod disk;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
-pub mod id;
 pub mod journal;
 pub mod level_rise;
-pub mod limits;
 pub mod lineage;
-pub mod member;
 pub mod metadata;
-pub mod name;
 pub mod placement;
-pub mod planted;
 pub mod probe;
 pub mod proto;
-pub mod push_order;
-pub mod request;
-pub mod robot;
 pub mod state;
 
 pub use changes::{Changes, News, Touched};
-pub use command::{Applied, Command, Envelope, Outcome, Refusal};
-pub use digest::{Algorithm, Digest, Hasher, PartitionId};
-pub use id::{BackupId, ClusterId, Generation, NodeId};
 pub use level_rise::LevelRise;
-pub use member::{Evidence, Member, MemberState, Owner, Partition};
 pub use metadata::{
     Connect, ConnectError, InitializeError, JoinError, Leadership, Metadata, Metrics, OpenError, PeerId,
     ProposeError, Settings, Silence, Unconfirmed,
 };
-pub use name::{Reference, RepoName, Tag};
-pub use planted::{Planted, Variant};
-pub use push_order::{PushOrder, SourceOrder};
-pub use request::{ClientRequest, Origin, TagPatterns};
-pub use robot::{Robot, RobotSecret};
 pub use state::{
     ApplyEntry, BlobRow, Cached, Exported, LinkRow, ManifestRow, PolicyRow, SealedRow, Stamp, State,
     StateError, TagMove, TagRow, View,

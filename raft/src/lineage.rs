@@ -1,8 +1,7 @@
 //! Positions in the log, and where the history of a replaced cluster diverges from that of its successor.
 
 use serde::{Deserialize, Serialize};
-
-use crate::id::{ClusterId, NodeId};
+use trow_raft_types::{ClusterId, NodeId};
 
 /// Where a node's log ends. Of two nodes, the one with the greater end has every committed entry that the other has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -67,16 +67,14 @@ pub use service::Service;
 pub use settings::{Annotate, Find, PeerId, Settings, Silence};
 pub use successor::RecoveryDraft;
 
+use trow_raft_disk::write_times::WriteTimes;
+use trow_raft_types::{Applied, ClusterId, Command, Member, NodeId, TagPatterns};
+
 use crate::changes::Changes;
-use crate::command::{Applied, Command};
 use crate::consensus::Raft;
 use crate::consensus::log_store::LogStore;
 use crate::consensus::machine::Machine;
-use crate::disk::write_times::WriteTimes;
-use crate::id::{ClusterId, NodeId};
-use crate::member::Member;
 use crate::proto::raft::raft_server::RaftServer;
-use crate::request::TagPatterns;
 
 /// The handle. Cheap to clone.
 #[derive(Clone)]
@@ -306,7 +304,7 @@ impl Metadata {
     }
 
     /// The blobs that were garbage-collected, and whose files this node may still have.
-    pub fn collected(&self) -> Arc<crate::disk::collected::Collected> {
+    pub fn collected(&self) -> Arc<crate::collected::Collected> {
         self.0.machine.collected().clone()
     }
 

@@ -20,11 +20,9 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use board::Board;
+use trow_raft_types::{Member, NodeId, Partition, PartitionId};
 
-use crate::digest::PartitionId;
-use crate::id::NodeId;
-use crate::member::{Member, Partition};
+use board::Board;
 
 /// The partitions whose owners should change, each with its new owners, preferred first. Empty when all is
 /// well.

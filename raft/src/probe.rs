@@ -12,11 +12,11 @@ use openraft::entry::RaftEntry;
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use openraft::vote::RaftLeaderId;
+use trow_raft_disk::reserve::Reserve;
+use trow_raft_types::Planted;
 
 use crate::consensus::log_store::LogStore;
 use crate::consensus::types::{Entry, LogId, Payload, Vote};
-use crate::disk::reserve::Reserve;
-use crate::planted::Planted;
 use crate::state::{ApplyEntry, State};
 
 /// Any error of the probe.

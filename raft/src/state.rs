@@ -53,10 +53,9 @@ pub use view::{
     AccessVersions, Cached, Page, Position, SeeReferrer, Undoable, UnlinkedBlob, UnusedLink, View,
 };
 
-use crate::command::{Applied, Envelope};
-use crate::digest::Digest;
+use trow_raft_types::{Applied, Digest, Envelope, Planted};
+
 use crate::journal::Record;
-use crate::planted::Planted;
 use overlay::{Base, Overlay};
 use pending::Pending;
 
@@ -129,7 +128,7 @@ impl State {
     ) -> Result<State, StateError> {
         let state = State::on(file::open(file, planted, options)?, planted)?;
         match state.view()?.level()? {
-            level if level > crate::command::max_level() => Err(StateError::Level { level }),
+            level if level > trow_raft_types::command::max_level() => Err(StateError::Level { level }),
             _ => Ok(state),
         }
     }

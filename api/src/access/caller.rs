@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use trow_raft::command::SYSTEM;
+use trow_raft_types::command::SYSTEM;
 
 /// What the names of robots begin with.
 pub const ROBOT_PREFIX: &str = "robot+";

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use trow_raft::RepoName;
-use trow_raft::request::within;
+use trow_raft_types::RepoName;
+use trow_raft_types::request::within;
 
 use super::check::{Accounts, Check};
 use super::pattern::Placeholders;

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use trow_raft::request::within;
+use trow_raft_types::request::within;
 
 use crate::proxy::pattern::Pattern;
 use crate::upstream_name::{ROOT, normalized};

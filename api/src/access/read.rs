@@ -213,7 +213,7 @@ fn immutable(r: &mut Reader, place: &Place<'_>) -> Option<Immutable> {
     });
     let tags = list(r, &fields, "tags", |r, place| {
         let text = r.text(&place)?;
-        if text.replace('*', "x").parse::<trow_raft::Tag>().is_err() {
+        if text.replace('*', "x").parse::<trow_raft_types::Tag>().is_err() {
             r.mistake(&place.field, place.node.at, "expected a tag pattern such as v*");
         }
         Some(text.to_owned())

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use trow_raft::backup::STAGING;
-use trow_raft::{RepoName, TagPatterns};
+use trow_raft_types::{RepoName, TagPatterns};
 
 use super::pattern::Placeholders;
 use super::who::Who;

@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use serde_json::Value;
-use trow_raft::request::within;
-use trow_raft::{RepoName, TagPatterns};
+use trow_raft_types::request::within;
+use trow_raft_types::{RepoName, TagPatterns};
 
 use super::issuer::VerifiedToken;
 use super::pattern::Placeholders;

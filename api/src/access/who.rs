@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use trow_raft::request::within;
+use trow_raft_types::request::within;
 
 use super::caller::{Caller, ROBOT_PREFIX, is_plain_name};
 

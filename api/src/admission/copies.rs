@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use futures::{StreamExt, stream};
-use trow_raft::{Digest, Metadata, NodeId, RepoName, StateError, View};
+use trow_raft::{Metadata, StateError, View};
+use trow_raft_types::{Digest, NodeId, Reference, RepoName};
 
 use crate::policy::Copies;
 use crate::registry::storage::{Blobs, Held};
-use trow_raft::Reference;
 
 /// How many blobs are looked for at the same time.
 const BLOBS_AT_ONCE: usize = 16;

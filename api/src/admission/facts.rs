@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
-use trow_raft::{Digest, Metadata};
+use trow_raft::Metadata;
+use trow_raft_types::{Digest, Reference};
 
 use super::copies;
 use super::current_policy::PolicyInForce;
@@ -17,7 +18,6 @@ use crate::policy::{Copies, Fact, Facts, Labels, Needs, Policy};
 use crate::proxy::{ImageName, PullError, Repository, UpstreamName, Upstreams};
 use crate::registry::storage::Blobs;
 use crate::signature::{Purpose, Verifier};
-use trow_raft::Reference;
 
 /// How long the labels of a namespace are looked up. Facts about images come after them.
 const LABELS_TIME: Duration = Duration::from_secs(2);

@@ -3,7 +3,7 @@
 //! Names are understood as in a review. Facts are those that the user states; without any, the result lists what would
 //! have to be checked.
 
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::image_names::ImageNames;
 use super::judge_image::{decide_by_names, in_words, with_written_name};

@@ -9,8 +9,8 @@ use axum::response::Response;
 use http::header::WWW_AUTHENTICATE;
 use http::request::Parts;
 use http::{HeaderValue, StatusCode};
-use trow_raft::RepoName;
 use trow_raft::backup::STAGING;
+use trow_raft_types::RepoName;
 
 use super::challenge::{BASIC, LOG_IN, TokenError, bearer, unauthorized};
 use super::client::Client;

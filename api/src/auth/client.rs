@@ -10,7 +10,7 @@ use http::header::{HOST, USER_AGENT};
 use http::request::Parts;
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue};
 use ipnet::IpNet;
-use trow_raft::Origin;
+use trow_raft_types::Origin;
 
 use crate::audit::{RequestEvent, RequestKind};
 use crate::http::request_id;

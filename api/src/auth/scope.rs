@@ -7,7 +7,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
-use trow_raft::RepoName;
+use trow_raft_types::RepoName;
 
 use crate::access::Verb;
 use crate::upstream_name::normalized;

@@ -1,6 +1,6 @@
 //! The sender of a request to `/v2`: its rights, and the scopes that limit its token.
 
-use trow_raft::RepoName;
+use trow_raft_types::RepoName;
 
 use super::challenge::TokenError;
 use super::scope::{Resource, Scope};

@@ -9,7 +9,7 @@ use axum::body::Body;
 use axum::response::Response;
 use http::header::{ETAG, IF_NONE_MATCH};
 use http::{HeaderMap, HeaderValue, StatusCode};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::http::headers;
 

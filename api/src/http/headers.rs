@@ -3,7 +3,7 @@
 use axum::response::{IntoResponse, Response};
 use http::header::{LINK, LOCATION, WARNING};
 use http::{HeaderName, HeaderValue, StatusCode};
-use trow_raft::{Digest, RepoName};
+use trow_raft_types::{Digest, RepoName};
 
 /// The index of the log entry that made the change, or that was applied when the answer was read.
 pub const LOG_ID: HeaderName = HeaderName::from_static("trow-log-id");

@@ -5,7 +5,7 @@
 //! slash does not separate segments.
 
 use http::Method;
-use trow_raft::{Digest, Reference, RepoName};
+use trow_raft_types::{Digest, Reference, RepoName};
 
 use crate::http::error::{Error, Problem};
 use crate::http::text::{decode, excerpt, parse_digest};
@@ -134,7 +134,7 @@ fn repo(segments: &[&str]) -> Result<RepoName, Error> {
     let name = segments.join("/");
     // An encoded slash must not make two components of one; as %2F the name is refused.
     let name = if segments.iter().any(|part| part.contains('/')) { name.replace('/', "%2F") } else { name };
-    normalized(&name).parse().map_err(|why: trow_raft::name::InvalidRepoName| {
+    normalized(&name).parse().map_err(|why: trow_raft_types::name::InvalidRepoName| {
         Error::new(Problem::NameInvalid, why.to_string())
             .detail(serde_json::json!({ "name": excerpt(&name) }))
     })
@@ -153,7 +153,7 @@ fn parse_reference(method: &Method, text: &str) -> Result<Reference, Error> {
     if text.contains(':') {
         return parse_digest(text).map(Reference::Digest);
     }
-    text.parse().map(Reference::Tag).map_err(|why: trow_raft::name::InvalidTag| {
+    text.parse().map(Reference::Tag).map_err(|why: trow_raft_types::name::InvalidTag| {
         // No such tag can exist, so a reader is told that it is not there.
         let problem = if method == Method::PUT { Problem::ManifestInvalid } else { Problem::ManifestUnknown };
         Error::new(problem, why.to_string()).detail(serde_json::json!({ "tag": excerpt(text) }))

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::http::error::{Error, Problem};
 
@@ -35,7 +35,7 @@ pub(crate) fn excerpt(text: &str) -> String {
 
 /// A digest in a path, a query or a manifest.
 pub(crate) fn parse_digest(text: &str) -> Result<Digest, Error> {
-    text.parse().map_err(|why: trow_raft::digest::InvalidDigest| {
+    text.parse().map_err(|why: trow_raft_types::digest::InvalidDigest| {
         Error::new(Problem::DigestInvalid, why.to_string())
             .detail(serde_json::json!({ "digest": excerpt(text) }))
     })

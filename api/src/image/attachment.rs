@@ -14,7 +14,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 use trow_raft::state::Page;
-use trow_raft::{Algorithm, Digest, Reference, RepoName, StateError, Tag, View};
+use trow_raft::{StateError, View};
+use trow_raft_types::{Algorithm, Digest, Reference, RepoName, Tag};
 
 /// The suffixes of cosign's tags for signatures, attestations and SBOMs.
 const COSIGN_SUFFIXES: [&str; 3] = ["sig", "att", "sbom"];

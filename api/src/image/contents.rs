@@ -4,7 +4,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use trow_raft::state::Page;
-use trow_raft::{Digest, ManifestRow, PushOrder, RepoName, StateError, Tag, View};
+use trow_raft::{ManifestRow, StateError, View};
+use trow_raft_types::{Digest, PushOrder, RepoName, Tag};
 
 use super::attachment::{Subject, has_only_cosign_layers};
 

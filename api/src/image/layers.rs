@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use trow_raft::{Digest, ManifestRow, RepoName, StateError, View};
+use trow_raft::{ManifestRow, StateError, View};
+use trow_raft_types::{Digest, RepoName};
 
 use crate::registry::manifest::media_type::is_nondistributable;
 use crate::registry::manifest::parse::parse;

@@ -1,6 +1,6 @@
 //! Facts about an image that a decision may need besides its name.
 
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 /// The facts that must be looked up for a decision. Most need none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::*;
 use crate::proxy::ImageName;

@@ -5,7 +5,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use trow_raft::{RepoName, Tag};
+use trow_raft_types::{RepoName, Tag};
 
 use super::decision::{ListedRule, Verdict};
 use super::labels::{NAME, has_all};

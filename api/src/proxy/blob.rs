@@ -13,7 +13,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures::{FutureExt, Stream, StreamExt, stream};
 use http::StatusCode;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::UpstreamName;
 use super::request::UpstreamRequest;

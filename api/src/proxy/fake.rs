@@ -11,12 +11,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use trow_raft::{Digest, Evidence, Tag};
+use trow_raft_types::{Digest, Evidence, Reference, Tag};
 
 use super::UpstreamName;
 use super::upstreams::{Content, PullError, Pulled, Relayed, Upstreams};
 use crate::registry::storage::ByteStream;
-use trow_raft::Reference;
 
 /// Blobs come in pieces of this size, so that tests see more than one.
 const CHUNK: usize = 64 * 1024;

@@ -6,10 +6,9 @@
 use std::fmt;
 use std::str::FromStr;
 
-use trow_raft::{Digest, RepoName, Tag};
+use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
 use super::{Host, UpstreamName};
-use trow_raft::Reference;
 
 /// The name of an image as it stands in a Pod, whichever registry it is of.
 ///
@@ -104,10 +103,12 @@ impl FromStr for ImageName {
             (None, Some(_)) => None,
             (None, None) => Some("latest"),
         };
-        let tag =
-            tag.map(str::parse).transpose().map_err(|why: trow_raft::name::InvalidTag| invalid(&why))?;
+        let tag = tag
+            .map(str::parse)
+            .transpose()
+            .map_err(|why: trow_raft_types::name::InvalidTag| invalid(&why))?;
         let digest = digest.map(str::parse).transpose();
-        let digest = digest.map_err(|why: trow_raft::digest::InvalidDigest| invalid(&why))?;
+        let digest = digest.map_err(|why: trow_raft_types::digest::InvalidDigest| invalid(&why))?;
         Ok(ImageName { host, path, tag, digest })
     }
 }

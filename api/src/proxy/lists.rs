@@ -4,7 +4,7 @@
 use axum::response::{IntoResponse, Response};
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::request::UpstreamRequest;
 use super::upstreams::Relayed;

@@ -7,12 +7,12 @@ use axum::body::Body;
 use axum::response::Response;
 use http::HeaderValue;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use trow_raft_types::Reference;
 
 use super::request::UpstreamRequest;
 use super::upstreams::{PullError, Pulled};
 use crate::http::error::{Error, Problem};
 use crate::http::{etag, headers};
-use trow_raft::Reference;
 
 /// GET and HEAD.
 pub(super) async fn get(

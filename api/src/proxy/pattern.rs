@@ -11,7 +11,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-pub(crate) use trow_raft::request::within;
+pub(crate) use trow_raft_types::request::within;
 
 /// The longest pattern there is.
 const LENGTH_MAX: usize = 512;

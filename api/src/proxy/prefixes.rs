@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use trow_raft::RepoName;
+use trow_raft_types::RepoName;
 
 use crate::upstream_name::Host;
 

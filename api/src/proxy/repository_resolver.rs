@@ -10,7 +10,7 @@ use std::borrow::Cow;
 use std::iter;
 
 use serde_json::json;
-use trow_raft::RepoName;
+use trow_raft_types::RepoName;
 
 use super::prefixes::Prefixes;
 use crate::http::error::{Error, Problem};

@@ -8,16 +8,15 @@
 //! - gives a blob under a repository's name only if a manifest of that repository lists it, or the upstream itself has
 //!   it there.
 
-use async_trait::async_trait;
-use bytes::Bytes;
 use std::ops::Range;
 use std::time::Duration;
 
-use trow_raft::{Digest, Evidence};
+use async_trait::async_trait;
+use bytes::Bytes;
+use trow_raft_types::{Digest, Evidence, Reference};
 
 use super::UpstreamName;
 use crate::registry::storage::ByteStream;
-use trow_raft::Reference;
 
 /// The content of upstream registries, from the cluster's cache if it is there.
 #[async_trait]

@@ -6,7 +6,8 @@ use std::time::Duration;
 use axum::response::Response;
 use http::Method;
 use http::request::Parts;
-use trow_raft::{Metadata, RepoName};
+use trow_raft::Metadata;
+use trow_raft_types::RepoName;
 
 use super::link_grace::LinkGrace;
 use super::manifest::cache::{ManifestCache, ManifestKey};
@@ -27,7 +28,7 @@ use crate::retention::pulls::Pulls;
 use crate::retention::quota::Quotas;
 
 /// Memory for the manifests that are being pushed, in bytes: as much as the log accepts at the same time.
-const MANIFEST_MEMORY: usize = trow_raft::limits::PROPOSALS_IN_FLIGHT;
+const MANIFEST_MEMORY: usize = trow_raft_types::limits::PROPOSALS_IN_FLIGHT;
 /// How long a push waits for memory: as long as a change waits for a leader.
 const MANIFEST_WAIT: Duration = Duration::from_secs(5);
 

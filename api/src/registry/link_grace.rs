@@ -13,8 +13,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
-use trow_raft::command::SYSTEM;
-use trow_raft::{Applied, Command, Digest, Metadata, ProposeError, RepoName, StateError, View};
+use trow_raft::{Metadata, ProposeError, StateError, View};
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::{Applied, Command, Digest, RepoName};
 
 /// How long a HEAD waits for the renewal.
 const WAIT: Duration = Duration::from_secs(3);

@@ -12,9 +12,8 @@ use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use serde_json::json;
-use trow_raft::{Command, Metadata, RepoName, View};
-
-use cache::{ManifestCache, ManifestKey};
+use trow_raft::{Metadata, View};
+use trow_raft_types::{Command, Reference, RepoName};
 
 use crate::access::Rights;
 use crate::http::error::{Error, Problem};
@@ -23,7 +22,7 @@ use crate::registry::metadata_reader::{Lookup, MetadataReader};
 use crate::registry::propose::{propose_keeping, spread};
 use crate::retention::pulls::Pulls;
 use crate::retention::running;
-use trow_raft::Reference;
+use cache::{ManifestCache, ManifestKey};
 
 /// GET and HEAD.
 pub(crate) async fn get(

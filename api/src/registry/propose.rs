@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use trow_raft::{Command, Metadata, Outcome, Refusal, RepoName, TagPatterns};
+use trow_raft::Metadata;
+use trow_raft_types::{Command, Outcome, Refusal, RepoName, TagPatterns};
 
 use super::errors;
 use crate::http::error::{Error, Problem};

@@ -9,7 +9,8 @@ use std::io;
 use std::ops::Range;
 
 use async_trait::async_trait;
-use trow_raft::{Algorithm, Applied, Digest, NodeId, RepoName, StateError};
+use trow_raft::StateError;
+use trow_raft_types::{Algorithm, Applied, Digest, NodeId, RepoName};
 
 pub use crate::http::body::ByteStream;
 pub use crate::http::upload_token::UploadToken;

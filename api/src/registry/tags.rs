@@ -6,7 +6,8 @@ use axum::Json;
 use axum::response::{IntoResponse, Response};
 use http::HeaderValue;
 use serde_json::json;
-use trow_raft::{RepoName, StateError, Tag, View};
+use trow_raft::{StateError, View};
+use trow_raft_types::{RepoName, Tag};
 
 use crate::access::{Rights, Verb};
 use crate::http::error::{Error, Problem};

@@ -11,7 +11,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use trow_raft::{ClusterId, Digest};
+use trow_raft_types::{ClusterId, Digest};
 
 use crate::image::contents::Pushed;
 
@@ -157,7 +157,7 @@ fn are_fewer(lists: [&[(u64, Digest)]; 2], own: Digest, count: usize) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use trow_raft::PushOrder;
+    use trow_raft_types::PushOrder;
 
     use super::*;
 

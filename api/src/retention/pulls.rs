@@ -5,9 +5,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use trow_raft::command::{RECLAIM_LEVEL, SYSTEM};
-use trow_raft::limits::STEP;
-use trow_raft::{Command, Digest, Metadata, View};
+use trow_raft::{Metadata, View};
+use trow_raft_types::command::{RECLAIM_LEVEL, SYSTEM};
+use trow_raft_types::limits::STEP;
+use trow_raft_types::{Command, Digest};
 
 /// How long pulls are gathered while there are rules, and while there are none.
 const GATHER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));

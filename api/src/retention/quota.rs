@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use serde_json::json;
 use trow_raft::state::Page;
-use trow_raft::{Metadata, RepoName, StateError, View};
+use trow_raft::{Metadata, StateError, View};
+use trow_raft_types::RepoName;
 
 use super::recount::Recount;
 use super::{Limit, Rules};

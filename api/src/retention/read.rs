@@ -99,7 +99,7 @@ fn repos(r: &mut Reader, fields: &Fields<'_>) -> Option<Repos> {
 }
 
 fn tags(r: &mut Reader, fields: &Fields<'_>) -> Option<Tags> {
-    let is_pattern = |text: &str| text.replace('*', "x").parse::<trow_raft::Tag>().is_ok();
+    let is_pattern = |text: &str| text.replace('*', "x").parse::<trow_raft_types::Tag>().is_ok();
     let expected = "a tag pattern such as pr-*";
     patterns(r, fields, "tags", expected, |text| is_pattern(text).then(|| text.to_owned())).map(Tags)
 }

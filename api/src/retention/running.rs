@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trow_raft::command::Running;
-use trow_raft::{Digest, Reference, RepoName, StateError, View};
+use trow_raft::{StateError, View};
+use trow_raft_types::command::Running;
+use trow_raft_types::{Digest, Reference, RepoName};
 
 use crate::image;
 

@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use serde_json::json;
-use trow_raft::{Reference, RepoName};
+use trow_raft_types::{Reference, RepoName};
 
 use super::api::{Api, LoopCheck};
 use super::target::{ParsedRequest, Target, WrittenPath, required_right, required_scope};

@@ -1,7 +1,7 @@
 //! Which registry a request is for, and which right and token scope it needs.
 
 use http::Method;
-use trow_raft::RepoName;
+use trow_raft_types::RepoName;
 
 use crate::access::Verb;
 use crate::auth::{Need, RequiredScope, Resource};

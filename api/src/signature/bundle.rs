@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::signed::{Descriptor, NotASignature, SIGNATURE_MAX, Signed, decode_base64};
 use crate::registry::manifest::strict_json::{UnknownKeys, check_unambiguous};

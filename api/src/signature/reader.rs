@@ -9,7 +9,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::StreamExt;
 use serde::Deserialize;
-use trow_raft::{Digest, Metadata, RepoName, StateError, Tag};
+use trow_raft::{Metadata, StateError};
+use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
 use super::bundle::{BUNDLE, says_that_it_signs};
 use super::signed::{Descriptor, SIGNATURES_MAX};
@@ -18,7 +19,6 @@ use crate::http::page::Page;
 use crate::proxy::{PullError, UpstreamName, Upstreams};
 use crate::registry::referrers::{self, ReferrersPage};
 use crate::registry::storage::{Blobs, ByteStream};
-use trow_raft::Reference;
 
 /// Longest manifest, in bytes.
 const MANIFEST_MAX: u64 = 1 << 20;

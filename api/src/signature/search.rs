@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::key::PublicKey;
 use super::reader::{ReadFailure, SignatureReader, too_many};

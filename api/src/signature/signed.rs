@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 /// Most signatures of an image that are checked in each form.
 pub(super) const SIGNATURES_MAX: usize = 64;

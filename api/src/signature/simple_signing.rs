@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
-use trow_raft::{Digest, Tag};
+use trow_raft_types::{Digest, Tag};
 
 use super::signed::{Descriptor, NotASignature, SIGNATURE_MAX, SIGNATURES_MAX, Signed, decode_base64};
 use crate::registry::manifest::strict_json::{UnknownKeys, check_unambiguous};

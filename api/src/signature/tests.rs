@@ -1,7 +1,7 @@
 //! Signatures made by the real cosign. They must not count once anything about them is changed.
 
 use serde_json::{Value, json};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::signed::{SIGNATURES_MAX, decode_base64};
 use super::*;
@@ -89,7 +89,7 @@ fn a_layer_under_the_tag_is_its_keys_signature_and_no_other_keys() {
     assert!(!listed.more);
     assert_eq!(simple_signing::tag(&digest(APP)).unwrap().as_str(), format!("{}.sig", APP.replace(':', "-")));
     // 128 digits do not fit a tag.
-    assert_eq!(simple_signing::tag(&Digest::of(trow_raft::Algorithm::Sha512, b"")), None);
+    assert_eq!(simple_signing::tag(&Digest::of(trow_raft_types::Algorithm::Sha512, b"")), None);
 }
 
 #[test]

@@ -12,8 +12,9 @@ use std::time::{Duration, Instant};
 use futures::FutureExt;
 use futures::future::{self, BoxFuture, Shared};
 use tokio::sync::Semaphore;
-use trow_raft::command::SYSTEM;
-use trow_raft::{Command, Digest, Metadata, Outcome, StateError};
+use trow_raft::{Metadata, StateError};
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::{Command, Digest, Outcome};
 
 use super::key::PublicKey;
 use super::reader::SignatureReader;

@@ -1,7 +1,7 @@
 //! Attachments are kept as long as their subject, in whichever repository.
 
 use serde_json::{Value, json};
-use trow_raft::{Algorithm, Command, Digest, Reference};
+use trow_raft_types::{Algorithm, Command, Digest, Reference};
 
 use crate::retention::{apply, digest, due, index, put};
 use crate::support::{IMAGE, Registry, descriptor, header, image};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use reqwest::Method;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::support::{Registry, header, log_id, problem};
 

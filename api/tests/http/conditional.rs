@@ -1,7 +1,7 @@
 //! Conditional reads: content that the client has already is not sent again.
 
 use reqwest::{Method, Response};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::support::{IMAGE, Registry, header};
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use reqwest::Method;
 use serde_json::json;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::peers::Peers;
 use crate::support::{IMAGE, INDEX, Registry, descriptor, problem};

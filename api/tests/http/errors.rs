@@ -3,7 +3,7 @@
 use reqwest::{Method, Response};
 use serde_json::{Value, json};
 use trow_api::Settings;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::support::{IMAGE, Registry, TOKEN, descriptor, header, image};
 

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use trow_api::Settings;
 use trow_api::proxy::fake::Repo;
 use trow_api::proxy::{PullError, UpstreamName};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::reviews;
 use crate::support::{BOUND, CONFIG, IMAGE, INDEX, LAYER, Registry, image};

@@ -1,7 +1,7 @@
 //! A layer with `urls` or of a foreign type is optional, and is used like any other if it is pushed.
 
 use serde_json::{Value, json};
-use trow_raft::Command;
+use trow_raft_types::Command;
 
 use crate::retention::{apply, digest, pass, put};
 use crate::support::{Registry, image};

@@ -26,7 +26,7 @@
 
 use reqwest::Method;
 use serde_json::json;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::support::{IMAGE, INDEX, LAYER, Registry, descriptor, image, problem};
 

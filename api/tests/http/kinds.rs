@@ -1,7 +1,7 @@
 //! Manifests of every kind, as clients push them.
 
 use serde_json::{Value, json};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::support::{CONFIG, IMAGE, INDEX, LAYER, Registry, descriptor, header, image, problem};
 

@@ -6,7 +6,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use reqwest::Method;
 use trow_api::Settings;
-use trow_raft::{Command, Digest, LinkRow, RepoName};
+use trow_raft::LinkRow;
+use trow_raft_types::{Command, Digest, RepoName};
 
 use crate::peers::Peers;
 use crate::support::{IMAGE, Registry, image};
@@ -36,7 +37,7 @@ async fn reclaim(registry: &Registry, links: &[(&str, Digest)]) {
     let links = links.iter().map(|(repo, digest)| (repo.parse::<RepoName>().unwrap(), *digest)).collect();
     let before = now(registry).saturating_sub(GRACE.as_millis() as u64);
     let command = Command::Reclaim { links, blobs: Vec::new(), before };
-    registry.metadata.propose(trow_raft::command::SYSTEM, command).await.unwrap();
+    registry.metadata.propose(trow_raft_types::command::SYSTEM, command).await.unwrap();
 }
 
 #[tokio::test]

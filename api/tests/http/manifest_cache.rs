@@ -12,7 +12,7 @@ const TAGS: usize = 4;
 
 /// An image without layers that differs from all others.
 fn numbered(number: usize) -> String {
-    let config = trow_raft::Digest::sha256(b"{}");
+    let config = trow_raft_types::Digest::sha256(b"{}");
     format!(
         "{{\"schemaVersion\":2,\"mediaType\":\"{IMAGE}\",\"config\":{{\"mediaType\":\"{CONFIG}\",\
          \"digest\":\"{config}\",\"size\":2}},\"layers\":[],\"annotations\":{{\"n\":\"{number}\"}}}}"
@@ -56,7 +56,7 @@ async fn no_read_is_older_than_what_was_acknowledged_before_it() {
             if status == 200 && method == Method::GET {
                 let digest = response.headers()["docker-content-digest"].to_str().unwrap().to_owned();
                 let body = response.bytes().await.unwrap();
-                assert_eq!(trow_raft::Digest::sha256(&body).to_string(), digest);
+                assert_eq!(trow_raft_types::Digest::sha256(&body).to_string(), digest);
             }
             reads.fetch_add(1, Ordering::Relaxed);
         }
@@ -71,7 +71,7 @@ async fn no_read_is_older_than_what_was_acknowledged_before_it() {
 async fn a_reply_from_memory_is_the_reply_from_the_state() {
     let registry = Registry::start().await;
     let text = registry.push_image("r", "t", "layer").await;
-    let digest = trow_raft::Digest::sha256(text.as_bytes());
+    let digest = trow_raft_types::Digest::sha256(text.as_bytes());
     for path in [format!("/v2/r/manifests/{digest}"), "/v2/r/manifests/t".to_owned()] {
         let kept = registry.manifest_cache.stats();
         let replies = [

@@ -5,7 +5,7 @@ use std::time::Duration;
 use reqwest::Method;
 use serde_json::{Value, json};
 use trow_api::Settings;
-use trow_raft::{Algorithm, Digest};
+use trow_raft_types::{Algorithm, Digest};
 
 use crate::support::{IMAGE, INDEX, LAYER, Registry, descriptor, header, image, log_id, problem};
 

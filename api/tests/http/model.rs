@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
 use reqwest::{Method, Response};
 use serde_json::Value;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::peers::Peers;
 use crate::support::{IMAGE, Registry, image};

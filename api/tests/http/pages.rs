@@ -2,7 +2,7 @@
 
 use reqwest::Method;
 use serde_json::{Value, json};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::support::{IMAGE, INDEX, Registry, descriptor, header, image, next_page, problem};
 

@@ -13,7 +13,8 @@ use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Endpoint, Server};
 use trow_api::Settings;
 use trow_api::registry::storage::fake::FakeBlobs;
-use trow_raft::{ConnectError, Metadata, NodeId, PeerId};
+use trow_raft::{ConnectError, Metadata, PeerId};
+use trow_raft_types::NodeId;
 
 use crate::support::{BOUND, Registry, evidence, log_errors, member};
 

@@ -7,8 +7,7 @@ use async_trait::async_trait;
 use serde_json::json;
 use tokio::sync::{Semaphore, mpsc};
 use trow_api::proxy::{Content, PullError, Pulled, Relayed, UpstreamName, Upstreams};
-use trow_raft::Reference;
-use trow_raft::{Digest, Evidence};
+use trow_raft_types::{Digest, Evidence, Reference};
 
 use crate::reviews;
 use crate::support::{BOUND, IMAGE, Registry};

@@ -1,7 +1,7 @@
 //! `unless.newest` counts images, in the order of their pushes.
 
 use reqwest::Method;
-use trow_raft::Command;
+use trow_raft_types::Command;
 
 use crate::retention::{apply, digest, due, index, put};
 use crate::support::{IMAGE, Registry, header, image};

@@ -1,7 +1,7 @@
 //! Ranges of blobs and of everything else.
 
 use reqwest::{Method, Response};
-use trow_raft::{Algorithm, Digest};
+use trow_raft_types::{Algorithm, Digest};
 
 use crate::support::{Registry, header, problem};
 

@@ -1,7 +1,7 @@
 //! The tag under which clients list referrers if a registry lacks the API. Some images have such a tag themselves.
 
 use serde_json::{Value, json};
-use trow_raft::{Algorithm, Digest};
+use trow_raft_types::{Algorithm, Digest};
 
 use crate::support::{IMAGE, INDEX, Registry, descriptor, header, image};
 

@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime};
 use serde_json::{Value, json};
 use trow_api::retention::Rules;
 use trow_api::retention::plan::{Clock, Due, plan};
-use trow_raft::command::Running;
-use trow_raft::{Command, Digest};
+use trow_raft_types::command::Running;
+use trow_raft_types::{Command, Digest};
 
 use crate::support::{IMAGE, INDEX, LAYER, Registry, descriptor, image, problem};
 

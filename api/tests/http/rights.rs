@@ -9,7 +9,7 @@ use futures::future::join_all;
 use reqwest::Method;
 use trow_api::Settings;
 use trow_api::auth::{AuthSettings, Htpasswd, Users};
-use trow_raft::{Digest, NodeId};
+use trow_raft_types::{Digest, NodeId};
 
 use crate::support::{IMAGE, Registry, TOKEN, header, member, problem};
 

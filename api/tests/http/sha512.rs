@@ -2,7 +2,7 @@
 
 use reqwest::{Method, Response};
 use serde_json::json;
-use trow_raft::{Algorithm, Digest};
+use trow_raft_types::{Algorithm, Digest};
 
 use crate::support::{CONFIG, IMAGE, LAYER, Registry, header, log_id, problem};
 

@@ -10,7 +10,7 @@ use futures::FutureExt;
 use trow_api::policy::Fact;
 use trow_api::proxy::{Content, PullError, Pulled, Relayed, Repository, UpstreamName, Upstreams};
 use trow_api::signature::{PublicKey, Purpose, Verifier};
-use trow_raft::{Digest, Evidence, Reference};
+use trow_raft_types::{Digest, Evidence, Reference};
 
 use crate::support::{BOUND, Registry};
 

@@ -9,7 +9,7 @@ use trow_api::policy::Fact;
 use trow_api::proxy::fake::Repo;
 use trow_api::proxy::{PullError, Relayed, Repository, UpstreamName};
 use trow_api::signature::{PublicKey, Purpose, Verifier};
-use trow_raft::{Command, Digest, Outcome, command};
+use trow_raft_types::{Command, Digest, Outcome, command};
 
 use crate::reviews;
 use crate::support::{BOUND, IMAGE, INDEX, Registry};

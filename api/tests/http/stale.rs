@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use reqwest::{Method, Response};
 use trow_api::{Settings, WithoutQuorum};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::peers::Peers;
 use crate::support::{BOUND, IMAGE, header, image, problem};

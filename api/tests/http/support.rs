@@ -16,7 +16,8 @@ use trow_api::auth::{Auth, AuthParts};
 use trow_api::proxy::fake::FakeUpstreams;
 use trow_api::registry::storage::fake::FakeBlobs;
 use trow_api::{AdminToken, Api, HttpMetrics, ManifestCache, Settings};
-use trow_raft::{Algorithm, Digest, Evidence, Generation, Member, MemberState, Metadata, NodeId};
+use trow_raft::Metadata;
+use trow_raft_types::{Algorithm, Digest, Evidence, Generation, Member, MemberState, NodeId};
 
 pub const IMAGE: &str = "application/vnd.oci.image.manifest.v1+json";
 pub const INDEX: &str = "application/vnd.oci.image.index.v1+json";
@@ -60,7 +61,7 @@ pub fn member(id: NodeId) -> Member {
         zone: String::new(),
         state: MemberState::Active,
         generation: GENERATION,
-        max_level: trow_raft::command::LEVEL,
+        max_level: trow_raft_types::command::LEVEL,
         weight: 1,
         client: String::new(),
         peer: String::new(),

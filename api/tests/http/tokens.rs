@@ -13,7 +13,8 @@ use trow_api::auth::{AuthSettings, Htpasswd, Users};
 use trow_api::proxy::UpstreamName;
 use trow_api::proxy::fake::Repo;
 use trow_api::registry::storage::fake::FakeBlobs;
-use trow_raft::{Command, Digest, Metadata, NodeId};
+use trow_raft::Metadata;
+use trow_raft_types::{Command, Digest, NodeId};
 
 use crate::peers::Peers;
 use crate::support::{BOUND, IMAGE, Registry, TOKEN, challenge, evidence, header, image, member, problem};
@@ -414,7 +415,7 @@ async fn until_all_nodes_know_tokens_everything_is_as_before() {
     assert_eq!(problem(closed.get("/v2/token").await).await, (401, "UNAUTHORIZED".into()));
 
     let raised = metadata.propose("test", Command::SetLevel { level: 4 }).await.unwrap();
-    assert_eq!(raised.outcome, trow_raft::Outcome::Done);
+    assert_eq!(raised.outcome, trow_raft_types::Outcome::Done);
     for registry in [&open, &closed] {
         assert_eq!(registry.get("/v2/token").await.status(), 200);
         let greeting = registry.get("/v2/").await;

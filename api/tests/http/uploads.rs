@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use reqwest::{Method, Response};
 use tokio::io::AsyncWriteExt;
-use trow_raft::{Algorithm, Digest};
+use trow_raft_types::{Algorithm, Digest};
 
 use crate::support::{BOUND, Registry, header, log_id, problem};
 

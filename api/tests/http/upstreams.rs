@@ -10,7 +10,7 @@ use trow_api::Settings;
 use trow_api::auth::{AuthSettings, Htpasswd, Users};
 use trow_api::proxy::fake::Repo;
 use trow_api::proxy::{PullError, Relayed, UpstreamName};
-use trow_raft::{Digest, NodeId};
+use trow_raft_types::{Digest, NodeId};
 
 use crate::ranges;
 use crate::support::{

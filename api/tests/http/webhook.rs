@@ -14,7 +14,7 @@ use trow_api::admission::Namespaces;
 use trow_api::policy::Labels;
 use trow_api::proxy::{Prefixes, Upstreams};
 use trow_api::{Admission, AdmissionMetrics, HttpMetrics};
-use trow_raft::Command;
+use trow_raft_types::Command;
 
 use crate::support::{BOUND, Registry};
 

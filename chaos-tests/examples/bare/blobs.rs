@@ -29,7 +29,7 @@ pub(crate) struct Name(pub(crate) [u8; 32]);
 
 impl Name {
     pub(crate) fn parse(hex: &str) -> Result<Name> {
-        let digest: trow_raft::Digest = format!("sha256:{hex}").parse()?;
+        let digest: trow_raft_types::Digest = format!("sha256:{hex}").parse()?;
         Ok(Name(digest.as_bytes().try_into()?))
     }
 

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex};
 
 use anyhow::{Context as _, Result};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::peers::{Call, Peers};
 use crate::{NODES, lock, spawn};

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use tokio::process::Command;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::{Kubernetes, Release, tool};
 use crate::content::Content;

@@ -148,5 +148,5 @@ impl Place {
 }
 
 fn hex(text: &str) -> String {
-    trow_raft::Digest::sha256(text.as_bytes()).hex()[..8].to_owned()
+    trow_raft_types::Digest::sha256(text.as_bytes()).hex()[..8].to_owned()
 }

@@ -37,7 +37,7 @@ impl Contents {
     }
 
     /// The blobs of the images that are not deleted.
-    pub(super) fn needed_blobs(&self) -> BTreeSet<trow_raft::Digest> {
+    pub(super) fn needed_blobs(&self) -> BTreeSet<trow_raft_types::Digest> {
         let shelf = self.shelf.iter().filter(|item| item.state == State::Present).map(|item| &item.image);
         let images = self.images.iter().map(|(_, image)| image).chain(shelf);
         images.flat_map(|image| &image.blobs).map(|(digest, _)| *digest).collect()
@@ -89,7 +89,7 @@ impl Contents {
         for last in moves {
             let answer = node.manifest(&last.repo, last.tag.as_deref().context("a tag")?).await?;
             ensure!(answer.status == 200, "{}:{:?}: {}", last.repo, last.tag, answer.status);
-            let digest = Some(trow_raft::Digest::sha256(&answer.body).to_string());
+            let digest = Some(trow_raft_types::Digest::sha256(&answer.body).to_string());
             let seen: Vec<&Event> =
                 later.iter().filter(|event| event.tag == last.tag && event.digest == digest).collect();
             let is_older = seen.iter().any(|event| event.log_id.is_some() && event.log_id < last.log_id);

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::site::FILLER;
 

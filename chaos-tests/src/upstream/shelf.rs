@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use serde_json::{Value, json};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::content::Content;
 use crate::image::MANIFEST;

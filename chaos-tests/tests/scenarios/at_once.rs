@@ -13,7 +13,7 @@ use chaos_tests::report::scenario;
 use futures::future::try_join_all;
 use reqwest::Method;
 use reqwest::header::CONTENT_TYPE;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 const REPO: &str = "seen/image";
 const TAGS: usize = 10;

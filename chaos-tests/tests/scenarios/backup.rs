@@ -16,7 +16,7 @@ use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::kubernetes::until;
 use chaos_tests::link::Link;
 use tokio::process::{Child, Command};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::reclaim::site::{SOON, Site};
 

@@ -15,7 +15,7 @@ use reqwest::Method;
 use reqwest::header::{CONTENT_TYPE, HeaderName, IF_MATCH, IF_NONE_MATCH};
 use serde_json::{Value, json};
 use tokio::sync::Barrier;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 const REPO: &str = "raced/image";
 const TAG: &str = "stable";

@@ -15,7 +15,7 @@ use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
 use chaos_tests::strace::Strace;
 use chaos_tests::{metrics, require};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::reclaim::site::{LIMIT, SOON, Site};
 

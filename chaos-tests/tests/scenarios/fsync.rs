@@ -7,16 +7,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use chaos_tests::audit;
 use chaos_tests::client::location;
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::content::Content;
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::load::Acked;
 use chaos_tests::report::scenario;
-use chaos_tests::require;
 use chaos_tests::strace::Strace;
-use trow_raft::Digest;
+use chaos_tests::{audit, require};
+use trow_raft_types::Digest;
 
 const REPO: &str = "synced/image";
 /// An entry goes to one of these.

@@ -14,7 +14,7 @@ use chaos_tests::report::scenario;
 use chaos_tests::{audit, binary};
 use rustix::process::Signal;
 use serde_json::Value;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 /// Makes a debug build act as a program of the next level.
 const NEXT_LEVEL: &str = "TROW_NEXT_LEVEL";
@@ -48,7 +48,7 @@ async fn the_level_rises_after_its_delay_whoever_leads() {
 }
 
 /// The level of the present version, and the one after it.
-const NOW: u64 = trow_raft::command::LEVEL as u64;
+const NOW: u64 = trow_raft_types::command::LEVEL as u64;
 const NEXT: u64 = NOW + 1;
 
 /// The present version, or one that supports the next level.

@@ -11,7 +11,7 @@ use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::content::Content;
 use chaos_tests::report::scenario_alone;
 use futures::future::try_join_all;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 const REPO: &str = "big/blobs";
 const LIMIT: u64 = 150_000_000;

@@ -16,7 +16,7 @@ use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::content::Content;
 use chaos_tests::report::scenario;
 use futures::{StreamExt, TryStreamExt, stream};
-use trow_raft::{Digest, PartitionId};
+use trow_raft_types::{Digest, PartitionId};
 
 const REPO: &str = "placed/blobs";
 

@@ -16,7 +16,7 @@ use chaos_tests::powered::Powered;
 use chaos_tests::process::Node;
 use chaos_tests::report::{judge, scenario};
 use chaos_tests::{audit, require};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 /// Bytes of each disk; sparse, so that they cost what is written.
 const DISK: u64 = 512 << 20;

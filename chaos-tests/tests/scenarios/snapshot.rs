@@ -11,11 +11,10 @@ use anyhow::{Context, Result, ensure};
 use chaos_tests::away::{self, INDEX, SHORT_LOG};
 use chaos_tests::client::Client;
 use chaos_tests::cluster::{Cluster, Plan};
-use chaos_tests::metrics;
 use chaos_tests::report::{median_and_worst, scenario_alone};
-use chaos_tests::timing;
+use chaos_tests::{metrics, timing};
 use futures::{StreamExt, TryStreamExt, stream};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 /// Requests at once that make the manifests.
 const AT_ONCE: usize = 48;

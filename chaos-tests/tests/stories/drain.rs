@@ -74,7 +74,7 @@ async fn copies(kubernetes: Kubernetes) -> Result<()> {
 }
 
 /// How many of these blobs are not on all three nodes.
-async fn missing(trow: &Release, blobs: &[trow_raft::Digest]) -> Result<usize> {
+async fn missing(trow: &Release, blobs: &[trow_raft_types::Digest]) -> Result<usize> {
     let (admin, address, mut missing) = (trow.admin().await?, trow.address().await?, 0);
     for blob in blobs {
         let found = admin.locate(&address, &blob.to_string()).await?;

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::kubernetes::{App, Kubernetes, Release, story, until};
 use serde_json::{Value, json};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 const SOON: Duration = Duration::from_secs(90);
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";

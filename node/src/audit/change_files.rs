@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 
-use trow_raft::ClusterId;
-use trow_raft::disk::atomic_file;
+use trow_raft_disk::atomic_file;
+use trow_raft_types::ClusterId;
 
 use super::change_lines;
 use super::change_page::{Entries, Missing, Source};

@@ -2,7 +2,7 @@
 
 use trow_api::access::ROBOT_PREFIX;
 use trow_raft::journal::{Change, Document, Image, ImageAction, MemberAction, Record, RobotAction};
-use trow_raft::{ClusterId, Reference, RepoName};
+use trow_raft_types::{ClusterId, Reference, RepoName};
 
 use super::line::{Data, Line, cut, kind};
 use super::request_queue::NAME_MAX;

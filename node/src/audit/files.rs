@@ -7,7 +7,7 @@ use std::io::{self, BufReader, ErrorKind, Read as _, Seek as _, SeekFrom, Take};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
 use std::path::{Path, PathBuf};
 
-use trow_raft::ClusterId;
+use trow_raft_types::ClusterId;
 
 use super::AuditSettings;
 use super::meter::FilesMeter;

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use trow_api::proxy::pattern::{InvalidPattern, Pattern};
-use trow_raft::request::within;
+use trow_raft_types::request::within;
 
 use super::line::{Line, PREFIX, kind};
 

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 use trow_api::policy::Denial;
-use trow_raft::ClusterId;
+use trow_raft_types::ClusterId;
 
 /// What the `type` of every line begins with.
 pub const PREFIX: &str = "io.trow.";

@@ -5,7 +5,7 @@
 
 use std::fmt::Write as _;
 
-use trow_raft::ClusterId;
+use trow_raft_types::ClusterId;
 
 use super::line::{Data, kind, push_timestamp};
 use crate::text::push_json;

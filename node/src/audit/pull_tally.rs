@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 use trow_api::audit::{RequestEvent, RequestKind};
-use trow_raft::name::CACHED;
+use trow_raft_types::name::CACHED;
 
 /// Pulls are added up for 6 hours at a time, and so forgotten up to 6 hours early.
 const PERIOD_SECONDS: u64 = 6 * 3600;

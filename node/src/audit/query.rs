@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use futures::future::join_all;
-use trow_raft::{ClusterId, NodeId, StateError};
+use trow_raft::StateError;
+use trow_raft_types::{ClusterId, NodeId};
 
 use super::ChangePage;
 use super::change_page::is_removal;

@@ -4,8 +4,8 @@ use std::fs::{self, File};
 use std::io::{self, BufRead as _};
 
 use serde::{Deserialize, Serialize};
-use trow_raft::ClusterId;
-use trow_raft::disk::atomic_file;
+use trow_raft_disk::atomic_file;
+use trow_raft_types::ClusterId;
 
 use super::change_page::PAGE;
 use super::files::{Files, Part, count_lines, read_between};

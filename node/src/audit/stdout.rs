@@ -1,11 +1,12 @@
 //! Copies lines to standard output, on a thread of its own: a reader that stalls must not hold up the files.
 
 use std::io::{self, Write as _};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use trow_raft::ClusterId;
+use trow_raft_types::ClusterId;
 
 use super::files::count_lines;
 use super::line::{self, Line};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trow_api::image::attachment::Subject;
 use trow_raft::backup::{Item, Reader};
-use trow_raft::{BackupId, ClusterId, Digest, PushOrder, RepoName, Tag};
+use trow_raft_types::{BackupId, ClusterId, Digest, PushOrder, RepoName, Tag};
 
 use super::{Description, FORMAT};
 use crate::image_layout::{Blob, Entry, Layout, LayoutError};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use trow_raft::disk::atomic_file;
-use trow_raft::{BackupId, ClusterId, Digest};
+use trow_raft_disk::atomic_file;
+use trow_raft_types::{BackupId, ClusterId, Digest};
 
 use crate::image_layout::{Blob, LayoutError, read_json};
 

@@ -14,8 +14,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use trow_raft::disk::atomic_file;
-use trow_raft::{BackupId, ClusterId, Digest};
+use trow_raft_disk::atomic_file;
+use trow_raft_types::{BackupId, ClusterId, Digest};
 
 use super::{Backups, Contents, DESCRIPTIONS, Description};
 use crate::image_layout::{LayoutError, LayoutWriter, read_json};

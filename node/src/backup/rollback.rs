@@ -2,7 +2,7 @@
 //!
 //! The cluster keeps its id, and its log index soon catches up. But it has forgotten that the backup succeeded.
 
-use trow_raft::command::DATA_SAFETY_LEVEL;
+use trow_raft_types::command::DATA_SAFETY_LEVEL;
 
 use super::{Backups, Contents, Description};
 

@@ -9,9 +9,10 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
-use trow_raft::disk::collected::Collected;
+use trow_raft::collected::Collected;
 use trow_raft::metadata::{ProposeError, Unconfirmed};
-use trow_raft::{Applied, Changes, Command, Metadata, NodeId, StateError, View};
+use trow_raft::{Changes, Metadata, StateError, View};
+use trow_raft_types::{Applied, Command, NodeId};
 
 /// How long a read waits to be confirmed by a quorum.
 const READ_WAIT: Duration = Duration::from_secs(5);

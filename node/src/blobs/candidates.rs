@@ -7,8 +7,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use trow_raft::member::counted;
-use trow_raft::{Member, MemberState, NodeId, Partition, StateError, View};
+use trow_raft::{StateError, View};
+use trow_raft_types::member::counted;
+use trow_raft_types::{Member, MemberState, NodeId, Partition};
 
 /// A peer that was heard of within this time is taken for healthy. Status is polled every 500 ms.
 pub const HEALTHY: Duration = Duration::from_millis(1600);
@@ -120,9 +121,10 @@ fn mix(mut x: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use trow_raft_types::command::LEVEL;
+    use trow_raft_types::{Generation, Owner};
+
     use super::*;
-    use trow_raft::command::LEVEL;
-    use trow_raft::{Generation, Owner};
 
     fn member(id: u64, zone: &str, state: MemberState) -> Member {
         Member {

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use tracing::{debug, warn};
 use trow_api::registry::storage::UploadError;
 use trow_raft::metadata::ProposeError;
-use trow_raft::{Applied, Command, Digest, Outcome, Refusal, RepoName};
+use trow_raft_types::{Applied, Command, Digest, Outcome, Refusal, RepoName};
 
 use super::AgreedState;
 use crate::blobs::peers::wire::Finished;

@@ -17,7 +17,7 @@ pub mod wire;
 
 use axum::body::Body;
 use futures::Stream;
-use trow_raft::NodeId;
+use trow_raft_types::NodeId;
 
 pub use blobs::{Fetched, HeldBlob};
 pub use cached::Wanted;

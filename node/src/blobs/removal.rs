@@ -30,9 +30,10 @@ use std::time::Duration;
 
 #[cfg(not(test))]
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
-use trow_raft::disk::collected::CollectedBlob;
-use trow_raft::limits::STEP;
-use trow_raft::{Digest, News, Planted, Variant};
+use trow_raft::News;
+use trow_raft::collected::CollectedBlob;
+use trow_raft_types::limits::STEP;
+use trow_raft_types::{Digest, Planted, Variant};
 
 use crate::blobs::AgreedState;
 use crate::blobs::other_nodes::OtherNodes;

@@ -27,8 +27,9 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
-use trow_raft::command::SYSTEM;
-use trow_raft::{Command, Digest, Outcome, PartitionId, Touched};
+use trow_raft::Touched;
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::{Command, Digest, Outcome, PartitionId};
 
 use crate::blobs::AgreedState;
 use crate::blobs::other_nodes::OtherNodes;

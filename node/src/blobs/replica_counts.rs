@@ -18,8 +18,8 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
-use trow_raft::PartitionId;
 use trow_raft::state::StateError;
+use trow_raft_types::PartitionId;
 
 use crate::blobs::AgreedState;
 use crate::blobs::store::{Store, StoreError, blocking};

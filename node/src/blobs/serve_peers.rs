@@ -14,7 +14,7 @@ use axum::routing::{get, post};
 use axum::{Json, Router, middleware};
 use futures::StreamExt as _;
 use http::{HeaderMap, StatusCode, header};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::durability::LocalHolder;
 use super::uploads::{self, Uploads};

@@ -11,13 +11,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt};
 use tokio::sync::watch;
-use trow_raft::command::{LEVEL, SYSTEM};
-use trow_raft::disk::collected::Collected;
+use trow_raft::Changes;
+use trow_raft::collected::Collected;
 use trow_raft::metadata::ProposeError;
 use trow_raft::state::{ApplyEntry, State, View};
-use trow_raft::{
-    Applied, Changes, ClusterId, Command, Digest, Envelope, Evidence, Generation, Member, MemberState,
-    NodeId, Outcome, PartitionId, Planted, Refusal, RepoName,
+use trow_raft_types::command::{LEVEL, SYSTEM};
+use trow_raft_types::{
+    Applied, ClusterId, Command, Digest, Envelope, Evidence, Generation, Member, MemberState, NodeId,
+    Outcome, PartitionId, Planted, Refusal, RepoName,
 };
 
 use crate::blobs::AgreedState;

@@ -21,7 +21,7 @@ mod world;
 use std::sync::Arc;
 use std::time::Duration;
 
-use trow_raft::Planted;
+use trow_raft_types::Planted;
 
 use clock::sleep;
 use trace::Trace;

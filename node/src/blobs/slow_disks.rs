@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use trow_raft::NodeId;
+use trow_raft_types::NodeId;
 
 use crate::cluster::peers::PeerSpeed;
 pub use watch::DiskWatch;

@@ -53,8 +53,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::broadcast;
-use trow_raft::disk::write_times::WriteTimes;
-use trow_raft::{Algorithm, Changes, Digest, Generation, Planted};
+use trow_raft::Changes;
+use trow_raft_disk::write_times::WriteTimes;
+use trow_raft_types::{Algorithm, Digest, Generation, Planted};
 
 pub(crate) use blocking::blocking;
 #[cfg(test)]

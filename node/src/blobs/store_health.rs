@@ -34,7 +34,7 @@ pub async fn watch(store: Store, problems: Problems) {
 
 #[cfg(test)]
 mod tests {
-    use trow_raft::{Digest, Planted};
+    use trow_raft_types::{Digest, Planted};
 
     use super::*;
     use crate::blobs::tests::harness::soon;

@@ -27,7 +27,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use tracing::debug;
-use trow_raft::{NodeId, Planted};
+use trow_raft_types::{NodeId, Planted};
 
 use super::AgreedState;
 use super::peers::PeerBlobs;

@@ -112,7 +112,7 @@ fn harmless(text: &str) -> Cow<'_, str> {
 
 #[cfg(test)]
 mod tests {
-    use trow_raft::ClusterId;
+    use trow_raft_types::ClusterId;
 
     use super::*;
     use crate::audit::line::kind;

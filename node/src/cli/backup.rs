@@ -15,7 +15,7 @@ use reqwest::Method;
 use serde::Serialize;
 use serde::de::IgnoredAny;
 use tokio::signal::unix::{SignalKind, signal};
-use trow_raft::{ClusterId, Digest};
+use trow_raft_types::{ClusterId, Digest};
 
 use super::client::registry::with_retries;
 use super::client::{Client, block_on};

@@ -32,7 +32,7 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use indicatif::{ProgressBar, ProgressStyle};
-use trow_raft::RepoName;
+use trow_raft_types::RepoName;
 
 use super::failure::Failure;
 use super::output::{Output, note, print_json, print_line};

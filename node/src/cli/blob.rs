@@ -27,7 +27,7 @@ pub enum Blob {
 impl Blob {
     pub(super) fn run(self) -> Result<(), Failure> {
         let Blob::Locate { digest, output, server } = self;
-        let digest: trow_raft::Digest =
+        let digest: trow_raft_types::Digest =
             digest.parse().map_err(|error| Failure::Usage(format!("{digest:?} is not a digest: {error}")))?;
         let client = server.client()?;
         let found: BlobDocument = block_on(async {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use reqwest::Method;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::common::Common;
 use super::failure::Failure;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Subcommand;
 use reqwest::Method;
 use serde::Serialize;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::client::block_on;
 use super::client::registry::Login;

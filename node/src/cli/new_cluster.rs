@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use reqwest::Method;
 use tokio::time::{Instant, sleep};
-use trow_raft::ClusterId;
-use trow_raft::limits::VOTERS_MAX;
+use trow_raft_types::ClusterId;
+use trow_raft_types::limits::VOTERS_MAX;
 
 use super::client::Client;
 use super::failure::Failure;

@@ -12,7 +12,7 @@ use serde::de::IgnoredAny;
 use tokio::time::{Instant, sleep};
 use tokio_util::io::ReaderStream;
 use trow_raft::backup::STAGING;
-use trow_raft::{ClusterId, Digest, RepoName};
+use trow_raft_types::{ClusterId, Digest, RepoName};
 
 use super::backup::summary;
 use super::client::registry::{Login, with_retries};

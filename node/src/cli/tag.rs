@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use reqwest::Method;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::common::Common;
 use super::failure::Failure;

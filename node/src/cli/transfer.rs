@@ -7,7 +7,7 @@ pub mod report;
 use std::sync::Arc;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use trow_raft::disk::atomic_file::is_disk_full;
+use trow_raft_disk::atomic_file::is_disk_full;
 
 use super::failure::Failure;
 use crate::backup::BackupError;

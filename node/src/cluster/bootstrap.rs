@@ -13,15 +13,15 @@ mod overseer;
 mod tests;
 mod wait_log;
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use tokio::task::JoinSet;
-use trow_raft::command::max_level;
-use trow_raft::{ClusterId, Member, MemberState, Metadata, NodeId, Planted, Refusal};
+use trow_raft::Metadata;
+use trow_raft_types::command::max_level;
+use trow_raft_types::{ClusterId, Member, MemberState, NodeId, Planted, Refusal};
 
 use crate::cluster::identity;
 use crate::cluster::peers::discovery::{self, HelloFailure};

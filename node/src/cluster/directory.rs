@@ -15,8 +15,8 @@ use rcgen::{Issuer, KeyPair};
 use ring::hkdf::{HKDF_SHA256, Salt};
 use rustls_pki_types::CertificateDer;
 use sha2::Sha256;
-use trow_raft::ClusterId;
-use trow_raft::disk::atomic_file;
+use trow_raft_disk::atomic_file;
+use trow_raft_types::ClusterId;
 
 pub use files::ClusterFiles;
 use files::{ADMIN_TOKEN, CA_CERT, SECRET_MIN};

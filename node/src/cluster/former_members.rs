@@ -7,8 +7,8 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
-use trow_raft::Member;
-use trow_raft::disk::atomic_file;
+use trow_raft_disk::atomic_file;
+use trow_raft_types::Member;
 
 const FILE: &str = "former-members.json";
 /// After this time their addresses probably belong to something else.

@@ -3,17 +3,16 @@
 //! Always holds: the node's id is the hash of the key, so it lasts as long as the key file; and the key is on disk before it
 //! is used.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fs, io};
 
 use rcgen::{
     CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair, KeyUsagePurpose, PublicKeyData as _,
 };
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
-use trow_raft::NodeId;
-use trow_raft::disk::atomic_file;
+use trow_raft_disk::atomic_file;
+use trow_raft_types::NodeId;
 
 use crate::cluster::directory::ClusterDir;
 

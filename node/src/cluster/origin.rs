@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use trow_raft::{ClusterId, NodeId};
+use trow_raft_types::{ClusterId, NodeId};
 
 use super::replacement::Role;
 

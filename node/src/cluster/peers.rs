@@ -43,7 +43,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use trow_raft::metadata::{Connect, ConnectError, Direct, Silence};
-use trow_raft::{ClusterId, Member, NodeId};
+use trow_raft_types::{ClusterId, Member, NodeId};
 
 pub use hello::{BootstrapState, HelloAnswer};
 use hooks::Hooks;

@@ -9,8 +9,8 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use trow_raft::disk::atomic_file;
-use trow_raft::{ClusterId, NodeId};
+use trow_raft_disk::atomic_file;
+use trow_raft_types::{ClusterId, NodeId};
 
 use super::{bootstrap, previous};
 

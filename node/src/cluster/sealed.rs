@@ -8,7 +8,7 @@ use std::fmt;
 use rand::TryRngCore as _;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hkdf::{HKDF_SHA256, Salt};
-use trow_raft::ClusterId;
+use trow_raft_types::ClusterId;
 
 use crate::cluster::directory::ClusterDir;
 

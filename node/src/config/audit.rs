@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trow_raft::limits::RECEIVERS_MAX;
+use trow_raft_types::limits::RECEIVERS_MAX;
 
 use super::reader::{Reader, shown};
 use super::value::ByteSize;

@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
+use trow_raft_types::limits::VOTERS_MAX;
+
 use super::address::{is_host, is_host_port};
 use super::reader::Reader;
 use super::tree::{Auth, Config};
-use super::upstream;
-use super::{Webhooks, ordinal};
+use super::{Webhooks, ordinal, upstream};
 use crate::server::{users, webhook_tls};
 use crate::tls::certificate;
-use trow_raft::limits::VOTERS_MAX;
 
 /// The highest replication factor.
 const FACTOR_MAX: u32 = 9;

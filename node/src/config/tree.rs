@@ -125,7 +125,7 @@ pub struct Cluster {
     /// Whether a new cluster may be bootstrapped on a data directory that has blobs.
     pub bootstrap_with_blobs: bool,
     /// A recovered cluster for which this node leaves its own, if both have the same origin.
-    pub join_recovered: Option<trow_raft::ClusterId>,
+    pub join_recovered: Option<trow_raft_types::ClusterId>,
     /// How long after the last upgrade the feature level rises.
     pub level_delay: Duration,
     /// Addresses that are dialled instead of those that members advertise, by node name.

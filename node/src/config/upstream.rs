@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 
 use trow_api::proxy::Host;
-use trow_raft::RepoName;
+use trow_raft_types::RepoName;
 
 use super::address::{is_host, is_host_port};
 use super::reader::{Reader, shown};

@@ -55,7 +55,7 @@ impl Setting for PathBuf {
     }
 }
 
-impl Setting for trow_raft::ClusterId {
+impl Setting for trow_raft_types::ClusterId {
     fn read(value: &Value) -> Result<Self, String> {
         let text = text(value, "a cluster id")?;
         text.parse().map_err(|_| format!("expected a cluster id of 16 lower-case hex digits, not {text:?}"))

@@ -9,7 +9,7 @@ pub(super) mod picture;
 use http::StatusCode;
 use maud::{Markup, html};
 use trow_api::access::ClusterRight;
-use trow_raft::member::write_quorum;
+use trow_raft_types::member::write_quorum;
 
 use super::{Failure, Page, Reply, Visit, markup};
 use crate::server::admin::document::StatusDocument;

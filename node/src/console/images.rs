@@ -10,7 +10,7 @@ mod save;
 mod search;
 
 use maud::{Markup, html};
-use trow_raft::{Reference, RepoName};
+use trow_raft_types::{Reference, RepoName};
 
 use super::{Failure, Page, Reply, Visit, markup};
 use crate::server::admin::document::browse::NamedDocument;
@@ -106,7 +106,7 @@ fn pushed(at: Option<&str>, by: &str) -> Markup {
     html! { (markup::time_of(at.unwrap_or_default())) " " span.soft { "by " (by) } }
 }
 
-fn short(digest: &trow_raft::Digest) -> String {
+fn short(digest: &trow_raft_types::Digest) -> String {
     markup::short_digest(&digest.hex()).to_owned()
 }
 

@@ -8,7 +8,7 @@ use http::request::Parts;
 use http::{StatusCode, header};
 use maud::{Markup, html};
 use trow_api::Problem;
-use trow_raft::ClusterId;
+use trow_raft_types::ClusterId;
 
 use super::page::see_other;
 use super::{Failure, Page, Reply, Section, Visit, form, markup};

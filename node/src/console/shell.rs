@@ -9,7 +9,7 @@ use http::header;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use tracing::Instrument as _;
 use trow_api::access::ClusterRight;
-use trow_raft::Member;
+use trow_raft_types::Member;
 
 use super::cluster::picture;
 use super::page::{Footer, Kind};

@@ -10,7 +10,7 @@ use trow_api::Error;
 use trow_api::access::{ClusterRight, Rights};
 use trow_api::auth::{Client, Session};
 use trow_api::http::text::decode;
-use trow_raft::ClusterId;
+use trow_raft_types::ClusterId;
 
 use super::form::Fields;
 use super::links::BASE;

@@ -1,11 +1,12 @@
 //! Sends one receiver its events: in the order of the log, one at a time, each until it is taken or too old.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
-use trow_raft::{ClusterId, NodeId};
+use trow_raft_types::{ClusterId, NodeId};
 
 use super::meter::ReceiverMeter;
 use super::receiver::{Failed, Receiver};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trow_api::image::attachment::Subject;
-use trow_raft::{RepoName, Tag};
+use trow_raft_types::{RepoName, Tag};
 
 use super::{Entry, Layout, Name};
 

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 
-use trow_raft::disk::atomic_file;
-use trow_raft::{Digest, RepoName};
+use trow_raft_disk::atomic_file;
+use trow_raft_types::{Digest, RepoName};
 
 use super::LayoutError;
 use super::reader::open_file;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use trow_raft::{Digest, RepoName, SourceOrder, Tag};
+use trow_raft_types::{Digest, RepoName, SourceOrder, Tag};
 
 use super::{Blob, Manifest};
 

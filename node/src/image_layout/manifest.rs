@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use trow_api::registry::manifest::kind;
 use trow_api::registry::manifest::parse::{Parsed, parse};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 /// A file of a layout as a descriptor names it. It may be a manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]

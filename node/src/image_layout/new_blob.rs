@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::PathBuf;
 
-use trow_raft::{Algorithm, Hasher};
+use trow_raft_types::{Algorithm, Hasher};
 
 use super::{Blob, Layout, LayoutError, UNFINISHED};
 

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use trow_raft::Hasher;
+use trow_raft_types::Hasher;
 
 use super::reader::hash;
 use super::{Blob, LayoutError};

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
-use trow_raft::limits::MANIFEST_MAX;
-use trow_raft::{Algorithm, Digest, Hasher};
+use trow_raft_types::limits::MANIFEST_MAX;
+use trow_raft_types::{Algorithm, Digest, Hasher};
 
 use super::index::Index;
 use super::{

@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 use tempfile::tempdir;
-use trow_raft::{Algorithm, Digest};
+use trow_raft_types::{Algorithm, Digest};
 
 use super::*;
 

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use serde_json::json;
-use trow_raft::disk::atomic_file;
+use trow_raft_disk::atomic_file;
 
 use super::{
     Blob, BlobList, Entry, INDEX, LEFT_OUT, Layout, LayoutError, MARKER, Name, NewBlob, PartialBlob,

@@ -5,7 +5,7 @@ use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use trow_raft::disk::atomic_file;
+use trow_raft_disk::atomic_file;
 
 use super::key_set::KeySet;
 use super::source::{KEYS_LIFE, Published, Source};

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use tokio::time::sleep;
-use trow_raft::{Member, Metadata, NodeId, Partition, PartitionId, StateError};
+use trow_raft::{Metadata, StateError};
+use trow_raft_types::{Member, NodeId, Partition, PartitionId};
 
 use super::trouble::Trouble;
 use super::{ApiError, Kubernetes, leads};
@@ -181,8 +182,9 @@ fn look(metadata: &Metadata, peers: &Peers, counts: &ReplicaCounter) -> Result<(
 
 #[cfg(test)]
 mod tests {
+    use trow_raft_types::{Generation, MemberState, Owner};
+
     use super::*;
-    use trow_raft::{Generation, MemberState, Owner};
 
     fn after(start: Instant, seconds: u64) -> Instant {
         start + Duration::from_secs(seconds)

@@ -128,8 +128,9 @@ impl Overseer for Founding {
 
 #[cfg(test)]
 mod tests {
+    use trow_raft_types::NodeId;
+
     use super::*;
-    use trow_raft::NodeId;
 
     #[test]
     fn only_those_who_were_first_found_the_cluster() {

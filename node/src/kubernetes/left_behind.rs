@@ -6,8 +6,9 @@
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
-use trow_raft::command::SYSTEM;
-use trow_raft::{Command, Member, MemberState, Metadata, NodeId, Silence};
+use trow_raft::{Metadata, Silence};
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::{Command, Member, MemberState, NodeId};
 
 use super::scale::Scale;
 use super::trouble::Trouble;
@@ -56,8 +57,9 @@ pub async fn finish_leaving(kubernetes: Kubernetes, metadata: Metadata, silence:
 
 #[cfg(test)]
 mod tests {
+    use trow_raft_types::Generation;
+
     use super::*;
-    use trow_raft::Generation;
 
     fn member(id: u64, name: &str, state: MemberState) -> Member {
         Member {

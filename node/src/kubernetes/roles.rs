@@ -14,8 +14,9 @@ use std::time::Duration;
 use futures::future::select_all;
 use tokio::time::sleep;
 use trow_api::access::{CurrentRules, Issuer};
-use trow_raft::limits::POLICY_MAX;
-use trow_raft::{Command, Metadata, Outcome};
+use trow_raft::Metadata;
+use trow_raft_types::limits::POLICY_MAX;
+use trow_raft_types::{Command, Outcome};
 
 use super::trouble::Trouble;
 use super::watch_all::Seen;

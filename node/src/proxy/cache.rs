@@ -35,8 +35,7 @@ use axum::Router;
 use prometheus_client::registry::Registry;
 use trow_api::access::CurrentRules;
 use trow_api::proxy::{Content, PullError, Pulled, Relayed, UpstreamName, Upstreams};
-use trow_raft::Reference;
-use trow_raft::{Digest, Evidence, NodeId};
+use trow_raft_types::{Digest, Evidence, NodeId, Reference};
 
 use crate::blobs::peers::PeerBlobs;
 use crate::blobs::store::Store;

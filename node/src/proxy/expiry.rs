@@ -16,12 +16,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trow_raft::command::SYSTEM;
-use trow_raft::limits::CACHED_MAX;
 use trow_raft::metadata::{ProposeError, Unconfirmed};
-use trow_raft::name::CACHED;
 use trow_raft::state::Cached;
-use trow_raft::{Command, Digest, Metadata, RepoName, StateError, View};
+use trow_raft::{Metadata, StateError, View};
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::limits::CACHED_MAX;
+use trow_raft_types::name::CACHED;
+use trow_raft_types::{Command, Digest, RepoName};
 
 use crate::blobs::AgreedState;
 use crate::blobs::store::blocking;

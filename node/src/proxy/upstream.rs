@@ -46,8 +46,7 @@ use arc_swap::ArcSwap;
 use http::HeaderMap;
 use tokio_util::sync::CancellationToken;
 use trow_api::proxy::{Prefixes, UpstreamName};
-use trow_raft::Digest;
-use trow_raft::Reference;
+use trow_raft_types::{Digest, Reference};
 
 pub use blobs::BlobStream;
 pub use dns::{Lookup, System};

@@ -19,8 +19,7 @@ use tokio::time::{MissedTickBehavior, interval};
 pub use trow_api::proxy::Image;
 use trow_api::proxy::{PullError, Pulled, UpstreamName, Upstreams};
 use trow_api::registry::manifest::parse::parse;
-use trow_raft::Digest;
-use trow_raft::Reference;
+use trow_raft_types::{Digest, Reference};
 
 pub use event::Event;
 pub use platform::{Platform, Platforms};

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, HashSet};
 
 use serde::{Deserialize, Serialize};
 use trow_raft::state::Page;
-use trow_raft::{Digest, Reference, RepoName, StateError, View};
+use trow_raft::{StateError, View};
+use trow_raft_types::{Digest, Reference, RepoName};
 
 use super::Settings;
 use super::unused::due_before;

@@ -5,8 +5,8 @@ use std::time::SystemTime;
 
 use trow_api::retention::Rules;
 use trow_api::retention::plan::{Clock, Due, Plan, plan};
-use trow_raft::limits::STEP;
-use trow_raft::{Command, Reference, RepoName};
+use trow_raft_types::limits::STEP;
+use trow_raft_types::{Command, Reference, RepoName};
 
 use super::Settings;
 use super::running::{self, ListWorkloads};

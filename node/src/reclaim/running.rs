@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use trow_raft::command::Running;
-use trow_raft::limits::STEP;
-use trow_raft::{Command, Digest, RepoName, StateError, Tag, View};
+use trow_raft::{StateError, View};
+use trow_raft_types::command::Running;
+use trow_raft_types::limits::STEP;
+use trow_raft_types::{Command, Digest, RepoName, Tag};
 
 use super::steps::{ReclaimError, Steps};
 

@@ -4,10 +4,9 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use trow_raft::command::SYSTEM;
-use trow_raft::{
-    Command, Metadata, Outcome, ProposeError, Refusal, StateError, TagPatterns, Unconfirmed, View,
-};
+use trow_raft::{Metadata, ProposeError, StateError, Unconfirmed, View};
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::{Command, Outcome, Refusal, TagPatterns};
 
 use crate::blobs::store::blocking;
 

@@ -4,7 +4,8 @@
 
 use serde::{Deserialize, Serialize};
 use trow_raft::state::Position;
-use trow_raft::{Command, Digest, StateError, View};
+use trow_raft::{StateError, View};
+use trow_raft_types::{Command, Digest};
 
 use super::steps::{ReclaimError, Steps};
 use super::{Meter, Settings, migration};

@@ -6,7 +6,7 @@ use axum::body::Body;
 use futures::future::BoxFuture;
 use http::{Request, Response, StatusCode};
 use serde::de::DeserializeOwned;
-use trow_raft::{Member, NodeId};
+use trow_raft_types::{Member, NodeId};
 
 use crate::cluster::peers::{HelloAnswer, Peers, discovery};
 

@@ -13,8 +13,9 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
-use trow_raft::command::{BACKUP_LEVEL, RestoreStep, SYSTEM};
-use trow_raft::{BackupId, ClusterId, Command, Metadata, Outcome, Refusal, View};
+use trow_raft::{Metadata, View};
+use trow_raft_types::command::{BACKUP_LEVEL, RestoreStep, SYSTEM};
+use trow_raft_types::{BackupId, ClusterId, Command, Outcome, Refusal};
 
 use super::Founder;
 use super::RecoveryError::{self, Refused, Unavailable};

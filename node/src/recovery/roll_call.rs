@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use trow_raft::lineage::LogEnd;
-use trow_raft::{Member, NodeId};
+use trow_raft_types::{Member, NodeId};
 
 /// What a survivor says about itself. Versions before feature level 10 send only `end`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -146,7 +146,7 @@ impl RollCall {
 
 #[cfg(test)]
 mod tests {
-    use trow_raft::{Generation, MemberState};
+    use trow_raft_types::{Generation, MemberState};
 
     use super::*;
 

@@ -16,7 +16,7 @@ use http::{Request, header};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 use trow_raft::metadata::{Losses, RecoveryDraft};
-use trow_raft::{ClusterId, Digest, NodeId};
+use trow_raft_types::{ClusterId, Digest, NodeId};
 
 use super::RecoveryError::{self, Refused, Unavailable};
 use super::roll_call::{Report, RollCall, Survivor};

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use tokio::task::JoinHandle;
 use trow_api::AuthSettings;
 use trow_api::access::CurrentRules;
-use trow_raft::{ClusterId, Member, Metadata, Planted};
+use trow_raft::Metadata;
+use trow_raft_types::{ClusterId, Member, Planted};
 
 use super::disk::OnDisk;
 use super::health::Health;

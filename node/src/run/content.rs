@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 use trow_api::ManifestCache;
 use trow_api::admission::{Explainer, Namespaces, SeenImages};
-use trow_raft::Planted;
+use trow_raft_types::Planted;
 
 use super::cluster::Cluster;
 use super::disk::OnDisk;

@@ -9,7 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use sha2::Digest as _;
-use trow_raft::disk::atomic_file;
+use trow_raft_disk::atomic_file;
 
 /// The layout of the directory that this version writes.
 const VERSION: u32 = 1;

@@ -6,7 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use trow_raft::{Metadata, Planted};
+use trow_raft::Metadata;
+use trow_raft_types::Planted;
 
 use crate::blobs::store::Store;
 use crate::cluster::directory::{self, ClusterDir};

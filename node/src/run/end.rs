@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use trow_raft::ClusterId;
+use trow_raft_types::ClusterId;
 
 use crate::cluster::bootstrap::{self, BootstrapError};
 use crate::cluster::identity::Identity;

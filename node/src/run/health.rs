@@ -10,7 +10,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use trow_api::admission::AdmissionMetrics;
 use trow_api::{HttpMetrics, ManifestCache};
-use trow_raft::NodeId;
+use trow_raft_types::NodeId;
 
 use super::cluster::Cluster;
 use super::content::{Content, Upkeep};

@@ -11,7 +11,8 @@
 use std::time::{Duration, Instant};
 
 use trow_raft::placement::newcomer::{self, Waits};
-use trow_raft::{Member, MemberState, NodeId, Planted, Silence, StateError};
+use trow_raft::{Silence, StateError};
+use trow_raft_types::{Member, MemberState, NodeId, Planted};
 
 use super::cluster::Cluster;
 use super::content::{Content, Upkeep};
@@ -205,7 +206,7 @@ mod tests {
 
     use bytes::Bytes;
     use tokio::task::JoinSet;
-    use trow_raft::Digest;
+    use trow_raft_types::Digest;
 
     use super::*;
     use crate::blobs::repair::Repair;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use trow_raft::NodeId;
+use trow_raft_types::NodeId;
 
 use super::cluster::Cluster;
 use super::end::Signals;

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use trow_raft::command::SYSTEM;
-use trow_raft::{Command, MemberState, Metadata, Outcome, StateError};
+use trow_raft::{Metadata, StateError};
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::{Command, MemberState, Outcome};
 
 use super::cluster::Cluster;
 use super::end::Signals;
@@ -58,8 +59,9 @@ async fn until_removed(kubernetes: &Kubernetes, cluster: &Cluster) -> Result<(),
             set_draining(metadata).await;
         }
         if tell_at <= Instant::now() {
-            let holds =
-                |partition: &&trow_raft::Partition| partition.owned_by(id) || partition.sources.contains(&id);
+            let holds = |partition: &&trow_raft_types::Partition| {
+                partition.owned_by(id) || partition.sources.contains(&id)
+            };
             let left = partitions.iter().filter(holds).count();
             let left = format!("{} of {}", left, counted(partitions.len() as u64, "partition"));
             tracing::info!(left, "draining this node after scale-down");

@@ -11,7 +11,7 @@ use http::Method;
 use tower::util::MapRequestLayer;
 use trow_api::Problem;
 use trow_api::http::middleware::Refused;
-use trow_raft::ClusterId;
+use trow_raft_types::ClusterId;
 
 use super::cluster::Cluster;
 use crate::cluster::origin::Relation;

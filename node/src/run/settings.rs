@@ -5,8 +5,8 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use trow_api::AuthSettings;
 use trow_api::proxy::Prefixes;
-use trow_raft::command::max_level;
-use trow_raft::{Member, MemberState, NodeId};
+use trow_raft_types::command::max_level;
+use trow_raft_types::{Member, MemberState, NodeId};
 
 use super::ports::Addresses;
 use crate::blobs::Limits;

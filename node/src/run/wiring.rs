@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use trow_api::ManifestCache;
-use trow_raft::command::max_level;
-use trow_raft::{Digest, Member, Metadata};
+use trow_raft::Metadata;
+use trow_raft_types::command::max_level;
+use trow_raft_types::{Digest, Member};
 
 use super::cluster::Cluster;
 use crate::blobs::ClusterBlobs;

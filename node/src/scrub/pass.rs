@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::state::StateReport;
 

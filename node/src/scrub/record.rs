@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
-use trow_raft::disk::atomic_file;
+use trow_raft_disk::atomic_file;
 
 use crate::blobs::store::blocking;
 

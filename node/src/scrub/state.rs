@@ -20,8 +20,9 @@ use std::time::Duration;
 use axum::Router;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
-use trow_raft::disk::atomic_file;
-use trow_raft::{Metadata, NodeId};
+use trow_raft::Metadata;
+use trow_raft_disk::atomic_file;
+use trow_raft_types::NodeId;
 
 use super::record::Record;
 use crate::blobs::peers::PeerBlobs;

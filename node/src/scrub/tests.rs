@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use trow_raft::{Command, Digest, Planted};
+use trow_raft_types::{Command, Digest, Planted};
 
 use super::pass::{Damage, Outcome, Pass};
 use super::*;

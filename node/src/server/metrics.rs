@@ -17,8 +17,9 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 use trow_api::ManifestCache;
+use trow_raft::Metadata;
 use trow_raft::metadata::View;
-use trow_raft::{MemberState, Metadata};
+use trow_raft_types::MemberState;
 
 use crate::blobs::replica_counts::ReplicaCounter;
 use crate::blobs::slow_disks::SlowDisks;

@@ -7,11 +7,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
-use axum::{Json, Router, routing::get};
+use axum::routing::get;
+use axum::{Json, Router};
 use http::{StatusCode, header};
 use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
-use trow_raft::NodeId;
+use trow_raft_types::NodeId;
 
 /// Says why the node is not ready; nothing when it is.
 type Check = Box<dyn Fn() -> Option<String> + Send + Sync>;

@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::dev::{Dev, Restarted};
 

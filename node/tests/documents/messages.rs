@@ -2,13 +2,13 @@
 
 use std::fs;
 
-use super::{Document, collect, root};
+use super::{Document, collect, crates, root};
 
 /// The product's source files, with continued string literals joined.
 fn sources() -> Vec<String> {
     let mut paths = Vec::new();
-    for dir in ["raft/src", "api/src", "node/src"] {
-        collect(&root().join(dir), true, "rs", &mut paths);
+    for dir in crates().iter().filter(|dir| *dir != "chaos-tests") {
+        collect(&root().join(dir).join("src"), true, "rs", &mut paths);
     }
     let join = |text: String| text.split("\\\n").map(str::trim_start).collect();
     paths.iter().map(|path| join(fs::read_to_string(path).unwrap())).collect()

@@ -7,9 +7,10 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use trow_raft_disk::checked_file;
+
 use super::types::{Entry, LogId};
 use super::wire;
-use crate::disk::checked_file;
 use crate::proto::raft as pb;
 
 /// The response to entries and snapshots that would replace the diverged ones.

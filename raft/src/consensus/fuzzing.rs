@@ -3,11 +3,10 @@
 use bytes::Bytes;
 use openraft::raft::AppendEntriesRequest;
 use prost::Message as _;
+use trow_raft_types::codec;
 
-use super::incoming;
 use super::types::{LogId, TypeConfig};
-use super::wire;
-use crate::codec;
+use super::{incoming, wire};
 use crate::proto::raft as pb;
 
 /// An entry as the log holds it; whether it is valid.

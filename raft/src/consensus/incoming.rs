@@ -5,10 +5,10 @@
 //! must leave room to go on counting, its entries must decode, and it must not change what is committed here.
 
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
+use trow_raft_types::codec::{self, CodecError};
 
 use super::types::{LogId, SnapshotMeta, TypeConfig, Vote};
 use super::wire::{self, WireError};
-use crate::codec::{self, CodecError};
 use crate::proto::raft as pb;
 
 /// No index and no term reaches this: it would take a hundred thousand years at a million per second.

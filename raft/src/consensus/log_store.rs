@@ -28,14 +28,14 @@ use openraft::{OptionalSend, RaftLogReader};
 use prometheus_client::metrics::histogram::Histogram;
 use redb::{Database, StorageBackend};
 use tokio::sync::{oneshot, watch};
+use trow_raft_disk::database_file::{DatabaseFile, Synced, Syncs};
+use trow_raft_disk::reserve::Reserve;
+use trow_raft_disk::write_times::WriteTimes;
+use trow_raft_types::Planted;
 
 use super::prefetch::Prefetcher;
 use super::types::{LogId, TypeConfig, Vote};
 use super::wire;
-use crate::disk::database_file::{DatabaseFile, Synced, Syncs};
-use crate::disk::reserve::Reserve;
-use crate::disk::write_times::WriteTimes;
-use crate::planted::Planted;
 use crate::proto::raft::WalRecord;
 use crate::proto::raft::wal_record::Indexed;
 use files::Files;
@@ -165,7 +165,7 @@ impl LogStore {
         self.memory.log_state().last_log_id
     }
 
-    /// Lets small appends go to the write-ahead file. Versions below [`WAL_LEVEL`](crate::command::WAL_LEVEL) would miss
+    /// Lets small appends go to the write-ahead file. Versions below [`WAL_LEVEL`](trow_raft_types::command::WAL_LEVEL) would miss
     /// them after a crash, so the caller must know that those refuse this directory.
     pub(crate) fn use_wal(&self) {
         // It fails only if the log is closed.

@@ -4,14 +4,12 @@ use std::io;
 
 use openraft::RaftLogReader as _;
 use openraft::storage::RaftLogStorage as _;
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::{Command, Envelope, Member, NodeId, codec};
 
 use super::log_store::LogStore;
 use super::types::{Entry, LogId};
-use crate::codec;
-use crate::command::{Command, Envelope, SYSTEM};
-use crate::id::NodeId;
 use crate::lineage::LogEnd;
-use crate::member::Member;
 
 /// How many entries are read together.
 const WINDOW: u64 = 64;

@@ -27,6 +27,8 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
+use trow_raft_disk::fatal;
+use trow_raft_types::{NodeId, Planted, Variant};
 
 use super::background;
 use super::export::{Export, SharedExport};
@@ -37,11 +39,8 @@ use super::state_files::{FilesError, StateFiles};
 use super::task::join;
 use super::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::changes::Changes;
-use crate::disk::collected::Collected;
-use crate::disk::fatal;
-use crate::id::NodeId;
+use crate::collected::Collected;
 use crate::journal::Journal;
-use crate::planted::{Planted, Variant};
 use crate::state::{FileOptions, Import, ImportError, State, View};
 
 type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;

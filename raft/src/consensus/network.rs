@@ -16,6 +16,8 @@ use openraft::raft::{
 };
 use tonic::transport::Channel;
 use tonic::{Code, Status};
+use trow_raft_types::NodeId;
+use trow_raft_types::limits::RPC_MAX;
 
 use super::fork::Terms;
 use super::incoming::{self, Forged};
@@ -23,8 +25,6 @@ use super::meter::Meter;
 use super::snapshot::SnapshotData;
 use super::types::{LogId, TypeConfig, Vote};
 use super::wire::{self, WireError};
-use crate::id::NodeId;
-use crate::limits::RPC_MAX;
 use crate::proto::raft as pb;
 use crate::proto::raft::raft_client::RaftClient;
 

@@ -7,17 +7,16 @@
 //! This is an optimisation only. It changes nothing, nobody waits for it, entries are skipped when they come
 //! alone or the thread is behind, and errors are ignored, because apply meets them again.
 
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::thread;
+use std::{io, thread};
 
 use openraft::entry::RaftEntry as _;
+use trow_raft_types::codec;
 
 use super::machine::Machine;
 use super::types::{Encoded, Entry};
-use crate::codec;
 use crate::state::View;
 use crate::state::prefetch::prefetch;
 

@@ -1,17 +1,16 @@
 //! Reads the metadata in a directory of log and state that no node uses, without changing that directory.
 
-use std::fs;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::{fs, io};
 
 use openraft::storage::RaftLogStorage as _;
+use trow_raft_disk::reserve::Reserve;
+use trow_raft_types::Planted;
 
 use super::log_store::LogStore;
 use super::machine::replay;
 use super::state_files::StateFiles;
-use crate::disk::reserve::Reserve;
-use crate::planted::Planted;
 use crate::state::{State, View};
 
 /// The metadata that a node left on its disk.

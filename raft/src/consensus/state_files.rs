@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustix::fs::statvfs;
+use trow_raft_disk::atomic_file;
+use trow_raft_disk::reserve::RESERVE;
+use trow_raft_types::Planted;
 
-use crate::disk::atomic_file;
-use crate::disk::reserve::RESERVE;
-use crate::planted::Planted;
 use crate::state::{FileOptions, State, StateError};
 
 const CURRENT: &str = "CURRENT";

@@ -12,20 +12,17 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use openraft::storage::RaftLogStorage as _;
 use tokio::task::spawn_blocking;
+use trow_raft_disk::reserve::Reserve;
+use trow_raft_types::{BackupId, ClusterId, Digest, NodeId, PartitionId, Planted};
 
 use super::log_store::LogStore;
-use super::log_tail;
 use super::machine::replay;
 use super::snapshot::position;
 use super::state_files::StateFiles;
 use super::types::{LogId, Membership, StoredMembership, Vote};
-use super::wire;
+use super::{log_tail, wire};
 use crate::backup::Unreadable;
-use crate::digest::{Digest, PartitionId};
-use crate::disk::reserve::Reserve;
-use crate::id::{BackupId, ClusterId, NodeId};
 use crate::lineage::Ancestor;
-use crate::planted::Planted;
 use crate::proto::raft as pb;
 use crate::state::successor::{self, Beginning, Losses};
 use crate::state::{Import, ImportError, State, StateError, View};

@@ -22,15 +22,13 @@ use futures::stream;
 use openraft::entry::RaftEntry;
 use openraft::storage::{RaftLogStorageExt, RaftStateMachine};
 use openraft::vote::RaftLeaderId;
+use trow_raft_disk::reserve::Reserve;
+use trow_raft_types::command::LEVEL;
+use trow_raft_types::{Command, Envelope, NodeId, Planted, codec};
 
 use super::log_store::LogStore;
 use super::machine::Machine;
 use super::types::{Encoded, Entry, LogId, Membership, Payload, TypeConfig, Vote};
-use crate::codec;
-use crate::command::{Command, Envelope, LEVEL};
-use crate::disk::reserve::Reserve;
-use crate::id::NodeId;
-use crate::planted::Planted;
 
 fn log_id(term: u64, index: u64) -> LogId {
     LogId { leader_id: openraft::alias::LeaderIdOf::<TypeConfig>::new(term, term).to_committed(), index }

@@ -5,7 +5,7 @@
 
 use std::error::Error;
 
-use crate::id::NodeId;
+use trow_raft_types::NodeId;
 
 const REMEDY: &str = "this version of Trow is too old for its cluster; no data is lost: run the same version as the \
     other nodes on this data directory";

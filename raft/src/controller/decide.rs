@@ -11,11 +11,10 @@ mod level;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::command::Command;
-use crate::id::NodeId;
+use trow_raft_types::limits::VOTERS_MAX;
+use trow_raft_types::{Command, Member, MemberState, NodeId, Partition};
+
 use crate::level_rise::Noted;
-use crate::limits::VOTERS_MAX;
-use crate::member::{Member, MemberState, Partition};
 use crate::placement;
 
 /// A member that is at most this many entries behind has caught up.

@@ -15,12 +15,12 @@ use std::time::Duration;
 use futures::future::join_all;
 use openraft::raft::{VoteRequest, VoteResponse};
 use tokio::time::{sleep, timeout};
+use trow_raft_types::NodeId;
 
 use super::{Metadata, Parts};
 use crate::consensus::log_store::Loss;
 use crate::consensus::network::{client, vote_reply_from, vote_request_to};
 use crate::consensus::types::{LogId, TypeConfig, Vote};
-use crate::id::NodeId;
 
 /// How often the voters are queried, and for how long.
 const POLL: Duration = Duration::from_millis(100);

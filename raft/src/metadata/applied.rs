@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use trow_raft_types::NodeId;
+
 use super::Connect;
 use super::raft_status::RaftStatus;
 use crate::consensus::machine::Machine;
 use crate::consensus::network::client;
-use crate::id::NodeId;
 use crate::proto::raft as pb;
 
 /// See [`Metadata::wait_applied_everywhere`](super::Metadata::wait_applied_everywhere).

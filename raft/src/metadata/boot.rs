@@ -1,10 +1,9 @@
 //! Counts the starts of this node. With the node and a sequence number, the count identifies a proposal.
 
-use std::fs;
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 
-use crate::disk::atomic_file;
+use trow_raft_disk::atomic_file;
 
 const FILE: &str = "boot";
 /// How far a lost counter skips ahead of what the state has seen. The log may still hold proposals of later

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use trow_raft_types::command::{SYSTEM, max_level};
+use trow_raft_types::{ClusterId, Command, Member, MemberState};
+
 use super::Metadata;
-use crate::command::{Command, SYSTEM, max_level};
-use crate::id::ClusterId;
-use crate::member::{Member, MemberState};
 
 /// See [`Metadata::bootstrap`].
 pub(super) async fn bootstrap(metadata: &Metadata, rf: u32, members: Vec<Member>) -> ClusterId {

@@ -9,14 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
+use trow_raft_types::{NodeId, Planted, Variant};
 
 use super::Unconfirmed;
 use super::quorum::QuorumWatch;
 use super::reads::Reads;
 use super::tasks::Tasks;
 use crate::consensus::machine::Machine;
-use crate::id::NodeId;
-use crate::planted::{Planted, Variant};
 
 /// After this long without a quorum the node answers from what it has. That is several elections.
 const NO_QUORUM: Duration = Duration::from_secs(3);

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use crate::id::NodeId;
+use trow_raft_types::NodeId;
 
 /// The time between two lines about the same.
 const PERIOD: Duration = Duration::from_secs(10);

@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 use std::time::SystemTime;
 
-use crate::command::Refusal;
+use trow_raft_types::Refusal;
+
 use crate::level_rise::LevelRise;
 
 /// The advice for a corrupt or missing log. It deletes nothing, so it is right for a single node and a last survivor too.
@@ -104,7 +105,7 @@ pub enum ProposeError {
     /// It may take effect or not. Proposing the command again may apply it a second time.
     #[error("the outcome is unknown: {0}")]
     Unknown(String),
-    /// The encoded command has this many bytes, more than [`ENTRY_MAX`](crate::limits::ENTRY_MAX).
+    /// The encoded command has this many bytes, more than [`ENTRY_MAX`](trow_raft_types::limits::ENTRY_MAX).
     #[error("the entry would have {0} bytes")]
     TooLarge(usize),
     /// Too much is under way, and nothing was done: try again.

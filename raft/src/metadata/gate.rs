@@ -8,22 +8,18 @@
 use bytes::Bytes;
 use openraft::raft::AppendEntriesRequest;
 use tonic::{Request, Status};
+use trow_raft_types::command::{ACCESS_LEVEL, max_level};
+use trow_raft_types::limits::{ACTOR_MAX, ENTRY_MAX};
+use trow_raft_types::{ClientRequest, Command, Digest, Envelope, NodeId, Planted, codec};
 
 use super::complaints::{About, Complaints};
 use super::raft_status::{Place, RaftStatus};
 use super::tasks::Tasks;
 use super::{PeerId, level};
-use crate::codec;
-use crate::command::{ACCESS_LEVEL, Command, Envelope, max_level};
 use crate::consensus::incoming::{self, Forged, Newer};
 use crate::consensus::machine::Machine;
 use crate::consensus::too_old::too_old_for;
 use crate::consensus::types::{TypeConfig, Vote};
-use crate::digest::Digest;
-use crate::id::NodeId;
-use crate::limits::{ACTOR_MAX, ENTRY_MAX};
-use crate::planted::Planted;
-use crate::request::ClientRequest;
 
 /// Checks senders and their requests.
 pub(super) struct Gate {

@@ -4,13 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
+use trow_raft_types::{MemberState, NodeId};
 
 use super::Silence;
 use crate::consensus::Raft;
 use crate::consensus::machine::Machine;
 use crate::consensus::types::LogId;
-use crate::id::NodeId;
-use crate::member::MemberState;
 
 /// How long a leader waits until a voter has caught up.
 const SUCCESSOR: Duration = Duration::from_secs(1);

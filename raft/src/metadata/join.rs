@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::{ClusterId, Command, Member, Outcome, Refusal, TagPatterns};
+
 use super::leader_client::Purpose;
 use super::newcomers::{GONE, namesake};
 use super::{JoinError, Metadata, ProposeError};
-use crate::command::{Command, Outcome, Refusal, SYSTEM};
-use crate::id::ClusterId;
-use crate::member::Member;
-use crate::request::TagPatterns;
 
 /// See [`Metadata::join`].
 pub(super) async fn join(metadata: &Metadata, member: Member) -> Result<ClusterId, JoinError> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Request, Response};
+use trow_raft_types::NodeId;
 
 use super::Annotate;
 use super::leader_role::{LeaderRole, Proposed, ReadRefused};
@@ -14,7 +15,6 @@ use crate::consensus::log_store::LogStore;
 use crate::consensus::machine::Machine;
 use crate::consensus::network::{Transports, client};
 use crate::consensus::wire;
-use crate::id::NodeId;
 use crate::proto::raft as pb;
 
 pub(super) struct LeaderClient {

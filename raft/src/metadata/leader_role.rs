@@ -12,15 +12,13 @@ use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
 use openraft::raft::ClientWriteResponse;
 use openraft::{LinearizerOption, Precondition, ReadPolicy};
 use tokio::sync::Semaphore;
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::limits::PROPOSALS_IN_FLIGHT;
+use trow_raft_types::{ClientRequest, Command, NodeId, codec};
 
 use super::numbers::Numbers;
-use crate::codec;
-use crate::command::{Command, SYSTEM};
 use crate::consensus::Raft;
 use crate::consensus::types::{Encoded, LogId, Membership, Payload, TypeConfig, Vote};
-use crate::id::NodeId;
-use crate::limits::PROPOSALS_IN_FLIGHT;
-use crate::request::ClientRequest;
 
 /// How long the leader waits for an entry to be committed and applied.
 const COMMIT: Duration = Duration::from_secs(10);

@@ -3,12 +3,12 @@
 //! The [controller](crate::controller) raises the level, and each node's row says which one its program
 //! supports.
 
-use super::Metadata;
-use super::ProposeError;
-use crate::command::{Command, Outcome, SYSTEM};
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::{Command, Outcome, Planted, Variant};
+
+use super::{Metadata, ProposeError};
 use crate::consensus::machine::Machine;
 use crate::level_rise::{LevelRise, Noted};
-use crate::planted::{Planted, Variant};
 
 /// Checks that what `level` introduced may be proposed now.
 pub(super) fn check(machine: &Machine, planted: Planted, level: u32) -> Result<(), ProposeError> {
@@ -38,7 +38,7 @@ pub(super) async fn begin_delay_anew(metadata: &Metadata) -> bool {
 }
 
 /// Proposes the command of the next level once in each term and level, and logs what came of it. Only for tests, see
-/// [`max_level`](crate::command::max_level).
+/// [`max_level`](trow_raft_types::command::max_level).
 pub(super) async fn probe(metadata: Metadata) {
     let mut tried = None;
     loop {

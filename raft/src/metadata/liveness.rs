@@ -3,13 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use openraft::Instant as _;
-use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
+use openraft::{Instant as _, ServerState};
+use trow_raft_types::NodeId;
 
 use super::Silence;
 use crate::consensus::Raft;
-use crate::id::NodeId;
 
 /// The members as the leader of `term` sees them.
 pub(crate) struct Liveness {

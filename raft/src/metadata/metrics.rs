@@ -9,9 +9,9 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
+use trow_raft_types::{Applied, Outcome};
 
 use super::ProposeError;
-use crate::command::{Applied, Outcome};
 use crate::consensus::Raft;
 use crate::consensus::log_store::LogStore;
 use crate::consensus::machine::Machine;

@@ -9,17 +9,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tonic::Code;
+use trow_raft_types::{Command, Member, MemberState, NodeId, Refusal, codec};
 
 use super::Connect;
 use super::leader_role::{LeaderRole, Proposed};
 use super::liveness::MemberWatch;
 use super::raft_status::RaftStatus;
-use crate::codec;
-use crate::command::{Command, Refusal};
 use crate::consensus::machine::Machine;
 use crate::consensus::network::client;
-use crate::id::NodeId;
-use crate::member::{Member, MemberState};
 use crate::proto::raft as pb;
 
 /// A member that has been silent for this long does not keep its name from a newcomer.

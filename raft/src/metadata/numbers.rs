@@ -8,11 +8,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use tokio::sync::Notify;
-
-use crate::command::{ACCESS_LEVEL, Command, Envelope};
-use crate::id::NodeId;
-use crate::limits::OUTCOMES;
-use crate::request::ClientRequest;
+use trow_raft_types::command::ACCESS_LEVEL;
+use trow_raft_types::limits::OUTCOMES;
+use trow_raft_types::{ClientRequest, Command, Envelope, NodeId};
 
 /// Gives out the numbers of one start of this node.
 pub(super) struct Numbers {

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::{Config, SnapshotPolicy};
+use trow_raft_disk::reserve::Reserve;
+use trow_raft_types::command::{LEVEL, max_level};
 
 use super::abstention::{self, Abstention};
 use super::caught_up::{self, CaughtUp};
@@ -18,22 +20,19 @@ use super::metrics::Meter;
 use super::newcomers::Newcomers;
 use super::numbers::Numbers;
 use super::propose::Proposer;
-use super::quorum::QuorumWatch;
+use super::quorum::{self, QuorumWatch};
 use super::raft_status::RaftStatus;
 use super::reads::{Reads, Rounds};
 use super::snapshot::{Installer, SnapshotReceiver, recover};
 use super::tasks::Tasks;
 use super::upkeep::Upkeep;
-use super::{Metadata, OpenError, Parts, Service, Settings, boot, own_row, quorum, repair_log};
-use crate::command::{LEVEL, max_level};
-use crate::consensus::Raft;
-use crate::consensus::align;
+use super::{Metadata, OpenError, Parts, Service, Settings, boot, own_row, repair_log};
 use crate::consensus::log_store::LogStore;
 use crate::consensus::machine::Machine;
 use crate::consensus::network::{Acknowledged, Network, Transports};
 use crate::consensus::prefetch::Prefetcher;
+use crate::consensus::{Raft, align};
 use crate::controller;
-use crate::disk::reserve::Reserve;
 
 /// A snapshot transfer is given up after this long without progress.
 const SNAPSHOT_IDLE: Duration = Duration::from_secs(60);

@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
+use trow_raft_types::command::{SYSTEM, max_level};
+use trow_raft_types::{Command, Member, NodeId, Outcome};
+
 use super::{Metadata, level};
-use crate::command::{Command, Outcome, SYSTEM, max_level};
-use crate::id::NodeId;
-use crate::member::Member;
 use crate::state::{StateError, View};
 
 /// How long a read of the row may take, and the time between attempts.
@@ -129,10 +129,10 @@ impl std::fmt::Debug for Configured<'_> {
 
 #[cfg(test)]
 mod tests {
+    use trow_raft_types::command::LEVEL;
+    use trow_raft_types::{Generation, MemberState};
+
     use super::{Member, NodeId, Warned, weight};
-    use crate::command::LEVEL;
-    use crate::id::Generation;
-    use crate::member::MemberState;
 
     fn called(name: &str) -> Member {
         Member {

@@ -9,6 +9,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
+use trow_raft_types::command::ACCESS_LEVEL;
+use trow_raft_types::limits::{ENTRY_MAX, PROPOSALS_IN_FLIGHT};
+use trow_raft_types::{Applied, ClientRequest, Command, Origin, Planted, TagPatterns, Variant, codec};
 
 use super::leader_client::{LeaderClient, Purpose};
 use super::leader_role::Proposed;
@@ -16,12 +19,7 @@ use super::metrics::Meter;
 use super::numbers::Numbers;
 use super::quorum::QuorumWatch;
 use super::{ProposeError, level};
-use crate::codec;
-use crate::command::{ACCESS_LEVEL, Applied, Command};
 use crate::consensus::machine::Machine;
-use crate::limits::{ENTRY_MAX, PROPOSALS_IN_FLIGHT};
-use crate::planted::{Planted, Variant};
-use crate::request::{ClientRequest, Origin, TagPatterns};
 
 /// How long a proposal waits for a leader or for room.
 const PATIENCE: Duration = Duration::from_secs(5);

@@ -13,11 +13,11 @@ use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
 use tokio::sync::watch;
+use trow_raft_disk::fatal;
+use trow_raft_types::NodeId;
 
 use super::metrics::Meter;
 use crate::consensus::Raft;
-use crate::disk::fatal;
-use crate::id::NodeId;
 
 /// Who leads, as far as this node knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

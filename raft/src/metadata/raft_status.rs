@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use openraft::async_runtime::WatchReceiver;
+use trow_raft_types::NodeId;
 
 use crate::consensus::Raft;
 use crate::consensus::incoming::Newer;
 use crate::consensus::types::{LogId, Vote};
-use crate::id::NodeId;
 
 /// Reads the status that openraft publishes. Clones share it.
 #[derive(Clone)]

@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
+use trow_raft_types::{Planted, Variant};
 
 use super::Unconfirmed;
 use super::caught_up::CaughtUp;
@@ -16,7 +17,6 @@ use super::leader_client::{LeaderClient, ReadAnswer};
 use super::metrics::Meter;
 use super::quorum::QuorumWatch;
 use crate::consensus::machine::Machine;
-use crate::planted::{Planted, Variant};
 
 /// A round that takes longer has failed.
 const ROUND: Duration = Duration::from_millis(600);

@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tokio::sync::watch;
+use trow_raft_disk::reserve::Reserve;
 
 use super::scrub::CHECKING_THREAD;
 use super::{OpenError, Settings};
 use crate::consensus::log_store::{LogError, LogStore, Salvaged};
 use crate::consensus::machine::Machine;
 use crate::consensus::snapshot::position;
-use crate::disk::reserve::Reserve;
 
 const LOG: &str = "log.redb";
 const WAL: &str = "log.wal";

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use tokio::sync::mpsc;
+use trow_raft_types::NodeId;
 
 use super::Metadata;
 use super::snapshot::recover::{self, Room};
 use crate::consensus::background;
-use crate::id::NodeId;
 use crate::state::check;
 
 /// The name of the thread that checks the state. The database panics on some damaged pages; on this thread that is a

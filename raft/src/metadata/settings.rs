@@ -9,13 +9,11 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tonic::metadata::MetadataMap;
+use trow_raft_disk::reserve::Reserve;
+use trow_raft_types::{Member, NodeId, Planted};
 
 use crate::consensus::network::{Connect, ConnectError, Direct};
-use crate::disk::reserve::Reserve;
-use crate::id::NodeId;
 use crate::journal::Journal;
-use crate::member::Member;
-use crate::planted::Planted;
 use crate::state::FileOptions;
 
 /// Adds to a call what the peer should know about its cause, such as a request's id. Runs in the task that

@@ -6,14 +6,12 @@ use std::time::Duration;
 
 use openraft::storage::RaftLogStorage as _;
 use tokio::task::spawn_blocking;
+use trow_raft_types::{BackupId, ClusterId, Member, NodeId, Variant};
 
 use super::{Metadata, Unconfirmed, View};
 use crate::consensus::log_tail;
 use crate::consensus::successor::{Draft, SuccessorError};
-use crate::id::{BackupId, ClusterId, NodeId};
 use crate::lineage::{History, LogEnd};
-use crate::member::Member;
-use crate::planted::Variant;
 use crate::state::StateError;
 use crate::state::successor::Losses;
 

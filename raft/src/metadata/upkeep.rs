@@ -6,14 +6,14 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
 use tokio::time::{Instant, MissedTickBehavior, interval};
+use trow_raft_disk::reserve::Reserve;
+use trow_raft_types::command::WAL_LEVEL;
 
 use super::cut;
-use crate::command::WAL_LEVEL;
 use crate::consensus::Raft;
 use crate::consensus::log_store::LogStore;
 use crate::consensus::machine::Machine;
 use crate::consensus::types::TypeConfig;
-use crate::disk::reserve::Reserve;
 use crate::state::View;
 
 /// A checkpoint is made when this many bytes of changes are in memory, or after this time. A larger limit

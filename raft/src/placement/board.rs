@@ -2,9 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::digest::PartitionId;
-use crate::id::NodeId;
-use crate::member::{Member, Partition};
+use trow_raft_types::{Member, NodeId, Partition, PartitionId};
 
 /// A member that may own partitions.
 pub(super) struct Node {

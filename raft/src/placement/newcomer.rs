@@ -7,11 +7,10 @@
 
 use std::collections::BTreeSet;
 
+use trow_raft_types::member::write_quorum;
+use trow_raft_types::{Member, NodeId, Partition, PartitionId, Planted, Variant};
+
 use super::plan;
-use crate::digest::PartitionId;
-use crate::id::NodeId;
-use crate::member::{Member, Partition, write_quorum};
-use crate::planted::{Planted, Variant};
 
 /// A member that joined, and the state to judge it by.
 #[derive(Clone, Copy, Debug)]
@@ -87,9 +86,9 @@ impl Newcomer<'_> {
 
 #[cfg(test)]
 mod tests {
+    use trow_raft_types::{Generation, MemberState, Owner};
+
     use super::*;
-    use crate::id::Generation;
-    use crate::member::{MemberState, Owner};
 
     fn member(id: u64, weight: u32, state: MemberState) -> Member {
         Member {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::member::Member;
+use trow_raft_types::Member;
 
 /// Quotas in proportion to weight, within two limits: a member can own each partition only once, and each
 /// partition needs an owner outside the largest zone.

@@ -3,11 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
+use trow_raft_types::{Generation, Member, MemberState, NodeId, Owner, Partition, PartitionId};
 
 use super::plan;
-use crate::digest::PartitionId;
-use crate::id::{Generation, NodeId};
-use crate::member::{Member, MemberState, Owner, Partition};
 
 const ALL: usize = PartitionId::COUNT as usize;
 

@@ -29,6 +29,9 @@ pub(super) mod successor;
 mod tags;
 mod undo;
 
+use trow_raft_types::command::{BACKUP_LEVEL, DATA_SAFETY_LEVEL, RECLAIM_LEVEL, max_level};
+use trow_raft_types::{Applied, Command, Envelope, Outcome, Planted, PushOrder, Refusal, SourceOrder};
+
 use super::key::{Table, meta};
 use super::overlay::Overlay;
 use super::pending::Pending;
@@ -36,12 +39,7 @@ use super::rows::Rows;
 use super::versions::Versions;
 use super::writer::Writer;
 use super::{ApplyEntry, StateError};
-use crate::command::{
-    Applied, BACKUP_LEVEL, Command, DATA_SAFETY_LEVEL, Envelope, Outcome, RECLAIM_LEVEL, Refusal, max_level,
-};
 use crate::journal::Record;
-use crate::planted::Planted;
-use crate::push_order::{PushOrder, SourceOrder};
 
 /// The log index of the entry that had the effect of the command, or why it was refused.
 type Effect = Result<Result<u64, Refusal>, StateError>;

@@ -2,14 +2,12 @@
 
 use std::io::Write;
 
+use trow_raft_types::{ClusterId, Digest, PushOrder, RepoName, Tag};
+
 use super::incoming::{ImportError, IncomingRows};
 use super::key::{self, Table, meta};
 use super::row::{BlobRow, ManifestRow, Row as _, TagRow};
 use super::{StateError, View, export, successor};
-use crate::digest::Digest;
-use crate::id::ClusterId;
-use crate::name::{RepoName, Tag};
-use crate::push_order::PushOrder;
 
 /// Writes what a backup has of `view`. Blocks.
 ///

@@ -1,7 +1,7 @@
 //! Errors of the state. Each of them means that the file or the log cannot be trusted, and ends the process.
 //! Refused commands are no errors, but outcomes.
 
-use crate::codec::CodecError;
+use trow_raft_types::codec::CodecError;
 
 /// The state cannot be read, written or trusted. Nothing is retried: the process must end.
 #[derive(Debug, thiserror::Error)]
@@ -35,7 +35,7 @@ pub enum StateError {
     },
     /// The cluster's feature level is above this build's.
     #[error("the cluster is at feature level {level}, but this version of Trow supports {supported}; run the same \
-        version as the other nodes on this data directory", supported = crate::command::max_level())]
+        version as the other nodes on this data directory", supported = trow_raft_types::command::max_level())]
     Level {
         /// The cluster's level.
         level: u32,

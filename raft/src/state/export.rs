@@ -8,10 +8,11 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
+use trow_raft_types::{Algorithm, Hasher};
+
 use super::key::Table;
 use super::rows::Rows as _;
 use super::{Exported, StateError, View};
-use crate::digest::{Algorithm, Hasher};
 
 /// The number of this format. Another format must have another number.
 pub(crate) const FORMAT: u32 = 1;

@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use redb::backends::FileBackend;
 use redb::{Builder, Database, ReadableDatabase as _, StorageBackend};
+use trow_raft_disk::database_file::{DatabaseFile, Synced, Syncs};
+use trow_raft_disk::reserve::Reserve;
+use trow_raft_types::{Planted, Variant};
 
 use super::StateError;
 use super::key::Table;
 use super::pending::Pending;
-use crate::disk::database_file::{DatabaseFile, Synced, Syncs};
-use crate::disk::reserve::Reserve;
-use crate::planted::{Planted, Variant};
 
 /// The page cache size of temporary copies, which are read or written once in key order.
 const TEMP_CACHE_SIZE: usize = 12 << 20;

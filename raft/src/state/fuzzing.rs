@@ -3,16 +3,14 @@
 use std::cell::RefCell;
 
 use bytes::Bytes;
+use trow_raft_types::command::NewManifest;
+use trow_raft_types::{
+    ClusterId, Command, Digest, Envelope, Evidence, Generation, Member, MemberState, NodeId, Planted,
+    Reference, RepoName,
+};
 
 use super::apply::batch;
-use super::key;
-use super::{ApplyEntry, State};
-use crate::command::{Command, Envelope, NewManifest};
-use crate::digest::Digest;
-use crate::id::{ClusterId, Generation, NodeId};
-use crate::member::{Evidence, Member, MemberState};
-use crate::name::{Reference, RepoName};
-use crate::planted::Planted;
+use super::{ApplyEntry, State, key};
 
 thread_local! {
     static SEEDED: RefCell<Option<State>> = const { RefCell::new(None) };
@@ -67,7 +65,7 @@ fn seed() -> State {
         zone: String::new(),
         state: MemberState::Joining,
         generation,
-        max_level: crate::command::LEVEL,
+        max_level: trow_raft_types::command::LEVEL,
         weight: 1,
         client: String::new(),
         peer: String::new(),
@@ -84,9 +82,9 @@ fn seed() -> State {
         foreign_layers: None,
         source_order: None,
     };
-    let owners = (0..2).filter_map(crate::digest::PartitionId::new).map(|id| (id, vec![node])).collect();
+    let owners = (0..2).filter_map(trow_raft_types::PartitionId::new).map(|id| (id, vec![node])).collect();
     let commands = [
-        Command::Bootstrap { cluster: ClusterId(1), rf: 1, level: crate::command::LEVEL },
+        Command::Bootstrap { cluster: ClusterId(1), rf: 1, level: trow_raft_types::command::LEVEL },
         Command::ChangeMember { member },
         Command::SetMemberState { node, state: MemberState::Active },
         Command::SetPartitions { owners, base: 0 },
@@ -119,7 +117,7 @@ fn seed() -> State {
     let entries: Vec<ApplyEntry> =
         (1..).zip(commands).map(|(index, command)| entry(node, index, command)).collect();
     let outcomes = state.apply(&entries).expect("in memory");
-    assert!(outcomes.iter().all(|applied| applied.outcome == crate::command::Outcome::Done), "{outcomes:?}");
+    assert!(outcomes.iter().all(|applied| applied.outcome == trow_raft_types::Outcome::Done), "{outcomes:?}");
     assert_eq!(entries.len() as u64, LAST);
     state
 }

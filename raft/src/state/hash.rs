@@ -4,11 +4,12 @@
 //! states differ, but is no defence against forgery. For a manifest's bytes only their digest is hashed,
 //! which is the key.
 
+use trow_raft_types::{Algorithm, Hasher};
+
 use super::StateError;
 use super::key::{Table, meta};
 use super::row::Row;
 use super::rows::Rows;
-use crate::digest::{Algorithm, Hasher};
 use crate::proto::state as proto;
 
 /// Hashes are compared at log indexes that are a multiple of this.

@@ -2,11 +2,12 @@
 //!
 //! Each row is checked by itself, and at the end all of them must have the state hash that is among them.
 
+use trow_raft_types::command::max_level;
+use trow_raft_types::limits::RPC_MAX;
+
 use super::export::HEAD;
 use super::key::{Table, meta};
 use super::{StateError, hash, valid};
-use crate::command::max_level;
-use crate::limits::RPC_MAX;
 
 /// The longest key and the longest value that are accepted. Rows that entries can make are shorter.
 const KEY_MAX: usize = 4 << 10;

@@ -6,10 +6,7 @@
 //! algorithm.
 
 use redb::TableDefinition;
-
-use crate::digest::{Algorithm, Digest, PartitionId};
-use crate::id::NodeId;
-use crate::name::{Reference, RepoName, Tag};
+use trow_raft_types::{Algorithm, Digest, NodeId, PartitionId, Reference, RepoName, Tag};
 
 /// A table's definition: bytes to bytes.
 pub(super) type Definition = TableDefinition<'static, &'static [u8], &'static [u8]>;

@@ -1,9 +1,10 @@
 //! Reading ahead of apply the rows that a command will need.
 
+use trow_raft_types::Command;
+
 use super::key::{self, Table};
 use super::rows::Rows as _;
 use super::{StateError, View};
-use crate::command::Command;
 
 /// Reads the rows that applying `command` will read, so that their pages are in memory by then.
 ///

@@ -8,15 +8,14 @@ mod undo;
 
 use bytes::Bytes;
 use prost::Message as _;
+use trow_raft_types::codec::{digest_bytes, digest_from};
+use trow_raft_types::command::NewManifest;
+use trow_raft_types::{
+    ClusterId, Digest, Generation, Member, MemberState, NodeId, Owner, Partition, PushOrder, SourceOrder,
+};
 
 use super::StateError;
-use crate::codec::{digest_bytes, digest_from};
-use crate::command::NewManifest;
-use crate::digest::Digest;
-use crate::id::{ClusterId, Generation, NodeId};
-use crate::member::{Member, MemberState, Owner, Partition};
 use crate::proto::state as proto;
-use crate::push_order::{PushOrder, SourceOrder};
 pub use retention::Moment;
 pub use robot::RobotRow;
 pub use undo::{DeletedManifest, Ending, FormerTag};
@@ -92,12 +91,10 @@ impl ManifestRow {
     pub fn weight(&self) -> u64 {
         weight(self.size, &self.blobs, &self.children)
     }
-}
 
-impl NewManifest {
-    /// As [`ManifestRow::weight`], before it is stored.
-    pub fn weight(&self) -> u64 {
-        weight(self.bytes.len() as u64, &self.blobs, &self.children)
+    /// Returns the [`ManifestRow::weight`] that `manifest` will have once it is stored.
+    pub fn weight_of(manifest: &NewManifest) -> u64 {
+        weight(manifest.bytes.len() as u64, &manifest.blobs, &manifest.children)
     }
 }
 
@@ -116,7 +113,7 @@ pub struct TagRow {
     pub at: u64,
     /// Who moved it.
     pub by: String,
-    /// Where it pointed before, newest first, at most [`crate::limits::TAG_HISTORY`].
+    /// Where it pointed before, newest first, at most [`trow_raft_types::limits::TAG_HISTORY`].
     pub history: Vec<TagMove>,
     /// The place of its last move in the order of pushes; `None` if that was below feature level 10.
     pub order: Option<PushOrder>,

@@ -4,14 +4,13 @@
 
 use std::collections::BTreeSet;
 
-use super::key::{self, Table, meta};
+use trow_raft_types::member::{counted, write_quorum};
+use trow_raft_types::{BackupId, Digest, Member, NodeId, Partition, PartitionId, RepoName, Tag};
+
+use super::StateError;
+use super::key::{self, Table, after_prefix, meta};
 use super::row::{self, BlobRow, LinkRow, ManifestRow, Row, TagRow};
-use super::{StateError, key::after_prefix};
 use crate::backup::STAGING;
-use crate::digest::{Digest, PartitionId};
-use crate::id::{BackupId, NodeId};
-use crate::member::{Member, Partition, counted, write_quorum};
-use crate::name::{RepoName, Tag};
 
 /// Is called with each key and value, and returns whether to go on.
 pub(super) type Visit<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> Result<bool, StateError>;

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use super::apply::successor;
 pub(crate) use super::apply::successor::Beginning;
 pub use super::apply::successor::Losses;
+use trow_raft_types::{BackupId, Digest};
+
 use super::hash::EVERY;
 use super::overlay::Overlay;
 use super::versions::Versions;
 use super::writer::Writer;
 use super::{State, StateError, View};
-use crate::digest::Digest;
-use crate::id::BackupId;
 
 /// The log index at which a cluster begins whose rows name indexes up to `last`. It is one at which hashes are compared.
 pub(crate) fn first_index_after(last: u64) -> u64 {

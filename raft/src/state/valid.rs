@@ -4,6 +4,9 @@
 
 use bytes::Bytes;
 use prost::Message as _;
+use trow_raft_types::codec::decode_applied;
+use trow_raft_types::command::Running;
+use trow_raft_types::{Digest, NodeId, Partition, PartitionId, Tag};
 
 use super::hash::HashAt;
 use super::key::{self, Table, meta, migration, only_digest as digest};
@@ -11,12 +14,6 @@ use super::row::{
     self, BlobRow, DeletedManifest, FormerTag, LinkRow, ManifestRow, Moment, RobotRow, Row, SealedRow,
     TagRow, VerdictRow,
 };
-use crate::codec::decode_applied;
-use crate::command::Running;
-use crate::digest::{Digest, PartitionId};
-use crate::id::NodeId;
-use crate::member::Partition;
-use crate::name::Tag;
 use crate::proto::state as proto;
 
 /// Whether `key` and `value` are a row of `table`. A manifest's bytes must be those of its digest.

@@ -20,6 +20,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use trow_raft_types::name::CACHED;
+use trow_raft_types::{Algorithm, ClusterId, Digest, Member, NodeId, Partition, PartitionId, RepoName, Tag};
 
 use super::key::{self, Table, meta};
 use super::overlay::Overlay;
@@ -27,10 +29,6 @@ use super::row::{BlobRow, LinkRow, ManifestRow, Row, TagRow};
 use super::rows::Rows;
 use super::versions::{Stamp, Versions};
 use super::{StateError, hash};
-use crate::digest::{Algorithm, Digest, PartitionId};
-use crate::id::{ClusterId, NodeId};
-use crate::member::{Member, Partition};
-use crate::name::{CACHED, RepoName, Tag};
 
 pub use access::AccessVersions;
 pub use cached::Cached;

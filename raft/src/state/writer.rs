@@ -3,6 +3,9 @@
 
 use std::sync::Arc;
 
+use trow_raft_types::command::RECLAIM_LEVEL;
+use trow_raft_types::{Digest, RepoName};
+
 use super::apply::record::Notes;
 use super::key::{self, Table, meta};
 use super::overlay::Overlay;
@@ -11,10 +14,7 @@ use super::row::{BlobRow, Row};
 use super::rows::{Rows, Visit};
 use super::versions::Versions;
 use super::{StateError, hash};
-use crate::command::RECLAIM_LEVEL;
-use crate::digest::Digest;
 use crate::journal::Record;
-use crate::name::RepoName;
 
 /// The state before a batch, with what the batch changed so far.
 pub(super) struct Writer<'t> {

@@ -12,10 +12,10 @@ use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tonic::transport::Server;
-use trow_raft::command::NewManifest;
-use trow_raft::{
-    Algorithm, Command, Digest, Generation, Member, MemberState, Metadata, NodeId, Planted, RepoName,
-    Settings, Tag,
+use trow_raft::{Metadata, Settings};
+use trow_raft_types::command::NewManifest;
+use trow_raft_types::{
+    Algorithm, Command, Digest, Generation, Member, MemberState, NodeId, Planted, RepoName, Tag,
 };
 
 use net::Net;
@@ -106,7 +106,7 @@ pub fn member(id: u64) -> Member {
         zone: String::new(),
         state: MemberState::Joining,
         generation: Generation(0),
-        max_level: trow_raft::command::LEVEL,
+        max_level: trow_raft_types::command::LEVEL,
         weight: 1,
         client: String::new(),
         peer: String::new(),

@@ -5,10 +5,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use trow_raft::JoinError;
+use trow_raft_types::command::LEVEL;
+use trow_raft_types::{Command, Generation, Member, MemberState, NodeId, Refusal};
+
 use crate::common::net::Net;
 use crate::common::{Cluster, Node, eventually, member, tick};
-use trow_raft::command::{Command, LEVEL, Refusal};
-use trow_raft::{Generation, JoinError, Member, MemberState, NodeId};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_below_the_level_is_not_admitted() {

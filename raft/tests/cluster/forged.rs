@@ -6,16 +6,16 @@ mod transfers;
 
 use std::time::Duration;
 
-use crate::common::{Cluster, Node, eventually, push, tick};
 use bytes::Bytes;
 use prost::Message as _;
 use tonic::Code;
 use tonic::transport::Channel;
-use trow_raft::NodeId;
-use trow_raft::proto::entry as pe;
 use trow_raft::proto::raft as pb;
 use trow_raft::proto::raft::raft_client::RaftClient;
 use trow_raft::proto::raft::snapshot_part::Part;
+use trow_raft_types::{NodeId, proto as pe};
+
+use crate::common::{Cluster, Node, eventually, push, tick};
 
 const LONG: Duration = Duration::from_secs(10);
 
@@ -385,8 +385,8 @@ async fn proposals_that_could_not_be_sent_on_are_refused() {
     let (cluster, mut forger, victim) = abused().await;
     let envelope = |actor: String, command| {
         let node = NodeId(forger.id);
-        let level = trow_raft::command::LEVEL;
-        let envelope = trow_raft::Envelope {
+        let level = trow_raft_types::command::LEVEL;
+        let envelope = trow_raft_types::Envelope {
             node,
             boot: 1 << 40,
             seq: 1,
@@ -396,11 +396,11 @@ async fn proposals_that_could_not_be_sent_on_are_refused() {
             command,
             request: Default::default(),
         };
-        trow_raft::codec::encode_envelope(&envelope)
+        trow_raft_types::codec::encode_envelope(&envelope)
     };
-    let (_, large) = push(1, trow_raft::limits::ENTRY_MAX + 1);
+    let (_, large) = push(1, trow_raft_types::limits::ENTRY_MAX + 1);
     let (_, mut lies) = push(1, 100);
-    if let trow_raft::Command::PutManifest { manifest, .. } = &mut lies {
+    if let trow_raft_types::Command::PutManifest { manifest, .. } = &mut lies {
         manifest.bytes = Bytes::from_static(b"others");
     }
     for (what, envelope) in [

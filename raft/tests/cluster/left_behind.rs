@@ -4,9 +4,11 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use trow_raft::{Metadata, OpenError, Settings, Unconfirmed};
+use trow_raft_types::{Command, NodeId, Planted};
+
 use crate::common::net::Fault;
 use crate::common::{Cluster, Node, eventually, push, repo, tick};
-use trow_raft::{Command, Metadata, NodeId, OpenError, Planted, Settings, Unconfirmed};
 
 const LONG: Duration = Duration::from_secs(20);
 /// A log that is cut after a few pushes.
@@ -87,7 +89,7 @@ async fn h3_a_node_that_takes_long_to_catch_up_serves_nothing_from_before() {
 #[cfg(debug_assertions)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn h3_taking_long_for_the_loss_of_the_quorum_is_caught() {
-    h3(Planted::new(trow_raft::Variant::H3SlowIsLost)).await.unwrap_err();
+    h3(Planted::new(trow_raft_types::Variant::H3SlowIsLost)).await.unwrap_err();
 }
 
 /// Leaves the node `id` as earlier versions could, which cut the log up to a state that was not on disk yet:

@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::common::net::Fault;
-use crate::common::{self, Cluster, Node, eventually, member, tick};
 use prometheus_client::registry::Registry;
 use trow_raft::proto::raft as pb;
-use trow_raft::{Command, JoinError, MemberState, Metadata, NodeId, PartitionId, ProposeError, Refusal};
+use trow_raft::{JoinError, Metadata, ProposeError};
+use trow_raft_types::{Command, MemberState, NodeId, PartitionId, Refusal};
+
+use crate::common::net::Fault;
+use crate::common::{self, Cluster, Node, eventually, member, tick};
 
 const LONG: Duration = Duration::from_secs(10);
 

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use trow_raft::{Metadata, OpenError, ProposeError, Settings};
+use trow_raft_types::{NodeId, Outcome};
+
 use crate::common::{self, Cluster, eventually, tick};
-use trow_raft::{Metadata, NodeId, OpenError, Outcome, ProposeError, Settings};
 
 const LONG: Duration = Duration::from_secs(10);
 

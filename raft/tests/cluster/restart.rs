@@ -1,7 +1,8 @@
 //! A node restarts while the other members are down.
 
+use trow_raft::Settings;
 use trow_raft::metadata::LogProblem;
-use trow_raft::{NodeId, Planted, Settings};
+use trow_raft_types::{NodeId, Planted};
 
 use crate::common::{Cluster, Node, eventually};
 

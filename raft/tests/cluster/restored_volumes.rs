@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trow_raft::{NodeId, Planted};
+use trow_raft_types::{NodeId, Planted};
 
 use crate::common::{Cluster, Node, eventually, push, tick};
 

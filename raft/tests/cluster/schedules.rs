@@ -8,10 +8,11 @@ use std::time::Duration;
 use crate::common::net::Fault;
 use crate::common::{Cluster, Node, eventually, long_timers, push, repo, tick};
 use tokio::task::JoinHandle;
-#[cfg(debug_assertions)]
-use trow_raft::Variant;
 use trow_raft::proto::raft::{self as pb, raft_client::RaftClient};
-use trow_raft::{Digest, NodeId, Planted, ProposeError, Settings};
+use trow_raft::{ProposeError, Settings};
+#[cfg(debug_assertions)]
+use trow_raft_types::Variant;
+use trow_raft_types::{Digest, NodeId, Planted};
 
 const LONG: Duration = Duration::from_secs(10);
 /// How long a follower may take to receive and apply 24 MiB.

@@ -3,8 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
+use trow_raft_types::NodeId;
+
 use crate::common::{Cluster, Node, eventually, tick};
-use trow_raft::NodeId;
 
 const LONG: Duration = Duration::from_secs(10);
 

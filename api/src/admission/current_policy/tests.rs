@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use trow_raft::{Command, Generation, Member, MemberState, NodeId, Outcome, Settings};
+use trow_raft::Settings;
+use trow_raft_types::{Command, Generation, Member, MemberState, NodeId, Outcome};
 
-use super::super::pause::{PAUSE, tests::TestClock};
+use super::super::pause::PAUSE;
+use super::super::pause::tests::TestClock;
 use super::*;
 
 const BOUND: Duration = Duration::from_secs(60);
@@ -36,7 +38,7 @@ impl World {
             zone: String::new(),
             state: MemberState::Active,
             generation: Generation(1),
-            max_level: trow_raft::command::LEVEL,
+            max_level: trow_raft_types::command::LEVEL,
             weight: 1,
             client: String::new(),
             peer: String::new(),

@@ -3,7 +3,7 @@
 //! They all lead to the same content: `f/<registry>/…` and every prefix that stands for the registry, each with all our
 //! host names.
 
-use trow_raft::RepoName;
+use trow_raft_types::RepoName;
 
 use crate::proxy::repository_resolver::RepositoryResolver;
 use crate::proxy::{Host, ImageName};

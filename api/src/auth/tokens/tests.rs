@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use trow_raft::{Generation, Member, MemberState, NodeId};
+use trow_raft_types::{Generation, Member, MemberState, NodeId};
 
 use super::*;
 

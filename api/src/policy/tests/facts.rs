@@ -1,6 +1,6 @@
 //! Decisions for images, namespaces and facts.
 
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::super::{Copies, Fact, Facts, Policy};
 use super::{decide, image, needs};

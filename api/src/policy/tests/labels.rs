@@ -62,7 +62,7 @@ const ROWS: &[(&str, &str, &str, &str)] = &[
 fn a_namespace_gets_what_its_labels_bring_it() {
     let policy = Policy::parse(POLICY).unwrap();
     assert_eq!(policy.warnings(), [] as [String; 0]);
-    let digest = trow_raft::Digest::sha256(b"").to_string();
+    let digest = trow_raft_types::Digest::sha256(b"").to_string();
     for (namespace, labels, name, expected) in ROWS {
         let (image, facts) = (image(&name.replace('D', &digest)), Facts::default());
         let decision = if *labels == "?" {

@@ -4,7 +4,7 @@ use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
 use serde_json::{Map, Value, json};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::super::{Copies, Fact, Facts, Labels, Policy, Verdict};
 use super::{model, while_unknown};

@@ -13,7 +13,7 @@ use futures::{FutureExt, StreamExt, stream};
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, StatusCode};
 use tracing::{Instrument, Span};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::reply;
 use crate::http::body::ByteStream;

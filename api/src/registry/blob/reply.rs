@@ -9,7 +9,7 @@ use futures::StreamExt;
 use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, IF_RANGE, RANGE};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use serde_json::json;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::http::body::ByteStream;
 use crate::http::error::{Error, Problem};

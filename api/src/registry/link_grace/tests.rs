@@ -4,7 +4,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use trow_raft::Outcome;
+use trow_raft_types::Outcome;
 
 use super::*;
 

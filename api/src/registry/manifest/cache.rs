@@ -9,12 +9,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG};
 use http::{HeaderMap, HeaderValue};
-use trow_raft::{Digest, RepoName, SourceOrder, Stamp, StateError, View};
+use trow_raft::{Stamp, StateError, View};
+use trow_raft_types::{Digest, Reference, RepoName, SourceOrder};
 
 use crate::http::{etag, headers};
 use crate::registry::memory_cache::{CacheStats, Equivalent, MemoryCache, Weighter};
 use crate::registry::metadata_reader::Lookup;
-use trow_raft::Reference;
 
 /// Most memory for all manifests, in bytes.
 const LIMIT: u64 = 32 << 20;

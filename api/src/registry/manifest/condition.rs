@@ -4,7 +4,7 @@
 use http::HeaderMap;
 use http::header::{IF_MATCH, IF_NONE_MATCH};
 use serde_json::json;
-use trow_raft::command::TagCondition;
+use trow_raft_types::command::TagCondition;
 
 use crate::http::error::{Error, Problem};
 
@@ -46,7 +46,7 @@ fn malformed() -> Error {
 
 #[cfg(test)]
 mod tests {
-    use trow_raft::Digest;
+    use trow_raft_types::Digest;
 
     use super::*;
 

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::json;
-use trow_raft::Digest;
-use trow_raft::command::NewManifest;
+use trow_raft_types::Digest;
+use trow_raft_types::command::NewManifest;
 
 use super::media_type::{self, Kind};
 use super::strict_json::{UnknownKeys, check_unambiguous, confusable_key};

@@ -10,9 +10,10 @@ use axum::response::Response;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue};
 use serde_json::json;
-use trow_raft::command::{DATA_SAFETY_LEVEL, NewManifest};
-use trow_raft::limits::MANIFEST_MAX;
-use trow_raft::{Command, Digest, Metadata, RepoName, SourceOrder, StateError, Tag, View};
+use trow_raft::{Metadata, StateError, View};
+use trow_raft_types::command::{DATA_SAFETY_LEVEL, NewManifest};
+use trow_raft_types::limits::MANIFEST_MAX;
+use trow_raft_types::{Command, Digest, Reference, RepoName, SourceOrder, Tag};
 
 use super::condition;
 use super::parse::{Parsed, parse, size_differs};
@@ -27,7 +28,6 @@ use crate::registry::blob::visible;
 use crate::registry::errors::missing;
 use crate::registry::metadata_reader::MetadataReader;
 use crate::registry::propose::propose_keeping;
-use trow_raft::Reference;
 
 /// Most tags that one push may move. The distribution-spec asks for at least 10.
 const TAGS_MAX: usize = 100;
@@ -193,7 +193,7 @@ fn tags(reference: &Reference, query: &Query) -> Result<Vec<Tag>, Error> {
         Reference::Digest(_) => Vec::new(),
     };
     for text in query.all("tag") {
-        let tag: Tag = text.parse().map_err(|why: trow_raft::name::InvalidTag| {
+        let tag: Tag = text.parse().map_err(|why: trow_raft_types::name::InvalidTag| {
             Error::new(Problem::ManifestInvalid, why.to_string()).detail(json!({ "tag": excerpt(text) }))
         })?;
         if !tags.contains(&tag) {

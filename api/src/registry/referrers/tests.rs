@@ -1,7 +1,8 @@
 //! Pages of referrers when there are more than one page may read.
 
 use serde_json::Value;
-use trow_raft::{ApplyEntry, Command, Envelope, NodeId, Planted, State};
+use trow_raft::{ApplyEntry, State};
+use trow_raft_types::{Command, Envelope, NodeId, Planted};
 
 use super::*;
 
@@ -59,7 +60,7 @@ fn filled(dir: &std::path::Path) -> (State, Vec<String>) {
             digests.push(digest.to_string());
             let kind = if number == last { "rare" } else { "common" };
             let descriptor = serde_json::json!({ "digest": digest, "artifactType": kind }).to_string();
-            let manifest = trow_raft::command::NewManifest {
+            let manifest = trow_raft_types::command::NewManifest {
                 digest,
                 media_type: INDEX.into(),
                 artifact_type: Some(kind.into()),

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail, ensure};
 use rand::Rng;
 use rand::seq::{IndexedRandom, SliceRandom};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::{EFFECT, Hold, Strike, Struck, member};
 use crate::content::Content;

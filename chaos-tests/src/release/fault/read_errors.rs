@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
 use rand::seq::SliceRandom;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::{EFFECT, Hold, Strike, Struck};
 use crate::release::site::KEPT;

@@ -54,7 +54,7 @@ async fn public() -> Result<()> {
     Tool::new("skopeo", site.cluster.root())?
         .run(&["copy", "--all", "--src-tls-verify=false", &from, &to])
         .await?;
-    ensure!(trow_raft::Digest::sha256(&std::fs::read(copy.join("manifest.json"))?) == index.digest);
+    ensure!(trow_raft_types::Digest::sha256(&std::fs::read(copy.join("manifest.json"))?) == index.digest);
     site.cluster.done();
     Ok(())
 }

@@ -8,7 +8,7 @@ use chaos_tests::client::{Client, location};
 use chaos_tests::image::MANIFEST;
 use reqwest::Method;
 use serde_json::{Value, json};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::site::{PASSWORD, Site};
 

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::layout::blobs;
 use serde_json::{Value, json};
-use trow_raft::{Algorithm, Digest};
+use trow_raft_types::{Algorithm, Digest};
 
 use super::sites::with_two_sites;
 

@@ -7,7 +7,7 @@ use chaos_tests::cluster::Plan;
 use chaos_tests::kubernetes::until;
 use chaos_tests::report::scenario;
 use serde_json::json;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::file;
 use crate::reclaim::site::{LIMIT, SOON, Site};

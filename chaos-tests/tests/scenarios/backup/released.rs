@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::report::scenario;
 use serde_json::Value;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::reclaim::site::{LIMIT, Site};
 

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use chaos_tests::tool::Tool;
 use serde_json::Value;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::site::{Site, against_three_nodes};
 

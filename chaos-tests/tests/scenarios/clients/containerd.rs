@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use chaos_tests::containerd::Containerd;
 use chaos_tests::layout::{Layout, blobs};
 use chaos_tests::require;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::site::{NAME, Site, against_three_nodes};
 

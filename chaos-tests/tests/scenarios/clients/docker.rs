@@ -12,7 +12,7 @@ use chaos_tests::layout::Layout;
 use chaos_tests::tool::Tool;
 use reqwest::Method;
 use rustix::process::Signal;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::site::{Site, against_prepared_nodes};
 use super::users::{PASSWORD, USERS};

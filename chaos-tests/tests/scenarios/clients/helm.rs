@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use chaos_tests::layout::hash;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::site::{Site, against_three_nodes};
 

@@ -8,7 +8,7 @@ use chaos_tests::content::Content;
 use chaos_tests::layout::Layout;
 use chaos_tests::tool::Tool;
 use serde_json::Value;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::site::{NAME, Site, against_three_nodes, digest};
 

@@ -6,12 +6,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use chaos_tests::cluster::{Cluster, Plan};
-use chaos_tests::metrics;
 use chaos_tests::report::scenario;
-use chaos_tests::require;
 use chaos_tests::tool::Tool;
+use chaos_tests::{metrics, require};
 use reqwest::Method;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 /// A name under which the registry is itself, for clients that are told of it as a mirror.
 pub const NAME: &str = "registry.example";

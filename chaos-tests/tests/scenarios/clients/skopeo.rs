@@ -7,7 +7,7 @@ use chaos_tests::layout::{Layout, blobs};
 use chaos_tests::registry::Registry;
 use chaos_tests::tool::Tool;
 use serde_json::Value;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::site::{Site, against_three_nodes};
 

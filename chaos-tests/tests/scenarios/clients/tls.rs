@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::cluster::Cluster;
+use chaos_tests::containerd::Containerd;
 use chaos_tests::layout::{Layout, blobs};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::site::{NAME, Site, against_prepared_nodes, digest};
-use chaos_tests::containerd::Containerd;
 
 const REPO: &str = "tls/multi";
 const CHART: &str = "charts/app";

@@ -8,8 +8,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use chaos_tests::away;
-use chaos_tests::binary;
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::containerd::Containerd;
 use chaos_tests::content::Content;
@@ -18,12 +16,12 @@ use chaos_tests::front::Front;
 use chaos_tests::issuer::{Algorithm, Issuer};
 use chaos_tests::layout::Layout;
 use chaos_tests::report::scenario;
-use chaos_tests::require;
 use chaos_tests::tool::Tool;
 use chaos_tests::way::Tls;
+use chaos_tests::{away, binary, require};
 use hyper::header::{HeaderMap, HeaderValue};
 use reqwest::Method;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::tls::third_speaks_tls;
 

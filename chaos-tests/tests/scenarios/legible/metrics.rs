@@ -20,7 +20,7 @@ use chaos_tests::upstream::{Hold, Kind, Rule, Twist, Upstream};
 use chaos_tests::webhook::{Verdict, Webhook};
 use rcgen::{CertificateParams, KeyPair};
 use reqwest::Method;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::watch::Watch;
 

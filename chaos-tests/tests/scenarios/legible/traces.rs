@@ -21,7 +21,7 @@ use reqwest::Method;
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 const REPO: &str = "traced/image";
 const LIMIT: Duration = Duration::from_secs(30);

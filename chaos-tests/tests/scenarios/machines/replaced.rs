@@ -17,7 +17,7 @@ use chaos_tests::report::scenario;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::Value;
 use tokio::task::JoinSet;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 const REPO: &str = "replaced/blobs";
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use chaos_tests::client::{Answer, Client, location};
 use reqwest::header::{CONTENT_RANGE, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
 use reqwest::{Method, RequestBuilder};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::content::{self, Content};
 use super::reads::expect;

@@ -9,7 +9,7 @@ use chaos_tests::image::Image;
 use chaos_tests::upstream::{Hold, Kind, Rule, Twist};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::site::{HERE, LIMIT, REPO, Site, through_three_nodes, until};
 

@@ -5,13 +5,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::binary;
 use chaos_tests::containerd::Containerd;
 use chaos_tests::layout::{Layout, blobs};
-use chaos_tests::require;
 use chaos_tests::tool::Tool;
 use chaos_tests::upstream::Kind;
-use trow_raft::Digest;
+use chaos_tests::{binary, require};
+use trow_raft_types::Digest;
 
 use super::site::{REPO, Site, through_three_nodes};
 

@@ -10,7 +10,7 @@ use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
 use chaos_tests::upstream::{Guard, Kind, Rule, Twist, Upstream};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::site::{HERE, KEEPS, LIMIT, REPO, Site, holders, through_three_nodes, until};
 

@@ -5,15 +5,14 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use chaos_tests::binary;
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::containerd::Containerd;
 use chaos_tests::layout::Layout;
 use chaos_tests::report::scenario;
-use chaos_tests::require;
 use chaos_tests::tool::Tool;
 use chaos_tests::upstream::{Guard, Kind, Seen, Upstream};
-use trow_raft::Digest;
+use chaos_tests::{binary, require};
+use trow_raft_types::Digest;
 
 use super::cri::{Auth, Cri};
 use super::site::{KEEPS, LIMIT, REPO, until};

@@ -8,7 +8,7 @@ use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
 use chaos_tests::upstream::{Guard, Upstream};
 use reqwest::Method;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::site::{KEEPS, LIMIT, REPO, until};
 

@@ -11,7 +11,7 @@ use chaos_tests::process::Node;
 use chaos_tests::report::scenario;
 use chaos_tests::upstream::Upstream;
 use reqwest::Method;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 /// Nothing here takes longer, however busy the machine is.
 pub const LIMIT: Duration = Duration::from_secs(60);

@@ -13,7 +13,7 @@ use chaos_tests::image::MANIFEST;
 use chaos_tests::kubernetes::until;
 use chaos_tests::report::scenario;
 use serde_json::{Value, json};
-use trow_raft::{Algorithm, Digest};
+use trow_raft_types::{Algorithm, Digest};
 
 use super::opened::{alone, risen};
 use super::record::get;

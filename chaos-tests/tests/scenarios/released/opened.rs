@@ -67,7 +67,7 @@ pub async fn risen(cluster: &mut Cluster) -> Result<()> {
     loop {
         let status = cluster.admin.status(&client).await?;
         let level = status["level"].as_u64().context("a level")?;
-        if level == u64::from(trow_raft::command::LEVEL) && status["members"][0]["max_level"] == level {
+        if level == u64::from(trow_raft_types::command::LEVEL) && status["members"][0]["max_level"] == level {
             return Ok(());
         }
         ensure!(Instant::now() < until, "the level stays {level}: {status}");

@@ -12,7 +12,7 @@ use chaos_tests::cluster::Cluster;
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::review::Hooks;
 

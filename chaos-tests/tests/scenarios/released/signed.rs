@@ -8,7 +8,7 @@ use chaos_tests::cluster::Cluster;
 use chaos_tests::image::MANIFEST;
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, SigningKey as _};
 use serde_json::json;
-use trow_raft::Algorithm;
+use trow_raft_types::Algorithm;
 
 use super::review::Hooks;
 use super::write::OURS;

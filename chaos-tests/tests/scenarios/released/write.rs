@@ -9,7 +9,7 @@ use chaos_tests::layout::INDEX;
 use chaos_tests::upstream::Upstream;
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use trow_raft::{Algorithm, Digest};
+use trow_raft_types::{Algorithm, Digest};
 
 use super::record::{Record, administered, get, now};
 use super::review::Hooks;

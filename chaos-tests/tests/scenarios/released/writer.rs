@@ -6,7 +6,7 @@ use chaos_tests::client::{Answer, Client};
 use chaos_tests::image::MANIFEST;
 use reqwest::Method;
 use serde_json::{Value, json};
-use trow_raft::{Algorithm, Digest};
+use trow_raft_types::{Algorithm, Digest};
 
 use super::record::{Kept, Record};
 

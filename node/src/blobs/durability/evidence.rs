@@ -3,7 +3,7 @@
 //! The cluster judges by the same rule when it applies the commit, and has the last word. Judging here first
 //! saves a round through the log. Nothing is removed here that could be accepted there.
 
-use trow_raft::Evidence;
+use trow_raft_types::Evidence;
 
 use crate::blobs::candidates::Members;
 
@@ -24,9 +24,10 @@ pub fn retain_valid(evidence: &mut Vec<Evidence>, members: &Members) {
 
 #[cfg(test)]
 mod tests {
+    use trow_raft_types::command::LEVEL;
+    use trow_raft_types::{Generation, Member, MemberState, NodeId};
+
     use super::*;
-    use trow_raft::command::LEVEL;
-    use trow_raft::{Generation, Member, MemberState, NodeId};
 
     fn member(id: u64, state: MemberState, generation: u64) -> Member {
         Member {

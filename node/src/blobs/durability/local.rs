@@ -2,7 +2,7 @@
 
 use futures::TryStreamExt as _;
 use tracing::debug;
-use trow_raft::{Digest, NodeId};
+use trow_raft_types::{Digest, NodeId};
 
 use crate::blobs::fault::{hold_fault, peer_fault, store_fault};
 use crate::blobs::peers::PeerBlobs;

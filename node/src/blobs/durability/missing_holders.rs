@@ -12,7 +12,8 @@ use futures::stream::FuturesUnordered;
 use tokio::time::timeout;
 use tracing::debug;
 use trow_api::registry::storage::UploadError;
-use trow_raft::{Digest, Evidence, NodeId, StateError};
+use trow_raft::StateError;
+use trow_raft_types::{Digest, Evidence, NodeId};
 
 use super::evidence;
 use super::local::LocalHolder;

@@ -9,8 +9,8 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, StatusCode};
 use trow_api::http::request_id::{self, RequestId};
-use trow_raft::RepoName;
 use trow_raft::metadata::PeerId;
+use trow_raft_types::RepoName;
 
 use super::wire::{self, Fault};
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use http::{Request, header};
-use trow_raft::{Digest, NodeId, RepoName};
+use trow_raft_types::{Digest, NodeId, RepoName};
 
 use super::client::{LONG, garbled, json, number, posted};
 use super::wire::{self, Fault, KeepFrom};

@@ -16,8 +16,8 @@ use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 use trow_api::http::request_id;
 use trow_api::registry::storage::ByteStream;
-use trow_raft::NodeId;
 use trow_raft::metadata::Silence;
+use trow_raft_types::NodeId;
 
 use super::PeerError;
 use super::wire::{Fault, REPLY_MAX};

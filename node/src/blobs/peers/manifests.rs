@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::body::Body;
 use bytes::Bytes;
 use http::Request;
-use trow_raft::{Digest, NodeId, RepoName};
+use trow_raft_types::{Digest, NodeId, RepoName};
 
 use super::client::{QUICK, garbled, json, posted};
 use super::wire::{

@@ -33,7 +33,7 @@ mod fault;
 mod pulled;
 
 use serde::{Deserialize, Serialize};
-use trow_raft::{Algorithm, Digest, Evidence, Generation, NodeId, RepoName};
+use trow_raft_types::{Algorithm, Digest, Evidence, Generation, NodeId, RepoName};
 
 pub use fault::{Fault, UpstreamSaid};
 pub use pulled::{

@@ -13,7 +13,7 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use tracing::Instrument as _;
 use trow_api::http::request_id;
 use trow_api::registry::storage::ByteStream;
-use trow_raft::{Digest, Hasher, NodeId};
+use trow_raft_types::{Digest, Hasher, NodeId};
 
 use crate::blobs::store::SMALL;
 

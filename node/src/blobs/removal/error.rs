@@ -1,8 +1,8 @@
 //! Why blobs could not be removed.
 
-use trow_raft::Refusal;
 use trow_raft::metadata::ProposeError;
 use trow_raft::state::StateError;
+use trow_raft_types::Refusal;
 
 use crate::blobs::store::StoreError;
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 #[cfg(not(test))]
 use tokio::time::timeout;
-use trow_raft::command::SYSTEM;
-use trow_raft::{Command, Outcome};
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::{Command, Outcome};
 
 use super::RemovalError;
 use crate::blobs::AgreedState;

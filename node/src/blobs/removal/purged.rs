@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use trow_raft::Command;
-use trow_raft::command::SYSTEM;
+use trow_raft_types::Command;
+use trow_raft_types::command::SYSTEM;
 
 use super::{Fence, RETRY, RemovalError};
 use crate::blobs::AgreedState;

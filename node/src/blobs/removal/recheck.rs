@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::report::Task;
 use super::worklist::Portion;

@@ -4,8 +4,9 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use trow_raft::News;
 use trow_raft::state::{StateError, View};
-use trow_raft::{Digest, News, PartitionId, Planted, Variant};
+use trow_raft_types::{Digest, PartitionId, Planted, Variant};
 
 use super::RemovalError;
 use super::worklist::{Portion, Worklist};

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 #[cfg(debug_assertions)]
-use trow_raft::Variant;
-use trow_raft::{Command, Digest, NodeId, Outcome, Planted, Refusal};
+use trow_raft_types::Variant;
+use trow_raft_types::{Command, Digest, NodeId, Outcome, Planted, Refusal};
 
 use super::worklist::Worklist;
 use super::{Removal, RemovalError, Removed};

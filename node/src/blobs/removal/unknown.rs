@@ -5,7 +5,7 @@ use std::time::Duration;
 
 #[cfg(not(test))]
 use tokio::time::{Instant, sleep};
-use trow_raft::{Digest, Variant};
+use trow_raft_types::{Digest, Variant};
 
 use super::report::{DeletedFiles, Task};
 use super::{RETRY, Removal, RemovalError};

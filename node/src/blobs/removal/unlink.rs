@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use tokio::time::{Instant, sleep};
-use trow_raft::command::SYSTEM;
-use trow_raft::{Command, Digest, Evidence, Hasher, NodeId};
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::{Command, Digest, Evidence, Hasher, NodeId};
 
 use super::RemovalError;
 use crate::blobs::AgreedState;

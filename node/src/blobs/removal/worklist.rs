@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 /// How many single blobs the list has.
 pub(super) const BLOBS_MAX: usize = 4096;

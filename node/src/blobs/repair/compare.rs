@@ -1,7 +1,7 @@
 //! Comparing what this node should hold with what it holds. Everything here blocks.
 
 use trow_raft::state::{BlobRow, StateError, View};
-use trow_raft::{Digest, NodeId, PartitionId};
+use trow_raft_types::{Digest, NodeId, PartitionId};
 
 use crate::blobs::store::Store;
 

@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use trow_raft::state::{BlobRow, StateError, View};
-use trow_raft::{Digest, NodeId, Partition};
+use trow_raft_types::{Digest, NodeId, Partition};
 
 use super::limit::Limit;
-use crate::blobs::AgreedState;
-use crate::blobs::candidates;
 use crate::blobs::other_nodes::OtherNodes;
 use crate::blobs::store::{HoldError, Store};
+use crate::blobs::{AgreedState, candidates};
 
 /// A blob whose only file is unreadable is recorded as lost after this long, so that clients push it again. The file is kept,
 /// and the record is withdrawn once it can be read.

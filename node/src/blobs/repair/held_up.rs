@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::sync::{mpsc, oneshot};
-use trow_raft::{NodeId, PartitionId};
+use trow_raft_types::{NodeId, PartitionId};
 
 use super::work::Work;
 

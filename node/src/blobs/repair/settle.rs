@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use trow_raft::command::SYSTEM;
 use trow_raft::state::{StateError, View};
-use trow_raft::{Command, Digest, Evidence, NodeId, Outcome};
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::{Command, Digest, Evidence, NodeId, Outcome};
 
 use crate::blobs::AgreedState;
 use crate::blobs::other_nodes::OtherNodes;

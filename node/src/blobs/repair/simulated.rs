@@ -9,8 +9,8 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::{Either, select};
 use tokio::sync::mpsc;
-use trow_raft::command::SYSTEM;
-use trow_raft::{Command, Outcome, PartitionId};
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::{Command, Outcome, PartitionId};
 
 use super::{Repair, TaskDone, fetch, settle};
 use crate::blobs::simulation::clock::{Instant, timeout_at};

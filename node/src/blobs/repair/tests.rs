@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use tokio::task::JoinHandle;
-use trow_raft::{Digest, NodeId, PartitionId, Planted};
+use trow_raft_types::{Digest, NodeId, PartitionId, Planted};
 
 use super::Repair;
 use crate::blobs::other_nodes::OtherNodes;
@@ -127,7 +127,7 @@ async fn moved_partitions_are_ready_only_with_all_their_blobs() {
     until("the first new owner has all", LIMIT, || has_all(3)).await;
     let said = |node: u64| {
         let partitions = sim.view(1).partitions().unwrap();
-        let said = |owner: &trow_raft::Owner| owner.node == NodeId(node) && owner.ready;
+        let said = |owner: &trow_raft_types::Owner| owner.node == NodeId(node) && owner.ready;
         partitions.iter().filter(|partition| partition.owners.iter().any(said)).count()
     };
     until("it says so", LIMIT, || said(3) == usize::from(PartitionId::COUNT)).await;
@@ -150,7 +150,7 @@ async fn a_partition_with_an_unreachable_blob_is_not_ready() {
     let _running = run(&sim, &[3]);
     let ready = || {
         let partitions = sim.view(1).partitions().unwrap();
-        let said = |owner: &trow_raft::Owner| owner.node == NodeId(3) && owner.ready;
+        let said = |owner: &trow_raft_types::Owner| owner.node == NodeId(3) && owner.ready;
         let mut not = Vec::new();
         for (id, partition) in PartitionId::all().zip(partitions) {
             if !partition.owners.iter().any(said) {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use trow_raft::{Digest, NodeId, PartitionId};
+use trow_raft_types::{Digest, NodeId, PartitionId};
 
 use super::compare::Differences;
 use super::fetch::FetchOutcome;

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use trow_raft::state::StateError;
-use trow_raft::{Digest, PartitionId};
+use trow_raft_types::{Digest, PartitionId};
 
 use crate::blobs::AgreedState;
 use crate::blobs::store::{Store, StoreError};

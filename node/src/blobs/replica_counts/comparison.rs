@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use trow_raft::state::{BlobRow, StateError, View};
-use trow_raft::{Digest, News, PartitionId, Touched};
+use trow_raft::{News, Touched};
+use trow_raft_types::{Digest, PartitionId};
 
 use super::pace::Pace;
 use super::partition::{PartitionReplicas, Wrong};

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 
 use trow_raft::state::BlobRow;
-use trow_raft::{Digest, NodeId};
+use trow_raft_types::{Digest, NodeId};
 
 use super::Sum;
 

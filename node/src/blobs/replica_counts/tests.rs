@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tokio::task::JoinHandle;
-use trow_raft::{Command, Digest, Generation, MemberState, NodeId, PartitionId, Planted};
+use trow_raft_types::{Command, Digest, Generation, MemberState, NodeId, PartitionId, Planted};
 
 use super::partition::{FOLLOWED_MAX, PartitionReplicas, Wrong};
 use super::{ReplicaCounter, ReplicaCounts, Sum};

@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use tokio::sync::oneshot;
-use trow_raft::command::NewManifest;
-use trow_raft::{Command, Digest, Evidence, NodeId, Outcome, Refusal, RepoName};
+use trow_raft_types::command::NewManifest;
+use trow_raft_types::{Command, Digest, Evidence, NodeId, Outcome, Refusal, RepoName};
 
 use super::clock::{sleep, timeout};
 use super::faults::crash;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use trow_raft::command::LEVEL;
-use trow_raft::{ClusterId, Command, Generation, Member, MemberState, NodeId};
+use trow_raft_types::command::LEVEL;
+use trow_raft_types::{ClusterId, Command, Generation, Member, MemberState, NodeId};
 
 use super::clock::sleep;
 use super::log::administer;

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use trow_raft::View;
 use trow_raft::state::Position;
-use trow_raft::{MemberState, NodeId, View};
+use trow_raft_types::{MemberState, NodeId};
 
 use super::clock::sleep;
 use super::faults;

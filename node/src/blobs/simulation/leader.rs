@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use trow_raft::command::LEVEL;
 use trow_raft::controller::decide::{Observed, Step, decide};
 use trow_raft::level_rise::Noted;
 use trow_raft::state::Position;
-use trow_raft::{Command, MemberState, NodeId, Outcome};
+use trow_raft_types::command::LEVEL;
+use trow_raft_types::{Command, MemberState, NodeId, Outcome};
 
 use super::clock::{Instant, sleep};
 use super::process::Process;

@@ -9,10 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::{oneshot, watch};
-use trow_raft::command::SYSTEM;
-use trow_raft::{
-    Applied, ApplyEntry, Command, Envelope, NodeId, Outcome, Planted, ProposeError, Refusal, State, View,
-};
+use trow_raft::{ApplyEntry, ProposeError, State, View};
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::{Applied, Command, Envelope, NodeId, Outcome, Planted, Refusal};
 
 use super::clock::{sleep, timeout};
 use super::referee;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use tokio::sync::oneshot;
-use trow_raft::{Digest, Evidence, NodeId};
+use trow_raft_types::{Digest, Evidence, NodeId};
 
 use super::clock::sleep;
 use super::process::Process;

@@ -9,8 +9,9 @@ use std::time::{Duration, SystemTime};
 
 use futures::FutureExt as _;
 use tokio::sync::watch;
-use trow_raft::command::SYSTEM;
-use trow_raft::{ClusterId, Command, NodeId, Outcome, State, Unconfirmed, View};
+use trow_raft::{State, Unconfirmed, View};
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::{ClusterId, Command, NodeId, Outcome};
 
 use super::clock::{sleep, timeout};
 use super::scheduler::{self, below, now, one_in, spawn, up_to};

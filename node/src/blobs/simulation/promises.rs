@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use trow_raft::{Command, Digest, NodeId, RepoName, View};
+use trow_raft::View;
+use trow_raft_types::{Command, Digest, NodeId, RepoName};
 
 use super::world::GC;
 

@@ -11,7 +11,7 @@ use std::thread::Thread;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use trow_raft::NodeId;
+use trow_raft_types::NodeId;
 
 thread_local! {
     static RUNNING: RefCell<Option<Scheduler>> = const { RefCell::new(None) };

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use trow_raft::{Planted, Variant};
+use trow_raft_types::{Planted, Variant};
 
 use super::trace::{Counts, Trace};
 

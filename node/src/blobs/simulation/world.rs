@@ -9,7 +9,8 @@ use std::sync::{LazyLock, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use trow_raft::{Digest, NodeId, Partition, PartitionId, Planted, RepoName, View};
+use trow_raft::View;
+use trow_raft_types::{Digest, NodeId, Partition, PartitionId, Planted, RepoName};
 
 use super::log::Log;
 use super::process::Process;

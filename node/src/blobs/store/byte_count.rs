@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::layout::bucket;
 
@@ -90,8 +90,9 @@ impl ByteCount {
 
 #[cfg(test)]
 mod tests {
+    use trow_raft_types::Algorithm;
+
     use super::*;
-    use trow_raft::Algorithm;
 
     fn file(bucket: u8, number: u8) -> Digest {
         let mut bytes = [number; 32];

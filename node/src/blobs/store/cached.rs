@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
-use trow_raft::{Digest, RepoName};
+use trow_raft_types::{Digest, RepoName};
 
 use super::error::StoreError;
 use super::index::{Index, millis};

@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 
 use bytes::Bytes;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::checksum::Checksums;
 use super::error::StoreError;

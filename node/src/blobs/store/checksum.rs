@@ -14,7 +14,7 @@
 //! 24 4n  CRC-32C of each chunk
 //! ```
 
-use crc_fast::{CrcAlgorithm, Digest as Crc, crc32_iscsi as crc32c};
+use trow_raft_disk::checksum::{Crc32c, crc32c};
 
 use super::CHUNK;
 
@@ -88,16 +88,11 @@ fn own_crc(file: &[u8]) -> u32 {
 }
 
 /// Computes [`Checksums`] of bytes that arrive in any pieces.
+#[derive(Default)]
 pub(super) struct ChecksumBuilder {
     length: u64,
     chunks: Vec<u32>,
-    current: Crc,
-}
-
-impl Default for ChecksumBuilder {
-    fn default() -> Self {
-        ChecksumBuilder { length: 0, chunks: Vec::new(), current: Crc::new(CrcAlgorithm::Crc32Iscsi) }
-    }
+    current: Crc32c,
 }
 
 impl ChecksumBuilder {
@@ -108,7 +103,7 @@ impl ChecksumBuilder {
             self.current.update(now);
             self.length += now.len() as u64;
             if into + now.len() == CHUNK {
-                self.chunks.push(self.current.finalize_reset() as u32);
+                self.chunks.push(self.current.finish());
             }
             bytes = later;
         }
@@ -116,7 +111,7 @@ impl ChecksumBuilder {
 
     pub(super) fn finish(mut self) -> Checksums {
         if !self.length.is_multiple_of(CHUNK as u64) {
-            self.chunks.push(self.current.finalize() as u32);
+            self.chunks.push(self.current.finish());
         }
         Checksums { length: self.length, chunks: self.chunks }
     }

@@ -9,15 +9,15 @@
 //! That the metadata does not list a file is not evidence. Such a file is deleted only after its grace period, or at an
 //! operator's request. If the state cannot be read, no check succeeds.
 
-use std::fs;
-use std::io;
 use std::marker::PhantomData;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use std::{fs, io};
 
-use trow_raft::disk::collected::Collected;
-use trow_raft::{Digest, Evidence, NodeId, StateError, Variant, View};
+use trow_raft::collected::Collected;
+use trow_raft::{StateError, View};
+use trow_raft_types::{Digest, Evidence, NodeId, Variant};
 
 use super::error::StoreError;
 use super::{Acknowledged, FileCount, Inner};

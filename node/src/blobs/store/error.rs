@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 /// The store could not do something with its files.
 #[derive(Debug, thiserror::Error)]

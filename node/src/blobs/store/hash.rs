@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 
 use bytes::Bytes;
-use trow_raft::{Algorithm, Digest, Hasher};
+use trow_raft_types::{Algorithm, Digest, Hasher};
 
 use super::checksum::{ChecksumBuilder, Checksums};
 

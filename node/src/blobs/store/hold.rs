@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::MutexGuard;
 use std::time::SystemTime;
 
-use trow_raft::{Digest, Evidence, Generation, NodeId, RepoName, Variant};
+use trow_raft_types::{Digest, Evidence, Generation, NodeId, RepoName, Variant};
 
 use super::checksum::Checksums;
 use super::error::StoreError;

@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt as _;
 
 use bytes::Bytes;
 use trow_api::registry::memory_cache::{CacheStats, MemoryCache, Weighter};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::CHUNK;
 

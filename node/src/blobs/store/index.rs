@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use trow_raft::disk::atomic_file::is_disk_full;
-use trow_raft::{Digest, RepoName};
+use trow_raft_disk::atomic_file::is_disk_full;
+use trow_raft_types::{Digest, RepoName};
 
 use super::space::Space;
 

@@ -3,12 +3,11 @@
 //! The paths under `blobs/` are documented and must not change; the others are private to the store. Paths are made of
 //! digests, which are valid by construction, and of numbers only.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::{fs, io};
 
-use trow_raft::{Algorithm, Digest, PartitionId};
+use trow_raft_types::{Algorithm, Digest, PartitionId};
 
 pub(super) const ALGORITHMS: [Algorithm; 2] = [Algorithm::Sha256, Algorithm::Sha512];
 

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use trow_raft::{Digest, Generation};
+use trow_raft_types::{Digest, Generation};
 
 use super::error::StoreError;
 use super::sync;

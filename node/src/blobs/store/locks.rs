@@ -5,7 +5,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 const STRIPES: usize = 4096;
 

@@ -13,7 +13,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use rustix::fs::{Advice, fadvise};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::delete::forget;
 use super::error::StoreError;

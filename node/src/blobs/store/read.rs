@@ -17,7 +17,7 @@ use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt};
 use rustix::fs::{Advice, fadvise};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::buffer::Buffer;
 use super::check::{Opened, open_locked, open_without_waiting};

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::Write;
 
-use trow_raft::{Digest, Variant};
+use trow_raft_types::{Digest, Variant};
 
 use super::checksum::Checksums;
 use super::error::StoreError;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::task::JoinHandle;
-use trow_raft::{Algorithm, Digest, RepoName};
+use trow_raft_types::{Algorithm, Digest, RepoName};
 
 use super::Inner;
 use super::blocking::{blocking, joined};

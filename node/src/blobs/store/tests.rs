@@ -13,7 +13,7 @@ use std::process::Command;
 
 use bytes::Bytes;
 use futures::StreamExt;
-use trow_raft::{Algorithm, Digest, Planted};
+use trow_raft_types::{Algorithm, Digest, Planted};
 
 use super::{Acknowledged, CHUNK, Held, HoldError, ReadError, Store, StoreError};
 

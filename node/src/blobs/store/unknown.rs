@@ -10,8 +10,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use trow_raft::disk::checked_file;
-use trow_raft::{ClusterId, Digest, View};
+use trow_raft::View;
+use trow_raft_disk::checked_file;
+use trow_raft_types::{ClusterId, Digest};
 
 use super::FileCount;
 use super::layout::bucket;

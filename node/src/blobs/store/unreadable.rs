@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use rustix::io::Errno;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::{Inner, StoreError};
 

@@ -9,7 +9,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 
 use rustix::fs::{Advice, fadvise};
-use trow_raft::{Digest, Hasher};
+use trow_raft_types::{Digest, Hasher};
 
 use super::check::open_file;
 use super::checksum::ChecksumBuilder;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use trow_api::registry::storage::Blobs as _;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::super::Limits;
 use super::harness::*;

@@ -133,7 +133,7 @@ async fn wrong_bytes_with_right_checksums_are_not_kept() {
 async fn a_mirror_gives_its_word_for_what_it_hashed_itself() {
     let nodes = Nodes::new(2).await;
     let bytes = content(4, 300_000);
-    let digest = trow_raft::Digest::sha256(&bytes);
+    let digest = trow_raft_types::Digest::sha256(&bytes);
     let token = nodes.blobs(1).start(&repo(), None).await.unwrap();
     assert_eq!(nodes.where_is(&token), [1, 2]);
     // What the home sends on is not what it got.

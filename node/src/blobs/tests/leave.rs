@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use trow_api::registry::storage::Blobs as _;
-use trow_raft::{Applied, Command, Digest, MemberState, NodeId, Outcome, Refusal};
+use trow_raft_types::{Applied, Command, Digest, MemberState, NodeId, Outcome, Refusal};
 
 use super::super::AgreedState;
 use super::harness::*;

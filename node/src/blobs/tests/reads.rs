@@ -8,7 +8,7 @@ use super::harness::*;
 const MIB: usize = 1 << 20;
 
 async fn pull(nodes: &Nodes, node: u64, bytes: &bytes::Bytes) -> (Vec<u8>, Option<std::io::Error>) {
-    let digest = trow_raft::Digest::sha256(bytes);
+    let digest = trow_raft_types::Digest::sha256(bytes);
     let size = bytes.len() as u64;
     read(soon(nodes.blobs(node).open(&digest, size, 0..size)).await.unwrap()).await
 }
@@ -33,7 +33,7 @@ async fn a_pull_from_this_disk_waits_for_no_timer() {
     let nodes = Nodes::new(3).await;
     let bytes = content(9, MIB);
     nodes.place(&bytes, &[1, 2]).await;
-    let (digest, size) = (trow_raft::Digest::sha256(&bytes), MIB as u64);
+    let (digest, size) = (trow_raft_types::Digest::sha256(&bytes), MIB as u64);
     let pull =
         async { nodes.blobs(1).open(&digest, size, 0..size).await.unwrap().try_collect::<Vec<_>>().await };
     // A sleep panics on such a runtime.

@@ -2,7 +2,7 @@
 
 use futures::{StreamExt as _, stream};
 use trow_api::registry::storage::{Blobs as _, UploadError, UploadToken};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::harness::*;
 

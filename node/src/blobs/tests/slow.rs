@@ -1,7 +1,7 @@
 //! A mirror with a slow disk is given up, but only for one that can take its place.
 
 use trow_api::registry::storage::Blobs as _;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::harness::{Nodes, body, content, id, repo, soon};
 use crate::cluster::peers::PeerSpeed;

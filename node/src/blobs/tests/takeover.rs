@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use trow_api::UploadToken;
 use trow_api::registry::storage::{Blobs as _, UploadError};
 #[cfg(debug_assertions)]
-use trow_raft::Variant;
-use trow_raft::{Digest, Outcome, Planted};
+use trow_raft_types::Variant;
+use trow_raft_types::{Digest, Outcome, Planted};
 
 use super::harness::*;
 use super::net::peers;

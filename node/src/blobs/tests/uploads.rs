@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use trow_api::registry::storage::{Blobs as _, ByteStream, UploadError};
-use trow_raft::{Command, Digest, MemberState, Outcome};
+use trow_raft_types::{Command, Digest, MemberState, Outcome};
 
 use super::super::Limits;
 use super::harness::*;
@@ -232,7 +232,7 @@ async fn evidence_that_went_stale_is_gathered_again() {
     let mirror = nodes.where_is(&token)[1];
     // The state has a newer generation of the mirror than its store will vouch in: its word is
     // void until it fences again, so that the third member must hold the blob.
-    let generation = trow_raft::Generation(nodes.store(mirror).generation().0 + 1);
+    let generation = trow_raft_types::Generation(nodes.store(mirror).generation().0 + 1);
     let fence = Command::FenceStore { node: id(mirror), generation };
     nodes.ledger.propose(fence);
     soon(nodes.blobs(1).finish(&repo(), &token, &digest, None, body(&bytes), "test")).await.unwrap();
@@ -256,7 +256,7 @@ async fn a_lost_mirror_at_the_last_moment_is_made_up_for_by_another_member() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_word_does_not_count_lets_another_be_home() {
     let nodes = Nodes::new(3).await;
-    let joining = trow_raft::Member {
+    let joining = trow_raft_types::Member {
         id: id(9),
         name: "n9".into(),
         state: MemberState::Joining,
@@ -293,9 +293,9 @@ async fn a_token_is_good_for_its_repository_and_cluster_only() {
 #[tokio::test(flavor = "multi_thread")]
 async fn sha512_is_verified_with_and_without_a_hint() {
     let nodes = Nodes::new(3).await;
-    for hint in [None, Some(trow_raft::Algorithm::Sha512)] {
+    for hint in [None, Some(trow_raft_types::Algorithm::Sha512)] {
         let bytes = content(24 + u64::from(hint.is_some()), MIB);
-        let digest = Digest::of(trow_raft::Algorithm::Sha512, &bytes);
+        let digest = Digest::of(trow_raft_types::Algorithm::Sha512, &bytes);
         let token = nodes.blobs(1).start(&repo(), hint).await.unwrap();
         nodes.blobs(2).finish(&repo(), &token, &digest, None, body(&bytes), "test").await.unwrap();
         assert!(nodes.is_linked(&digest));

@@ -1,7 +1,7 @@
 //! The same over real HTTP/1.1: what a refusal in mid-body and a broken body look like there.
 
 use trow_api::registry::storage::{Blobs as _, UploadError};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::super::Limits;
 use super::harness::*;

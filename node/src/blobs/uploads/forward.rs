@@ -10,7 +10,7 @@ mod home_client;
 
 use tracing::debug;
 use trow_api::registry::storage::{ByteStream, UploadError};
-use trow_raft::{Algorithm, Digest, RepoName};
+use trow_raft_types::{Algorithm, Digest, RepoName};
 
 use super::body::drain;
 use super::ticket::Ticket;

@@ -17,7 +17,7 @@ use std::time::Duration;
 use futures::{StreamExt as _, stream};
 use tokio::time::{Instant, timeout_at};
 use tracing::{debug, info};
-use trow_raft::{NodeId, RepoName};
+use trow_raft_types::{NodeId, RepoName};
 
 use super::home::Mirrors;
 use super::issuer::TicketIssuer;

@@ -18,7 +18,7 @@ use tokio::sync::OwnedMutexGuard;
 use tracing::warn;
 use trow_api::http::task;
 use trow_api::registry::storage::ByteStream;
-use trow_raft::{Algorithm, Digest, NodeId, RepoName};
+use trow_raft_types::{Algorithm, Digest, NodeId, RepoName};
 
 use super::body;
 use super::issuer::TicketIssuer;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use trow_api::registry::storage::{UploadError, UploadToken};
-use trow_raft::RepoName;
+use trow_raft_types::RepoName;
 
 use super::sessions::Session;
 use super::ticket::{InvalidTicket, Seal, Ticket, now};

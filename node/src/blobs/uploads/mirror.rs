@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::sync::OwnedMutexGuard;
 use trow_api::http::task;
 use trow_api::registry::storage::ByteStream;
-use trow_raft::{Digest, NodeId, RepoName};
+use trow_raft_types::{Digest, NodeId, RepoName};
 
 use super::body;
 use super::issuer::TicketIssuer;

@@ -1,7 +1,7 @@
 //! The form of a request to another node about an upload.
 
 use http::{Method, Request};
-use trow_raft::RepoName;
+use trow_raft_types::RepoName;
 
 use crate::blobs::peers::wire::{self, UploadQuery};
 

@@ -10,7 +10,7 @@ use axum::routing::post;
 use axum::{Json, Router};
 use http::HeaderMap;
 use trow_api::drain_on_drop;
-use trow_raft::RepoName;
+use trow_raft_types::RepoName;
 
 use super::Uploads;
 use super::ticket::Ticket;

@@ -16,7 +16,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use tracing::debug;
-use trow_raft::{Algorithm, NodeId, RepoName};
+use trow_raft_types::{Algorithm, NodeId, RepoName};
 
 use super::ticket::UploadId;
 use crate::blobs::fault::store_fault;

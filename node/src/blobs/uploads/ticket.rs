@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
-use trow_raft::{Algorithm, NodeId, RepoName};
+use trow_raft_types::{Algorithm, NodeId, RepoName};
 
 /// The version of the payload. A ticket of another version is refused.
 const FORM: u8 = 1;

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use trow_raft::backup::Reader;
-use trow_raft::{Algorithm, Digest, Hasher};
+use trow_raft_types::{Algorithm, Digest, Hasher};
 
 use crate::backup::{Contents, LostBlobs};
 use crate::cli::client::Client;

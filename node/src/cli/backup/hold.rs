@@ -7,7 +7,7 @@ use reqwest::Method;
 use serde::Serialize;
 use serde::de::IgnoredAny;
 use tokio::time::sleep;
-use trow_raft::BackupId;
+use trow_raft_types::BackupId;
 
 use crate::cli::client::{Client, ClientError};
 use crate::cli::common::Common;

@@ -3,7 +3,7 @@
 use bytes::{Buf as _, Bytes};
 use http::{Method, StatusCode};
 use rand::{RngCore as _, SeedableRng as _};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::connection::{Call, Connection, MANIFEST_TYPE, Reply, patience};
 

@@ -4,7 +4,7 @@
 //! run finds the same manifests, and a larger fill with the same number of repositories adds to a smaller one.
 
 use bytes::Bytes;
-use trow_raft::{Digest, RepoName};
+use trow_raft_types::{Digest, RepoName};
 
 use super::content::{Blob, config, manifest};
 

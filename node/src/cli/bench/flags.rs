@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use trow_raft::RepoName;
+use trow_raft_types::RepoName;
 
 use super::address::Address;
 use super::contender::Contender;

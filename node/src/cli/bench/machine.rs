@@ -8,7 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::error::BenchError;
 use super::figures::{GB, median};

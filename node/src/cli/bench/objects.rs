@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use http::Method;
-use trow_raft::{Digest, RepoName};
+use trow_raft_types::{Digest, RepoName};
 
 use super::case::Case;
 use super::content::{self, Blob};

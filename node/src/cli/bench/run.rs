@@ -2,7 +2,7 @@
 
 use http::{Method, StatusCode};
 use indicatif::ProgressBar;
-use trow_raft::RepoName;
+use trow_raft_types::RepoName;
 
 use super::case::Case;
 use super::clean::clean;

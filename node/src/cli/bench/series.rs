@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use ring::digest::{Context, SHA256};
-use trow_raft::{Algorithm, Digest};
+use trow_raft_types::{Algorithm, Digest};
 
 use super::content::{Blob, random_bytes};
 

@@ -4,7 +4,7 @@
 //! if the reply has the right status and length.
 
 use http::{Method, StatusCode};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::connection::{Call, Connection, patience};
 use super::content::{self, Blob, expect_status};

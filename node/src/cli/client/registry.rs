@@ -13,7 +13,7 @@ use bytes::{Bytes, BytesMut};
 use clap::Args;
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
 use tokio::time::sleep;
-use trow_raft::limits::MANIFEST_MAX;
+use trow_raft_types::limits::MANIFEST_MAX;
 
 use super::{Client, STREAM_MAX, Server, messages};
 use crate::cli::failure::Failure;

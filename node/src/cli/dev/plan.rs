@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use trow_raft::limits::VOTERS_MAX;
+use trow_raft_types::limits::VOTERS_MAX;
 
 use crate::cli::failure::Failure;
 use crate::cli::serve::ServeFlags;

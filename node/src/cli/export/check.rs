@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use trow_raft::RepoName;
+use trow_raft_types::RepoName;
 
 use crate::cli::client::registry::Registry;
 use crate::cli::failure::Failure;

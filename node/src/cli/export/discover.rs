@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trow_api::image::attachment::{Detached, Subject, cosign_tags};
-use trow_raft::{Digest, Reference, RepoName, SourceOrder, Tag};
+use trow_raft_types::{Digest, Reference, RepoName, SourceOrder, Tag};
 
 use super::selection::{Selection, Selector};
 use crate::cli::client::registry::Registry;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use trow_raft::{Reference, RepoName};
+use trow_raft_types::{Reference, RepoName};
 
 use crate::cli::client::registry::{Registry, with_retries};
 use crate::cli::failure::Failure;

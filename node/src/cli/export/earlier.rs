@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use trow_api::image::attachment::Subject;
-use trow_raft::{Digest, Reference, RepoName};
+use trow_raft_types::{Digest, Reference, RepoName};
 
 use super::selection::Selection;
 use crate::cli::client::registry::Registry;

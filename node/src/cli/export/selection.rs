@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use trow_raft::{Reference, RepoName};
+use trow_raft_types::{Reference, RepoName};
 
 use crate::cli::failure::Failure;
 use crate::cli::transfer::contents::Repositories;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use trow_api::image::attachment::Subject;
-use trow_raft::{Digest, Reference, RepoName, Tag};
+use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
 use super::download::Download;
 use super::earlier;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use trow_raft::RepoName;
+use trow_raft_types::RepoName;
 
 use super::plan::Naming;
 use crate::cli::client::registry::Registry;

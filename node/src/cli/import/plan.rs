@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use trow_api::image::attachment::Subject;
-use trow_raft::{Digest, Reference, RepoName, Tag};
+use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
 use crate::cli::failure::Failure;
 use crate::cli::output::note;

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 use trow_api::image::attachment::Subject;
-use trow_raft::{Digest, Reference, RepoName, SourceOrder, Tag};
+use trow_raft_types::{Digest, Reference, RepoName, SourceOrder, Tag};
 
 use crate::cli::client::registry::Registry;
 use crate::cli::failure::Failure;

@@ -139,7 +139,7 @@ impl fmt::Display for Report {
 
 #[cfg(test)]
 mod tests {
-    use trow_raft::Digest;
+    use trow_raft_types::Digest;
 
     use super::*;
 

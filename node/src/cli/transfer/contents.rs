@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trow_api::image::attachment::Subject;
-use trow_raft::{Digest, Reference, RepoName, SourceOrder, Tag};
+use trow_raft_types::{Digest, Reference, RepoName, SourceOrder, Tag};
 
 use crate::image_layout::{Blob, Manifest};
 

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use serde::Serialize;
-use trow_raft::RepoName;
+use trow_raft_types::RepoName;
 
 use super::contents::Repositories;
 use crate::cli::failure::Failure;

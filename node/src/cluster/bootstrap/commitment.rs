@@ -2,13 +2,12 @@
 //!
 //! Always holds: a promise is durable before another node hears of it, and the founders in it never change.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
-use trow_raft::disk::atomic_file;
-use trow_raft::{ClusterId, Member, NodeId};
+use trow_raft_disk::atomic_file;
+use trow_raft_types::{ClusterId, Member, NodeId};
 
 use super::decide::NodeSet;
 

@@ -15,7 +15,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use trow_raft::{ClusterId, NodeId, Planted, Variant};
+use trow_raft_types::{ClusterId, NodeId, Planted, Variant};
 
 use crate::cluster::peers::HelloAnswer;
 

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use tokio::sync::watch;
-use trow_raft::NodeId;
-use trow_raft::disk::atomic_file;
+use trow_raft_disk::atomic_file;
+use trow_raft_types::NodeId;
 
 const FILE: &str = "newcomer";
 

@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
-use trow_raft::NodeId;
+use trow_raft_types::NodeId;
 
 use super::counted_stream::{CountedStream, Socket, socket};
 use super::greeting::{EXPORTER, Greeting, GreetingError, Session};

@@ -15,7 +15,7 @@ use std::io;
 use bytes::{BufMut as _, BytesMut};
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use trow_raft::limits::RPC_MAX;
+use trow_raft_types::limits::RPC_MAX;
 
 pub(super) use answer::{is_direct, serve};
 pub(super) use pool::Pools;

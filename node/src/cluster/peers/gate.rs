@@ -8,7 +8,7 @@
 //! behind, and it could never catch up if it refused a leader that it does not know. Control requests are checked by the
 //! control service.
 
-use trow_raft::NodeId;
+use trow_raft_types::NodeId;
 
 use super::greeting::Greeting;
 use super::local::LocalNode;

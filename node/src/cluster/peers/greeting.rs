@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use subtle::ConstantTimeEq as _;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use trow_raft::{ClusterId, NodeId};
+use trow_raft_types::{ClusterId, NodeId};
 
 use super::traffic::Kind;
 use crate::cluster::directory::ClusterDir;

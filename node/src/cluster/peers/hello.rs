@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use trow_raft::{ClusterId, Member, NodeId};
+use trow_raft_types::{ClusterId, Member, NodeId};
 
 /// How far a node is with founding a cluster; part of every answer to a hello.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

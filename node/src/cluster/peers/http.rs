@@ -8,7 +8,7 @@ use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{Request, Response, Uri};
 use hyper_util::client::legacy;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
-use trow_raft::NodeId;
+use trow_raft_types::NodeId;
 
 use super::dial::{DialError, Dialer};
 use super::local::LocalNode;

@@ -25,10 +25,11 @@ use tokio_util::task::TaskTracker;
 use tonic::Status;
 use tower::ServiceExt as _;
 use tracing::{Instrument as _, Span};
+use trow_raft::PeerId;
 use trow_raft::metadata::Service;
 use trow_raft::proto::raft::direct_call::Call;
 use trow_raft::proto::raft::direct_reply::Reply;
-use trow_raft::{NodeId, PeerId};
+use trow_raft_types::NodeId;
 
 use super::counted_stream::{CountedStream, Socket, socket};
 use super::dial::{CONNECTION_WINDOW, STREAM_WINDOW};

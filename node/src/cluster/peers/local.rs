@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use trow_raft::{ClusterId, Member, NodeId};
+use trow_raft_types::{ClusterId, Member, NodeId};
 
 use super::hooks::Hooks;
 use super::sightings::Sightings;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
-use trow_raft::{Member, NodeId};
+use trow_raft_types::{Member, NodeId};
 
 use super::hello::HelloAnswer;
 use super::local::LocalNode;

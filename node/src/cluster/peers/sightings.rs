@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use trow_raft::{ClusterId, Member, NodeId};
+use trow_raft_types::{ClusterId, Member, NodeId};
 
 use crate::cluster::origin::Relation;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
-use trow_raft::NodeId;
+use trow_raft_types::NodeId;
 
 use crate::problems::NodeProblem;
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use trow_raft::{Member, NodeId};
+use trow_raft_types::{Member, NodeId};
 
 use super::status::PeerStatus;
 

@@ -12,7 +12,8 @@ use axum::body::Body;
 use axum::extract::Extension;
 use axum::routing::{get, post};
 use tokio::net::TcpListener;
-use trow_raft::{Generation, MemberState, PeerId};
+use trow_raft::PeerId;
+use trow_raft_types::{Generation, MemberState};
 
 use super::dial::{DialError, address_as};
 use super::greeting::GreetingError;

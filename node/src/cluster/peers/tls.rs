@@ -18,7 +18,7 @@ use rustls::{
     RootCertStore, ServerConfig, SignatureScheme,
 };
 use tokio_util::sync::CancellationToken;
-use trow_raft::NodeId;
+use trow_raft_types::NodeId;
 
 use crate::cluster::directory::ClusterDir;
 use crate::cluster::identity::{Identity, IdentityError, LEAF_VALIDITY, Leaf, dns_name};

@@ -65,7 +65,7 @@ fn what(event: &Value) -> Markup {
     };
     html! {
         (text(&event["subject"])) " " (did)
-        @if who != trow_raft::command::SYSTEM { " " span.soft { "by " (who) } }
+        @if who != trow_raft_types::command::SYSTEM { " " span.soft { "by " (who) } }
         " " code.soft { (text(&event["data"]["member"])) }
     }
 }

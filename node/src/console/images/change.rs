@@ -7,7 +7,7 @@ use http::request::Builder;
 use http::{Request, Response, StatusCode, header};
 use maud::{Markup, html};
 use trow_api::access::ClusterRight;
-use trow_raft::{Digest, Reference};
+use trow_raft_types::{Digest, Reference};
 
 use super::{ImageName, called, pullers, pushed, repo_link, short, trail};
 use crate::console::markup::{self, counted, number};

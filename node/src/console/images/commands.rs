@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use trow_api::access::Verb;
-use trow_raft::{Digest, Reference, RepoName};
+use trow_raft_types::{Digest, Reference, RepoName};
 
 use super::ImageName;
 use crate::console::{Visit, markup};

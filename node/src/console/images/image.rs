@@ -5,7 +5,7 @@ mod states;
 
 use maud::{Markup, html};
 use trow_api::access::ClusterRight;
-use trow_raft::Reference;
+use trow_raft_types::Reference;
 
 use super::{ImageName, artifact, commands, pullers, pushed, trail};
 use crate::console::markup::{self, counted, number};

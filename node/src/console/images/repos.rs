@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use trow_api::access::{ClusterRight, Verb};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::{commands, pushed, repo_link};
 use crate::console::markup::{self, State, counted, number};

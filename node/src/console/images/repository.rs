@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
-use trow_raft::{Reference, RepoName};
+use trow_raft_types::{Reference, RepoName};
 
 use super::{ImageName, artifact, pushed, repos, short, trail};
 use crate::console::markup::{self, State, counted, number};

@@ -6,7 +6,7 @@ use http::{Request, StatusCode, header};
 use maud::{Markup, html};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use trow_api::access::Verb;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::ImageName;
 use crate::console::{Failure, Reply, Visit, route};

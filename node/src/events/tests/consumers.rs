@@ -1,6 +1,6 @@
 //! What two programs demand of an event. Either answers with an error otherwise, which holds up all later events.
 
-use trow_raft::{Generation, Member, MemberState, NodeId, Origin};
+use trow_raft_types::{Generation, Member, MemberState, NodeId, Origin};
 
 use super::*;
 

@@ -10,8 +10,8 @@ use serde_json::Value;
 use trow_api::access::Verb;
 use trow_api::access::roles::RoleRule;
 use trow_api::upstream_name::ROOT;
-use trow_raft::RepoName;
-use trow_raft::limits::POLICY_MAX;
+use trow_raft_types::RepoName;
+use trow_raft_types::limits::POLICY_MAX;
 
 /// About how many bytes of rules the bindings of one namespace may amount to, so that no team takes the room of the others.
 const NAMESPACE_MAX: usize = 64 << 10;

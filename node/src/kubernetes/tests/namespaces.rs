@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 use trow_api::admission::Namespaces as _;
-use trow_raft::{Command, Generation, Member, MemberState, NodeId, Outcome};
+use trow_raft_types::{Command, Generation, Member, MemberState, NodeId, Outcome};
 
 use super::*;
 
@@ -32,7 +32,7 @@ pub(super) async fn metadata(dir: &std::path::Path) -> Metadata {
         zone: String::new(),
         state: MemberState::Active,
         generation: Generation(1),
-        max_level: trow_raft::command::LEVEL,
+        max_level: trow_raft_types::command::LEVEL,
         weight: 1,
         client: String::new(),
         peer: String::new(),

@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::json;
-use trow_raft::NodeId;
+use trow_raft_types::NodeId;
 
 use super::*;
 use crate::cluster::bootstrap::{Denied, Overseer as _};

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 use trow_api::access::{AnonymousLimits, CurrentRules};
-use trow_raft::{Command, Outcome};
+use trow_raft_types::{Command, Outcome};
 
 use super::namespaces::{eventually, metadata};
 use super::*;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use trow_api::registry::manifest::parse::parse;
 use trow_api::retention::plan::{Clock, plan};
 use trow_api::retention::{Rules, running};
-use trow_raft::{Command, Digest, Outcome, RepoName};
+use trow_raft_types::{Command, Digest, Outcome, RepoName};
 
 use super::namespaces::{eventually, metadata};
 use super::*;

@@ -46,7 +46,7 @@ fn named(image: &Value) -> Option<ImageUse> {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use trow_raft::Digest;
+    use trow_raft_types::Digest;
 
     use super::*;
 

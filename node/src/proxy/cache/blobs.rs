@@ -25,7 +25,7 @@ use futures::stream::FuturesUnordered;
 use trow_api::http::task;
 use trow_api::proxy::{Content, PullError, UpstreamName};
 use trow_api::registry::storage::Blobs as _;
-use trow_raft::{Digest, Evidence, NodeId, RepoName};
+use trow_raft_types::{Digest, Evidence, NodeId, RepoName};
 
 use super::errors;
 use super::fetcher_ring::FetcherRing;

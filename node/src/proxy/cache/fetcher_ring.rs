@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use hashring::HashRing;
 use trow_raft::metadata::Silence;
-use trow_raft::{MemberState, NodeId};
+use trow_raft_types::{MemberState, NodeId};
 
 use crate::blobs::AgreedState;
 use crate::blobs::candidates::HEALTHY;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use trow_api::proxy::{PullError, UpstreamName};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::fetcher_ring::FetcherRing;
 use super::local_manifests::LocalManifests;

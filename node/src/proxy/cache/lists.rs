@@ -12,7 +12,7 @@ use std::time::Instant;
 
 use tracing::debug;
 use trow_api::proxy::{PullError, Relayed, UpstreamName};
-use trow_raft::{Digest, RepoName};
+use trow_raft_types::{Digest, RepoName};
 
 use super::errors;
 use super::fetcher_ring::FetcherRing;

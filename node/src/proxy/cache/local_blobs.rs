@@ -6,7 +6,7 @@ use futures::stream;
 use trow_api::access::CurrentRules;
 use trow_api::proxy::{PullError, UpstreamName};
 use trow_api::registry::storage::ByteStream;
-use trow_raft::{Digest, RepoName};
+use trow_raft_types::{Digest, RepoName};
 
 use super::origins::Origins;
 use crate::blobs::read;

@@ -8,12 +8,12 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::sleep;
 use trow_api::proxy::{PullError, UpstreamName};
-use trow_raft::{NodeId, StateError};
+use trow_raft::StateError;
+use trow_raft_types::NodeId;
 
 use super::errors;
 use crate::blobs::AgreedState;
-use crate::blobs::peers::wire::Fault;
-use crate::blobs::peers::wire::KnownLogins;
+use crate::blobs::peers::wire::{Fault, KnownLogins};
 use crate::blobs::peers::{PeerBlobs, PeerError};
 use crate::proxy::upstream::Registries;
 

@@ -18,8 +18,7 @@ use bytes::Bytes;
 use prometheus_client::registry::Registry;
 use tracing::debug;
 use trow_api::proxy::{PullError, Pulled, UpstreamName};
-use trow_raft::Reference;
-use trow_raft::{Digest, RepoName};
+use trow_raft_types::{Digest, Reference, RepoName};
 
 use super::errors;
 use super::fetcher_ring::FetcherRing;

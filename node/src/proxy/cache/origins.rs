@@ -20,7 +20,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use trow_api::access::CurrentRules;
 use trow_api::proxy::UpstreamName;
-use trow_raft::{Digest, RepoName};
+use trow_raft_types::{Digest, RepoName};
 
 use crate::blobs::store::Store;
 use crate::proxy::upstream::Registries;

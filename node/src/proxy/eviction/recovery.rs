@@ -6,9 +6,10 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trow_raft::name::CACHED;
+use trow_raft::Touched;
 use trow_raft::state::{StateError, View};
-use trow_raft::{Digest, Touched};
+use trow_raft_types::Digest;
+use trow_raft_types::name::CACHED;
 
 use super::EvictError;
 use crate::blobs::AgreedState;

@@ -2,8 +2,8 @@
 
 use std::collections::HashSet;
 
-use trow_raft::Digest;
 use trow_raft::state::{StateError, View};
+use trow_raft_types::Digest;
 
 use crate::blobs::store::Acknowledged;
 

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use trow_raft::command::NewManifest;
-use trow_raft::{ClusterId, Command, Digest, Outcome, Planted, Reference, RepoName};
+use trow_raft_types::command::NewManifest;
+use trow_raft_types::{ClusterId, Command, Digest, Outcome, Planted, Reference, RepoName};
 
 use super::{EvictError, Evicted, Evictor, Watermarks, recovery};
 use crate::blobs::removal::Removal;

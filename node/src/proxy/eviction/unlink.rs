@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::rule::{self, Fate};
 use super::{EvictError, Evicted, Meter};

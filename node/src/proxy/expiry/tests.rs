@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use trow_raft::command::NewManifest;
-use trow_raft::{Generation, Member, MemberState, NodeId, Outcome, Reference};
+use trow_raft_types::command::NewManifest;
+use trow_raft_types::{Generation, Member, MemberState, NodeId, Outcome, Reference};
 
 use super::usage::is_due;
 use super::*;
@@ -46,7 +46,7 @@ async fn alone() -> (Metadata, tempfile::TempDir) {
         zone: String::new(),
         state: MemberState::Active,
         generation: Generation(1),
-        max_level: trow_raft::command::LEVEL,
+        max_level: trow_raft_types::command::LEVEL,
         weight: 1,
         client: String::new(),
         peer: String::new(),
@@ -115,7 +115,7 @@ async fn when_there_are_too_many_the_least_recently_wanted_go_first() {
     done(&metadata, Command::SetPins { add: vec![pin], remove: Vec::new() }).await;
     // The oldest is pulled again.
     done(&metadata, Command::WantCached { manifests: vec![(repo.clone(), all[0].digest)] }).await;
-    let one = all[0].weight();
+    let one = trow_raft::ManifestRow::weight_of(&all[0]);
     assert_eq!(metadata.local().cached_bytes().unwrap(), 10 * one);
     let kept = |numbers: &[usize]| numbers.iter().map(|n| all[*n].digest).collect::<BTreeSet<_>>();
     let room = |high: u64, low: u64| Room { high: high * one, low: low * one };

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::time::sleep;
-use trow_raft::command::SYSTEM;
-use trow_raft::{Command, Digest, RepoName, StateError, View};
+use trow_raft::{StateError, View};
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::{Command, Digest, RepoName};
 
 use super::{BATCH, DAY};
 use crate::blobs::AgreedState;

@@ -6,7 +6,7 @@ use http::header::{CONTENT_LENGTH, CONTENT_RANGE, RANGE};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use trow_api::ByteStream;
 use trow_api::proxy::UpstreamName;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::error::UpstreamError;
 use super::meter::RequestKind;

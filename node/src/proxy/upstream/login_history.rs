@@ -148,7 +148,7 @@ impl Inner {
         // The file marks the history as complete, so it is not written before that.
         let Some(dir) = self.dir.as_ref().filter(|_| self.gap.is_none()) else { return };
         let text = serde_json::to_vec(&self.patterns).unwrap_or_default();
-        if let Err(error) = trow_raft::disk::atomic_file::write(dir, FILE, &text) {
+        if let Err(error) = trow_raft_disk::atomic_file::write(dir, FILE, &text) {
             tracing::error!(dir = %dir.display(), cause = %error, "failed to save the list of private upstreams");
         }
     }

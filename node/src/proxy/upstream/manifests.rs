@@ -5,8 +5,7 @@ use http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use trow_api::proxy::UpstreamName;
 use trow_api::registry::manifest::kind;
-use trow_raft::Digest;
-use trow_raft::Reference;
+use trow_raft_types::{Digest, Reference};
 
 use super::error::UpstreamError;
 use super::meter::RequestKind;

@@ -6,7 +6,7 @@
 
 use http::header::VIA;
 use http::{HeaderMap, HeaderValue};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 /// The name of this cluster in `Via`. Cheap to clone.
 #[derive(Clone, Debug)]

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::Deserialize;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 /// What an image runs on.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use serde_json::json;
 use trow_api::proxy::{Content, Relayed};
-use trow_raft::Evidence;
+use trow_raft_types::Evidence;
 
 use super::*;
 

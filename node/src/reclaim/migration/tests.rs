@@ -6,8 +6,9 @@ use std::time::Duration;
 use serde_json::json;
 use trow_api::image;
 use trow_api::registry::manifest::parse::parse;
-use trow_raft::command::{LEVEL, NewManifest};
-use trow_raft::{Digest, Evidence, Generation, Member, MemberState, Metadata, NodeId, RepoName};
+use trow_raft::Metadata;
+use trow_raft_types::command::{LEVEL, NewManifest};
+use trow_raft_types::{Digest, Evidence, Generation, Member, MemberState, NodeId, RepoName};
 
 use super::*;
 use crate::reclaim::unused::reclaim;
@@ -70,7 +71,7 @@ impl Cluster {
 
     async fn apply(&self, command: Command) {
         let applied = self.steps.metadata.propose("test", command).await.unwrap();
-        assert_eq!(applied.outcome, trow_raft::Outcome::Done);
+        assert_eq!(applied.outcome, trow_raft_types::Outcome::Done);
     }
 
     async fn upgrade(&self) {

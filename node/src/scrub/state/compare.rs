@@ -15,7 +15,8 @@ use futures::future::join_all;
 use http::Request;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout};
-use trow_raft::{Metadata, NodeId};
+use trow_raft::Metadata;
+use trow_raft_types::NodeId;
 
 use super::judge::{Judgement, Statement, judge};
 use super::own_rows::{OwnRows, Reading};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use trow_raft::NodeId;
+use trow_raft_types::NodeId;
 
 /// What a node says of its state.
 #[derive(Clone, Debug)]

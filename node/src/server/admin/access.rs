@@ -15,8 +15,8 @@ use trow_api::access::issuer::{IssuerProblem, TokenRefusal};
 use trow_api::access::{AccessDocument, Caller, Rights, explain};
 use trow_api::policy::{Invalid, LENGTH_MAX};
 use trow_api::proxy::Prefixes;
-use trow_raft::command::ACCESS_LEVEL;
-use trow_raft::{Command, Outcome, Refusal};
+use trow_raft_types::command::ACCESS_LEVEL;
+use trow_raft_types::{Command, Outcome, Refusal};
 
 use super::document::access::{AccessAnswer, AccessQuestion, LogIdDocument};
 use super::document::policy::{PolicyDocument, PolicySetDocument};

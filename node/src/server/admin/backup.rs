@@ -15,8 +15,9 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use trow_api::registry::storage::Blobs as _;
-use trow_raft::command::{BACKUP_LEVEL, DATA_SAFETY_LEVEL};
-use trow_raft::{BackupId, ClusterId, Command, Digest, Metadata, Outcome, Refusal, backup};
+use trow_raft::{Metadata, backup};
+use trow_raft_types::command::{BACKUP_LEVEL, DATA_SAFETY_LEVEL};
+use trow_raft_types::{BackupId, ClusterId, Command, Digest, Outcome, Refusal};
 
 use super::error::AdminError;
 use super::metadata::{CONFIRM_FOR_CHANGE, change};

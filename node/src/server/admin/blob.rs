@@ -2,7 +2,8 @@
 
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-use trow_raft::{Digest, Metadata, NodeId};
+use trow_raft::Metadata;
+use trow_raft_types::{Digest, NodeId};
 
 use super::document::{BlobDocument, HolderDocument};
 use super::error::AdminError;

@@ -36,8 +36,9 @@ pub fn distinct<'a>(members: impl Iterator<Item = (u64, &'a [u64])> + Clone) -> 
 
 #[cfg(test)]
 mod tests {
+    use trow_raft_types::Digest;
+
     use super::*;
-    use trow_raft::Digest;
 
     /// Count and sample of a member that has the blobs of `range`.
     fn member(range: std::ops::Range<u32>) -> (u64, Vec<u64>) {

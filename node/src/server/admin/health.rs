@@ -11,7 +11,8 @@ use std::collections::BTreeSet;
 
 use tokio::time::{Duration, Instant, sleep};
 use trow_raft::metadata::View;
-use trow_raft::{Member, MemberState, Metadata, NodeId, StateError, placement};
+use trow_raft::{Metadata, StateError, placement};
+use trow_raft_types::{Member, MemberState, NodeId};
 
 use super::document::HealthDocument;
 use super::error::AdminError;

@@ -14,7 +14,7 @@ use http::{Method, Uri};
 use trow_api::access::Rights;
 use trow_api::retention::recount::Recount;
 use trow_raft::Metadata;
-use trow_raft::command::RECLAIM_LEVEL;
+use trow_raft_types::command::RECLAIM_LEVEL;
 
 use super::error::AdminError;
 use super::json;

@@ -1,7 +1,8 @@
 //! `members/<node>`: drains and removes members.
 
 use axum::response::Response;
-use trow_raft::{Command, Member, MemberState, Metadata, NodeId};
+use trow_raft::Metadata;
+use trow_raft_types::{Command, Member, MemberState, NodeId};
 
 use super::error::AdminError;
 use super::metadata::{CONFIRM_FOR_CHANGE, SPREAD, change, changed};
@@ -117,8 +118,9 @@ pub fn nobody_takes_over(leaver: &Member, members: &[Member]) -> Option<String> 
 
 #[cfg(test)]
 mod tests {
+    use trow_raft_types::Generation;
+
     use super::*;
-    use trow_raft::Generation;
 
     fn member(id: u64, state: MemberState) -> Member {
         Member {

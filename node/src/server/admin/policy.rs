@@ -14,7 +14,8 @@ use http::Uri;
 use serde::Deserialize;
 use trow_api::admission::Explainer;
 use trow_api::policy::{self, Invalid, LENGTH_MAX, Policy};
-use trow_raft::{Applied, Command, Metadata, Outcome, ProposeError, Refusal};
+use trow_raft::{Metadata, ProposeError};
+use trow_raft_types::{Applied, Command, Outcome, Refusal};
 
 use super::document::policy::{PolicyDocument, PolicySetDocument};
 use super::error::{AdminError, NO_QUORUM};

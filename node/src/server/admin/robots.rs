@@ -11,7 +11,7 @@ use http::{HeaderValue, Method};
 use trow_api::Auth;
 use trow_api::access::{Caller, ROBOT_PREFIX, RobotCaller, is_plain_name};
 use trow_api::auth::robot::{new_secret, now};
-use trow_raft::{Command, Outcome, Refusal, Robot, RobotSecret};
+use trow_raft_types::{Command, Outcome, Refusal, Robot, RobotSecret};
 
 use super::blob::rfc3339;
 use super::document::access::{

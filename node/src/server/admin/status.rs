@@ -8,9 +8,10 @@ use std::time::{Duration, Instant, SystemTime};
 
 use serde::Deserialize;
 use tokio::sync::Mutex;
-use trow_raft::member::write_quorum;
 use trow_raft::metadata::View;
-use trow_raft::{Leadership, LevelRise, Member, MemberState, NodeId, Partition, PartitionId, StateError};
+use trow_raft::{Leadership, LevelRise, StateError};
+use trow_raft_types::member::write_quorum;
+use trow_raft_types::{Member, MemberState, NodeId, Partition, PartitionId};
 
 use super::Admin;
 use super::blob::rfc3339;

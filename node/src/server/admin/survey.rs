@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use trow_raft::{Digest, NodeId, PartitionId};
+use trow_raft_types::{Digest, NodeId, PartitionId};
 
 use crate::cluster::peers::{PeerAudit, PeerStatus};
 

@@ -18,7 +18,8 @@ use http::{Request, StatusCode, header};
 use serde_json::Value;
 use tower::ServiceExt as _;
 use trow_api::{AdminToken, Auth};
-use trow_raft::{Command, Digest, Generation, Member, MemberState, Metadata, NodeId, Outcome, Planted};
+use trow_raft::Metadata;
+use trow_raft_types::{Command, Digest, Generation, Member, MemberState, NodeId, Outcome, Planted};
 
 use super::policy::Origin;
 use super::{Admin, router};
@@ -55,7 +56,7 @@ pub(super) struct Reply {
 
 impl Node {
     async fn start() -> Node {
-        Node::born_at(trow_raft::command::LEVEL, Duration::ZERO).await
+        Node::born_at(trow_raft_types::command::LEVEL, Duration::ZERO).await
     }
 
     /// One whose program was just upgraded from level `from`, and whose cluster waits for so long until its feature level rises.

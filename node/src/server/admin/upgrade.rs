@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use trow_raft::{LevelRise, Member, Metadata, Outcome, Refusal};
+use trow_raft::{LevelRise, Metadata};
+use trow_raft_types::{Member, Outcome, Refusal};
 
 use super::document::UpgradeDocument;
 use super::error::AdminError;
@@ -72,14 +73,15 @@ fn held_back(members: &[Member], level: u32) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use trow_raft_types::Command;
+    use trow_raft_types::command::LEVEL;
+
     use super::super::tests::Node;
     use super::*;
-    use trow_raft::Command;
-    use trow_raft::command::LEVEL;
 
     #[tokio::test]
     async fn an_upgrade_is_finished_by_one_request_once_every_member_is_upgraded() {
-        let node = Node::upgrading(trow_raft::command::LEVEL - 1, Duration::from_secs(3600)).await;
+        let node = Node::upgrading(trow_raft_types::command::LEVEL - 1, Duration::from_secs(3600)).await;
         let status = node.ask("GET", "status").await.body;
         assert_eq!((&status["level"], &status["level_rise"]["level"]), (&(LEVEL - 1).into(), &LEVEL.into()));
         assert!(status["level_rise"]["in_ms"].as_u64().is_some_and(|left| left > 3_500_000), "{status}");
@@ -94,9 +96,9 @@ mod tests {
 
     #[tokio::test]
     async fn an_upgrade_is_not_finished_while_a_member_runs_the_version_before() {
-        let node = Node::upgrading(trow_raft::command::LEVEL - 1, Duration::from_secs(3600)).await;
+        let node = Node::upgrading(trow_raft_types::command::LEVEL - 1, Duration::from_secs(3600)).await;
         let mut other = node.metadata.local().members().unwrap().remove(0);
-        (other.id, other.name, other.max_level) = (trow_raft::NodeId(2), "n2".into(), LEVEL - 1);
+        (other.id, other.name, other.max_level) = (trow_raft_types::NodeId(2), "n2".into(), LEVEL - 1);
         node.done(Command::ChangeMember { member: other }).await;
         let refused = node.ask("POST", "upgrade/finish").await;
         assert_eq!(refused.status, 409);

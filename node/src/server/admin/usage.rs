@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use trow_api::retention::recount::Recount;
 use trow_raft::state::Page;
-use trow_raft::{Digest, RepoName, StateError, View};
+use trow_raft::{StateError, View};
+use trow_raft_types::{Digest, RepoName};
 
 use super::Admin;
 use super::document::usage::{NodeUsageDocument, RepoUsageDocument, UsageDocument};

@@ -7,9 +7,9 @@ use std::net::IpAddr;
 
 use time::OffsetDateTime;
 use tokio_util::sync::CancellationToken;
-use trow_raft::command::SYSTEM;
 use trow_raft::metadata::ProposeError;
 use trow_raft::{StateError, View};
+use trow_raft_types::command::SYSTEM;
 
 use super::keyring::{Keyring, NAME, StoredAuthorities, WebhookCaError};
 use super::leaf::{Leaf, Names};

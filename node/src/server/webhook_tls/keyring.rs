@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use time::OffsetDateTime;
 use trow_raft::metadata::ProposeError;
-use trow_raft::{Command, Outcome, Refusal, StateError, View};
+use trow_raft::{StateError, View};
+use trow_raft_types::{Command, Outcome, Refusal};
 
 use super::authority::{Authorities, AuthorityError};
 use super::leaf::LeafError;

@@ -18,7 +18,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use trow_raft::{Command, Generation, Member, MemberState, Metadata, NodeId, Outcome};
+use trow_raft::Metadata;
+use trow_raft_types::{Command, Generation, Member, MemberState, NodeId, Outcome};
 
 use super::authority::{Authorities, RETIREMENT, SUCCESSION, VALIDITY};
 use super::*;
@@ -114,7 +115,7 @@ impl World {
             zone: String::new(),
             state: MemberState::Active,
             generation: Generation(1),
-            max_level: trow_raft::command::LEVEL,
+            max_level: trow_raft_types::command::LEVEL,
             weight: 1,
             client: String::new(),
             peer: String::new(),

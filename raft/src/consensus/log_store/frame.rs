@@ -7,7 +7,7 @@
 use std::ops::Range;
 
 use bytes::{Buf as _, BufMut as _};
-use crc_fast::{CrcAlgorithm, Digest as Crc};
+use trow_raft_disk::checksum::crc64;
 
 pub(in crate::consensus) const PAGE: usize = 4 << 10;
 /// Bytes before and after the content.
@@ -87,11 +87,7 @@ fn split(file: &[u8], at: usize) -> Option<(&[u8], u64)> {
 }
 
 fn checksum(secret: u64, at: usize, bytes: &[u8]) -> u64 {
-    let mut crc = Crc::new(CrcAlgorithm::Crc64Nvme);
-    for part in [&secret.to_be_bytes(), &(at as u64).to_be_bytes(), bytes] {
-        crc.update(part);
-    }
-    crc.finalize()
+    crc64(&[&secret.to_be_bytes(), &(at as u64).to_be_bytes(), bytes])
 }
 
 #[cfg(test)]

@@ -9,6 +9,9 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use openraft::{OptionalSend, RaftLogReader};
 use redb::{Database, ReadableDatabase};
+use trow_raft_disk::fatal;
+use trow_raft_types::limits::BATCH_MAX;
+use trow_raft_types::{Planted, Variant};
 
 use super::memory::Memory;
 use super::table::ENTRIES;
@@ -16,9 +19,6 @@ use crate::consensus::task::join;
 use crate::consensus::too_old::too_old;
 use crate::consensus::types::{Entry, TypeConfig, Vote};
 use crate::consensus::wire::{self, WireError};
-use crate::disk::fatal;
-use crate::limits::BATCH_MAX;
-use crate::planted::{Planted, Variant};
 
 /// Apply gets entries in pieces of about this many bytes.
 const STREAM_BYTES: usize = 4 << 20;

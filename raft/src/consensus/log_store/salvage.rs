@@ -11,13 +11,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 use redb::{Database, ReadableDatabase as _};
+use trow_raft_disk::database_file::DatabaseFile;
+use trow_raft_disk::reserve::Reserve;
 
 use super::table::{self, BYTES, ENTRIES, LOSS, META, PURGED, VOTE};
 use super::{LogError, Loss, wal};
 use crate::consensus::types::{LogId, Vote};
 use crate::consensus::wire;
-use crate::disk::database_file::DatabaseFile;
-use crate::disk::reserve::Reserve;
 use crate::proto::raft::WalMark;
 
 /// The readable parts of a log.

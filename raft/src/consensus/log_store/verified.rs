@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crc_fast::{CrcAlgorithm, checksum};
 use redb::StorageBackend;
+use trow_raft_disk::checksum::crc32c;
 
 const PAGE: u64 = 4 << 10;
 
@@ -34,7 +34,7 @@ impl Verified {
             let pages = self.lock();
             let Some((&offset, &known)) = pages.range(from..).next() else { return Ok(()) };
             self.file.read(offset, &mut page)?;
-            if crc(&page) != known {
+            if crc32c(&page) != known {
                 return Err(corrupt(offset));
             }
             from = offset + PAGE;
@@ -89,11 +89,7 @@ impl StorageBackend for Verified {
 fn whole_pages(offset: u64, bytes: &[u8]) -> impl Iterator<Item = (u64, u32)> {
     let first = offset.next_multiple_of(PAGE);
     let aligned = bytes.get((first - offset) as usize..).unwrap_or_default();
-    (first..).step_by(PAGE as usize).zip(aligned.chunks_exact(PAGE as usize).map(crc))
-}
-
-fn crc(page: &[u8]) -> u32 {
-    checksum(CrcAlgorithm::Crc32Iscsi, page) as u32
+    (first..).step_by(PAGE as usize).zip(aligned.chunks_exact(PAGE as usize).map(crc32c))
 }
 
 fn corrupt(offset: u64) -> io::Error {

@@ -12,15 +12,15 @@ use std::thread::JoinHandle;
 
 use openraft::storage::IOFlushed;
 use tokio::sync::oneshot;
+use trow_raft_disk::database_file::Syncs;
+use trow_raft_disk::fatal;
+use trow_raft_disk::write_times::WriteTimes;
+use trow_raft_types::{Planted, Variant};
 
 use super::Loss;
 use super::files::Files;
 use super::memory::Memory;
 use crate::consensus::types::{LogId, TypeConfig, Vote};
-use crate::disk::database_file::Syncs;
-use crate::disk::fatal;
-use crate::disk::write_times::WriteTimes;
-use crate::planted::{Planted, Variant};
 use crate::proto::raft::WalRecord;
 
 /// A commit has at most about this many bytes.

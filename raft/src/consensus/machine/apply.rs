@@ -12,15 +12,14 @@ use std::time::Instant;
 use futures::{Stream, StreamExt as _};
 use openraft::entry::RaftEntry;
 use openraft::storage::{ApplyResponder, EntryResponder};
+use trow_raft_disk::fatal;
+use trow_raft_types::{Command, codec};
 
 use super::{Machine, hashes};
-use crate::codec;
-use crate::command::Command;
 use crate::consensus::task::join;
 use crate::consensus::too_old::too_old;
 use crate::consensus::types::{Encoded, Entry, StoredMembership, TypeConfig};
 use crate::consensus::wire;
-use crate::disk::fatal;
 use crate::state::ApplyEntry;
 
 /// A batch has at most this many entries, and about this many bytes.

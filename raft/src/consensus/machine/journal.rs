@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use trow_raft_disk::fatal;
+use trow_raft_types::ClusterId;
+
 use super::Machine;
-use crate::disk::fatal;
-use crate::id::ClusterId;
 use crate::journal::{Batch, Journal, Record};
 
 impl Machine {

@@ -59,7 +59,7 @@ impl Machine {
             drop(state);
             // After a failure in here it is not known which of the two files the next start would open.
             if let Err(error) = machine.0.changes.during_everything(|| machine.install(file, last)) {
-                crate::disk::fatal("metadata replacement", &error);
+                trow_raft_disk::fatal("metadata replacement", &error);
             }
             Ok(())
         })

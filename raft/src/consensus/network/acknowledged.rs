@@ -13,9 +13,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use trow_raft_types::NodeId;
 
 use crate::consensus::types::{LogId, TypeConfig, Vote};
-use crate::id::NodeId;
 
 /// The time between two log lines about the same peer.
 const COMPLAINT: Duration = Duration::from_secs(10);

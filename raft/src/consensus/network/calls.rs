@@ -9,9 +9,9 @@ use futures::future::BoxFuture;
 use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
 use tonic::{Extensions, Request, Status};
+use trow_raft_types::NodeId;
 
 use super::{Connect, client};
-use crate::id::NodeId;
 use crate::proto::raft as pb;
 use crate::proto::raft::direct_call::Call;
 use crate::proto::raft::direct_reply::Reply;

@@ -78,7 +78,7 @@ async fn c5_a_log_is_cut_no_further_than_the_state_on_disk() {
 #[cfg(debug_assertions)]
 #[tokio::test]
 async fn c5_a_snapshot_that_is_in_memory_alone_is_caught() {
-    let unsaved = Planted::new(crate::planted::Variant::C5UnsavedSnapshot);
+    let unsaved = Planted::new(trow_raft_types::Variant::C5UnsavedSnapshot);
     a_log_cut_soon_after_an_unclean_start(unsaved).await.unwrap_err();
 }
 

@@ -5,9 +5,9 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use redb::StorageBackend;
+use trow_raft_types::Planted;
 
 use crate::consensus::log_store::{LogError, LogStore};
-use crate::planted::Planted;
 
 /// A test that waits for a stuck disk fails after this time, and does not hang.
 const LIMIT: Duration = Duration::from_secs(30);

@@ -96,7 +96,7 @@ async fn a_received_state_that_stands_elsewhere_is_deleted_and_the_old_one_kept(
 #[tokio::test]
 async fn an_installed_snapshot_voids_what_readers_kept() {
     let (dir, other) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-    let (name, digest) = ("r".parse().unwrap(), crate::digest::Digest::sha256(b"m"));
+    let (name, digest) = ("r".parse().unwrap(), trow_raft_types::Digest::sha256(b"m"));
     let mut source = open(&filled(other.path()).await).unwrap();
     let sent = source.get_current_snapshot().await.unwrap().unwrap();
     let flushed = tokio::sync::watch::Sender::new(9).subscribe();

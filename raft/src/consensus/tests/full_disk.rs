@@ -5,12 +5,12 @@ use std::process::Command as Process;
 use std::sync::Arc;
 
 use openraft::RaftLogReader;
+use sha2::Digest as _;
 use tempfile::TempDir;
+use trow_raft_types::command::NewManifest;
+use trow_raft_types::{Algorithm, Digest};
 
 use super::*;
-use crate::command::NewManifest;
-use crate::digest::{Algorithm, Digest};
-use sha2::Digest as _;
 
 fn put_manifest(fill: u8, size: usize) -> Command {
     let bytes = Bytes::from(vec![fill; size]);

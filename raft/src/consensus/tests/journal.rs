@@ -3,9 +3,9 @@
 use std::sync::{Arc, Mutex};
 
 use tempfile::TempDir;
+use trow_raft_types::ClusterId;
 
 use super::*;
-use crate::id::ClusterId;
 use crate::journal::{Batch, Journal};
 
 struct Heard(Machine, Mutex<Vec<String>>);
@@ -28,7 +28,8 @@ async fn the_journal_hears_of_every_entry_and_is_synced_before_the_state() {
         Machine::open(&dir.path().join("state"), log.flushed(), Planted::NONE, Default::default()).unwrap();
     let heard = Arc::new(Heard(machine.clone(), Mutex::default()));
     machine.keep_journal(heard.clone());
-    let mut found = crate::codec::decode_envelope(entry(1, 2, 1).payload.envelope.unwrap().0).unwrap();
+    let mut found =
+        trow_raft_types::codec::decode_envelope(entry(1, 2, 1).payload.envelope.unwrap().0).unwrap();
     (found.command, found.level) = (Command::Bootstrap { cluster: ClusterId(7), rf: 1, level: LEVEL }, 1);
     let envelope = Some(Encoded(codec::encode_envelope(&found)));
     let found = Entry::new(log_id(1, 2), Payload { envelope, membership: None });

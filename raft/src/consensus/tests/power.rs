@@ -11,7 +11,7 @@ use super::disk::Disk;
 use super::reopen::copy;
 use super::*;
 #[cfg(debug_assertions)]
-use crate::planted::Variant;
+use trow_raft_types::Variant;
 
 /// A log with entries (1, 0) to (1, 3), all durable, whatever is planted.
 async fn filled(disk: &Disk, planted: Planted) -> LogStore {

@@ -4,9 +4,9 @@ use futures::StreamExt;
 use openraft::RaftLogReader;
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
 use tempfile::TempDir;
+use trow_raft_types::limits::BATCH_MAX;
 
 use super::*;
-use crate::limits::BATCH_MAX;
 
 #[tokio::test]
 async fn a_reopened_log_has_what_it_had() {

@@ -4,9 +4,9 @@ use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
 use tempfile::TempDir;
 use tokio::sync::watch;
+use trow_raft_types::Planted;
 
 use super::{LogStore, Machine, TypeConfig, open_log, with_wal};
-use crate::planted::Planted;
 
 struct Builder {
     uses_wal: bool,

@@ -42,7 +42,7 @@ async fn small_appends_survive_a_power_cut_and_another_after_the_start() {
 #[cfg(debug_assertions)]
 #[tokio::test]
 async fn an_fsync_left_out_of_the_write_ahead_file_is_caught() {
-    let disk = with_three_records(Planted::new(crate::planted::Variant::SkipFsyncLogAppend)).await;
+    let disk = with_three_records(Planted::new(trow_raft_types::Variant::SkipFsyncLogAppend)).await;
     assert_eq!(entries_on(&disk).await, []);
 }
 

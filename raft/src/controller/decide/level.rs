@@ -1,7 +1,8 @@
 //! The feature level: it rises when every member has supported a higher one for long enough.
 
+use trow_raft_types::Command;
+
 use super::{Observed, Step};
-use crate::command::Command;
 use crate::level_rise::{NOTED_FROM, Note, supported};
 
 /// Raises the feature level if every member supports a higher one, also those that are silent, and the delay

@@ -2,10 +2,9 @@
 
 mod level;
 
+use trow_raft_types::{Generation, Owner, PartitionId};
+
 use super::*;
-use crate::digest::PartitionId;
-use crate::id::Generation;
-use crate::member::Owner;
 
 const GRACE: Duration = Duration::from_secs(600);
 

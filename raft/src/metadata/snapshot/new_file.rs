@@ -6,9 +6,9 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 use tonic::Status;
+use trow_raft_types::{Algorithm, Hasher};
 
 use crate::consensus::machine::Machine;
-use crate::digest::{Algorithm, Hasher};
 use crate::state::{Import, ImportError};
 
 /// A state file outside the place of the current one. It is deleted unless it is marked as taken.

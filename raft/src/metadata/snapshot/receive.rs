@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use tonic::{Status, Streaming};
+use trow_raft_types::NodeId;
 
 use super::install::Installer;
 use super::new_file::{NewFile, NewFileError, ReceivedFile};
@@ -23,7 +24,6 @@ use crate::consensus::machine::Machine;
 use crate::consensus::meter::Direction;
 use crate::consensus::types::Vote;
 use crate::consensus::{incoming, wire};
-use crate::id::NodeId;
 use crate::metadata::complaints::About;
 use crate::metadata::gate::Gate;
 use crate::metadata::quorum::QuorumWatch;

@@ -13,6 +13,7 @@ use std::time::Duration;
 use openraft::storage::RaftStateMachine;
 use tokio::time::Instant;
 use tonic::Status;
+use trow_raft_types::NodeId;
 
 use super::new_file::{NewFile, NewFileError, ReceivedFile};
 use super::parts::{IDLE, Parts};
@@ -22,7 +23,6 @@ use crate::consensus::machine::Machine;
 use crate::consensus::network::client;
 use crate::consensus::snapshot::SnapshotData;
 use crate::consensus::types::SnapshotMeta;
-use crate::id::NodeId;
 use crate::metadata::Settings;
 use crate::proto::raft as pb;
 use crate::proto::raft::snapshot_part::Part;

@@ -2,9 +2,9 @@
 
 use tokio::task::JoinError;
 use tonic::Status;
+use trow_raft_types::NodeId;
 
 use crate::consensus::types::Vote;
-use crate::id::NodeId;
 use crate::metadata::complaints::About;
 use crate::metadata::gate::Gate;
 use crate::state::{FORMAT, ImportError};

@@ -6,11 +6,11 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
+use trow_raft_types::NodeId;
 
 use super::parts::IDLE;
 use crate::consensus::export::LINGER;
 use crate::consensus::machine::Machine;
-use crate::id::NodeId;
 use crate::metadata::tasks::Tasks;
 use crate::proto::raft as pb;
 

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
+use trow_raft_types::NodeId;
 
 use crate::consensus::types::Vote;
-use crate::id::NodeId;
 
 /// Who sends a snapshot, and its vote as the leader.
 pub(super) type Sender = (NodeId, Vote);

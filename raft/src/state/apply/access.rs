@@ -1,9 +1,9 @@
 //! Robots, voiding tokens, and how far receivers of events are.
 
+use trow_raft_types::limits::{RECEIVERS_MAX, ROBOTS_MAX};
+use trow_raft_types::{Refusal, Robot};
+
 use super::{Context, Effect};
-use crate::command::Refusal;
-use crate::limits::{RECEIVERS_MAX, ROBOTS_MAX};
-use crate::robot::Robot;
 use crate::state::key::{Table, meta};
 use crate::state::row::RobotRow;
 use crate::state::rows::Rows;

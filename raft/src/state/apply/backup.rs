@@ -2,11 +2,12 @@
 //!
 //! No blob is reclaimed while a backup holds. A hold ends by itself, so a backup that was killed keeps nothing for long.
 
+use trow_raft_types::command::RestoreStep;
+use trow_raft_types::limits::{BACKUP_HOLD, BACKUPS_MAX};
+use trow_raft_types::{BackupId, Command, NodeId, Refusal};
+
 use super::{Context, Effect};
 use crate::backup::STAGING;
-use crate::command::{Command, Refusal, RestoreStep};
-use crate::id::{BackupId, NodeId};
-use crate::limits::{BACKUP_HOLD, BACKUPS_MAX};
 use crate::state::StateError;
 use crate::state::key::{self, Table, meta};
 use crate::state::rows::Rows;

@@ -1,12 +1,9 @@
 //! Blobs: committed, settled on their owners, lost.
 
+use trow_raft_types::{Digest, Evidence, Refusal, RepoName, Variant};
+
 use super::evidence::holders;
 use super::{Context, Effect, links};
-use crate::command::Refusal;
-use crate::digest::Digest;
-use crate::member::Evidence;
-use crate::name::RepoName;
-use crate::planted::Variant;
 use crate::state::row::BlobRow;
 use crate::state::rows::Rows;
 use crate::state::writer::Writer;

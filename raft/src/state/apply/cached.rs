@@ -5,16 +5,15 @@
 //! counted and limited. Whether a tag is still that of the upstream was checked by the node that proposed the
 //! command.
 
+use trow_raft_types::command::NewManifest;
+use trow_raft_types::limits::{CACHED_MAX, CACHED_TAGS_MAX, RECLAIMED_TAGS};
+use trow_raft_types::{Digest, Refusal, RepoName, Tag};
+
 use super::{Context, Effect, manifests, pins, tags};
-use crate::command::{NewManifest, Refusal};
-use crate::digest::Digest;
-use crate::limits::{CACHED_MAX, CACHED_TAGS_MAX, RECLAIMED_TAGS};
-use crate::name::{RepoName, Tag};
-use crate::state::StateError;
 use crate::state::key::{self, Table, meta};
-use crate::state::row;
 use crate::state::rows::Rows;
 use crate::state::writer::Writer;
+use crate::state::{StateError, row};
 
 /// The feature level that introduced the cache.
 const LEVEL: u64 = 2;
@@ -51,7 +50,7 @@ pub(super) fn put(
     let tags = tags_of(writer, repo, digest)?;
     let is_known = writer.has(Table::Cached, &at)?;
     let before = if is_known { weight(writer)? } else { 0 };
-    let new = if is_known { 0 } else { manifest.weight() + row::TAG * tags };
+    let new = if is_known { 0 } else { row::ManifestRow::weight_of(manifest) + row::TAG * tags };
     if let Err(refusal) = has_room(writer, repo, digest, tag.map(|(tag, _)| tag), new)? {
         return Ok(Err(refusal));
     }

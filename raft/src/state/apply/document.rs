@@ -1,8 +1,9 @@
 //! Documents of which only the current revision is kept. They are not read here: the node that proposed one has checked it.
 
+use trow_raft_types::Refusal;
+use trow_raft_types::limits::POLICY_MAX;
+
 use super::{Context, Effect};
-use crate::command::Refusal;
-use crate::limits::POLICY_MAX;
 use crate::state::key::{self, Table, meta};
 use crate::state::rows::Rows;
 use crate::state::writer::Writer;

@@ -6,11 +6,9 @@
 
 use std::collections::BTreeSet;
 
+use trow_raft_types::{Digest, Evidence, MemberState, NodeId, Variant};
+
 use super::Context;
-use crate::digest::Digest;
-use crate::id::NodeId;
-use crate::member::{Evidence, MemberState};
-use crate::planted::Variant;
 use crate::state::StateError;
 use crate::state::row::BlobRow;
 use crate::state::rows::Rows;

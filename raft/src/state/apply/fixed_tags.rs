@@ -4,10 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::command::{Command, Refusal};
-use crate::digest::Digest;
-use crate::name::{RepoName, Tag};
-use crate::request::TagPatterns;
+use trow_raft_types::{Command, Digest, Refusal, RepoName, Tag, TagPatterns};
+
 use crate::state::StateError;
 use crate::state::key::{self, Table};
 use crate::state::rows::Rows;

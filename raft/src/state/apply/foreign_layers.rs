@@ -3,10 +3,10 @@
 //! Apply never parses a manifest, so the leader reads them and proposes the references. The position of its scan is
 //! part of the state, and the next leader continues from there. Every step is idempotent.
 
+use trow_raft_types::command::{DATA_SAFETY_LEVEL, ForeignLayers, ScanProgress};
+use trow_raft_types::{Digest, RepoName};
+
 use super::{Context, Effect, links};
-use crate::command::{DATA_SAFETY_LEVEL, ForeignLayers, ScanProgress};
-use crate::digest::Digest;
-use crate::name::RepoName;
 use crate::state::StateError;
 use crate::state::key::{self, Table, meta, migration};
 use crate::state::row::DeletedManifest;

@@ -3,10 +3,9 @@
 //! A link that no manifest of its repository uses is removed after a grace period of state time. The period
 //! begins when the link is made, asked for, or loses its last use. Such links are indexed by that time.
 
+use trow_raft_types::{Digest, Refusal, RepoName};
+
 use super::{Context, Effect};
-use crate::command::Refusal;
-use crate::digest::Digest;
-use crate::name::RepoName;
 use crate::state::StateError;
 use crate::state::key::{self, Table};
 use crate::state::row::{LinkRow, Row as _};

@@ -5,12 +5,11 @@
 //! upstream registry, or a child was deleted later. Foreign layers have an edge whether or not they are linked, so
 //! that one which is pushed after its manifest is in use from the start.
 
+use trow_raft_types::command::{NewManifest, TagCondition};
+use trow_raft_types::{Digest, PushOrder, Reference, Refusal, RepoName, Tag};
+
 use super::tags::{meets, set};
 use super::{Context, Effect, foreign_layers, links, undo};
-use crate::command::{NewManifest, Refusal, TagCondition};
-use crate::digest::Digest;
-use crate::name::{Reference, RepoName, Tag};
-use crate::push_order::PushOrder;
 use crate::state::StateError;
 use crate::state::key::{self, Table};
 use crate::state::row::{self, ManifestRow, Row as _};

@@ -2,13 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use trow_raft_types::command::{DATA_SAFETY_LEVEL, RECLAIM_LEVEL, max_level};
+use trow_raft_types::{ClusterId, Generation, Member, MemberState, NodeId, PartitionId, Refusal, Variant};
+
 use super::{Context, Effect, partitions, recent};
-use crate::command::{DATA_SAFETY_LEVEL, RECLAIM_LEVEL, Refusal, max_level};
-use crate::digest::PartitionId;
-use crate::id::{ClusterId, Generation, NodeId};
 use crate::journal::{Change, MemberAction};
-use crate::member::{Member, MemberState};
-use crate::planted::Variant;
 use crate::state::StateError;
 use crate::state::key::{self, Table, meta};
 use crate::state::row::encode_member;

@@ -6,12 +6,9 @@
 
 use std::collections::BTreeSet;
 
+use trow_raft_types::{Generation, NodeId, Owner, Partition, PartitionId, Refusal, Variant};
+
 use super::{Context, Effect};
-use crate::command::Refusal;
-use crate::digest::PartitionId;
-use crate::id::{Generation, NodeId};
-use crate::member::{Owner, Partition};
-use crate::planted::Variant;
 use crate::state::StateError;
 use crate::state::key::{self, Table, meta};
 use crate::state::rows::Rows;

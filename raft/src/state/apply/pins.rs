@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use trow_raft_types::limits::PINS_MAX;
+use trow_raft_types::{Digest, Reference, Refusal, RepoName};
+
 use super::{Context, Effect};
-use crate::command::Refusal;
-use crate::digest::Digest;
 use crate::journal::Change;
-use crate::limits::PINS_MAX;
-use crate::name::{Reference, RepoName};
 use crate::state::StateError;
 use crate::state::key::{self, Table, meta};
 use crate::state::rows::Rows;

@@ -6,10 +6,10 @@
 
 use std::collections::BTreeSet;
 
+use trow_raft_types::limits::{POLICY_MAX, SIGNER_MAX, SIGNERS_MAX, VERDICTS_MAX};
+use trow_raft_types::{Digest, Refusal};
+
 use super::{Context, Effect};
-use crate::command::Refusal;
-use crate::digest::Digest;
-use crate::limits::{POLICY_MAX, SIGNER_MAX, SIGNERS_MAX, VERDICTS_MAX};
 use crate::state::StateError;
 use crate::state::key::{self, Table, meta};
 use crate::state::row::VerdictRow;

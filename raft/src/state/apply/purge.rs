@@ -2,11 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use trow_raft_types::{Digest, NodeId, Refusal, RepoName};
+
 use super::{Context, Effect, links, manifests, undo};
-use crate::command::Refusal;
-use crate::digest::Digest;
-use crate::id::NodeId;
-use crate::name::RepoName;
 use crate::state::key::{self, Table};
 use crate::state::rows::Rows;
 use crate::state::writer::Writer;

@@ -6,12 +6,10 @@
 //! replaced. When the proposer is restarted, a new window begins, and the old one counts no more.
 
 use bytes::Bytes;
+use trow_raft_types::codec::{decode_applied, encode_applied};
+use trow_raft_types::limits::OUTCOMES;
+use trow_raft_types::{Applied, Envelope, NodeId, Planted, Variant};
 
-use crate::codec::{decode_applied, encode_applied};
-use crate::command::{Applied, Envelope};
-use crate::id::NodeId;
-use crate::limits::OUTCOMES;
-use crate::planted::{Planted, Variant};
 use crate::proto::state as proto;
 use crate::state::StateError;
 use crate::state::key::{self, Table};

@@ -1,9 +1,8 @@
 //! `Reclaim`: removes links and blobs that nobody used for a grace period.
 
+use trow_raft_types::{Digest, RepoName, Variant};
+
 use super::{Context, Effect, links, retention};
-use crate::digest::Digest;
-use crate::name::RepoName;
-use crate::planted::Variant;
 use crate::state::key::{self, Table, meta};
 use crate::state::rows::Rows;
 use crate::state::writer::Writer;

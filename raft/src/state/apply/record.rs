@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::command::{Command, Envelope, SYSTEM};
-use crate::digest::Digest;
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::{Command, Digest, Envelope, RepoName, Tag};
+
 use crate::journal::{Change, Document, Image, ImageAction, Record, RobotAction};
-use crate::name::{RepoName, Tag};
 use crate::state::StateError;
 use crate::state::rows::Rows as _;
 use crate::state::writer::Writer;

@@ -1,9 +1,9 @@
 //! `Restore`: puts deleted manifests and former tags back.
 
+use trow_raft_types::command::NewManifest;
+use trow_raft_types::{Digest, Reference, Refusal, RepoName, Tag};
+
 use super::{Context, Effect, links, manifests, retention, tags};
-use crate::command::{NewManifest, Refusal};
-use crate::digest::Digest;
-use crate::name::{Reference, RepoName, Tag};
 use crate::state::StateError;
 use crate::state::key::{self, Table};
 use crate::state::row::{DeletedManifest, FormerTag, Row as _};

@@ -2,10 +2,10 @@
 //!
 //! The leader reads the rules and makes a plan. Apply only checks that nothing happened since which saves an image.
 
+use trow_raft_types::command::{DATA_SAFETY_LEVEL, Running};
+use trow_raft_types::{Digest, Reference, Refusal, RepoName};
+
 use super::{Context, Effect, manifests, tags};
-use crate::command::{DATA_SAFETY_LEVEL, Refusal, Running};
-use crate::digest::Digest;
-use crate::name::{Reference, RepoName};
 use crate::state::StateError;
 use crate::state::key::{self, Table, meta};
 use crate::state::row::Moment;

@@ -3,10 +3,10 @@
 //! If two nodes store a secret of the same name at once, the second one is refused.
 
 use bytes::Bytes;
+use trow_raft_types::Refusal;
+use trow_raft_types::limits::{SEALED_COUNT_MAX, SEALED_MAX, SEALED_NAME_MAX};
 
 use super::{Context, Effect};
-use crate::command::Refusal;
-use crate::limits::{SEALED_COUNT_MAX, SEALED_MAX, SEALED_NAME_MAX};
 use crate::state::key::Table;
 use crate::state::row::SealedRow;
 use crate::state::rows::Rows;

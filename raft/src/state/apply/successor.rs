@@ -6,14 +6,11 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::{BackupId, ClusterId, Digest, Member, MemberState, NodeId, PartitionId, Planted};
 
 use super::{Context, members, partitions, retention};
-use crate::command::SYSTEM;
-use crate::digest::{Digest, PartitionId};
-use crate::id::{BackupId, ClusterId, NodeId};
 use crate::lineage::Ancestor;
-use crate::member::{Member, MemberState};
-use crate::planted::Planted;
 use crate::state::key::{self, Table, meta};
 use crate::state::row::{BlobRow, Row as _, encode_member};
 use crate::state::rows::Rows;

@@ -1,11 +1,10 @@
 //! Tags with their history, and conditional changes.
 
+use trow_raft_types::command::TagCondition;
+use trow_raft_types::limits::TAG_HISTORY;
+use trow_raft_types::{Digest, PushOrder, Reference, Refusal, RepoName, Tag};
+
 use super::{Context, Effect, undo};
-use crate::command::{Refusal, TagCondition};
-use crate::digest::Digest;
-use crate::limits::TAG_HISTORY;
-use crate::name::{Reference, RepoName, Tag};
-use crate::push_order::PushOrder;
 use crate::state::StateError;
 use crate::state::key::{self, Table};
 use crate::state::row::{self, Row as _, TagMove, TagRow};

@@ -3,10 +3,10 @@
 //! A deleted manifest has an edge to each of its blobs, and no blob with such an edge is reclaimed. Nothing is kept of
 //! other registries, which have it themselves.
 
+use trow_raft_types::limits::STEP;
+use trow_raft_types::{Digest, Reference, RepoName, Tag};
+
 use super::{Context, Effect, links};
-use crate::digest::Digest;
-use crate::limits::STEP;
-use crate::name::{Reference, RepoName, Tag};
 use crate::state::StateError;
 use crate::state::key::{self, Table};
 use crate::state::row::{DeletedManifest, Ending, FormerTag, ManifestRow, TagRow};

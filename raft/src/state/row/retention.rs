@@ -1,11 +1,12 @@
 //! The rows by which retention decides.
 
 use prost::Message as _;
+use trow_raft_types::codec::{decode, encode};
+use trow_raft_types::command::Running;
+use trow_raft_types::proto as entry;
 
 use super::Row;
-use crate::codec::{decode, encode};
-use crate::command::Running;
-use crate::proto::{entry, state as proto};
+use crate::proto::state as proto;
 
 /// When something happened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

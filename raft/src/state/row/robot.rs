@@ -1,11 +1,10 @@
 //! The row of a robot.
 
 use prost::Message as _;
+use trow_raft_types::codec::{decode, encode};
+use trow_raft_types::{Robot, proto as entry};
 
 use super::Row;
-use crate::codec::{decode, encode};
-use crate::proto::entry;
-use crate::robot::Robot;
 use crate::state::key;
 
 /// A robot as it is stored.

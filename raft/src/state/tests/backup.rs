@@ -1,6 +1,9 @@
 //! Backups, restores and recovery, as far as the state decides them.
 
 use bytes::Bytes;
+use trow_raft_types::command::RestoreStep;
+use trow_raft_types::limits::BACKUP_HOLD;
+use trow_raft_types::{BackupId, ClusterId, Command, Digest, Outcome, Planted, Refusal};
 
 use super::super::key::Table;
 use super::super::successor::{self, Beginning, Losses};
@@ -9,12 +12,7 @@ use super::bench::{Bench, commit, held_by, manifest, node, put, repo};
 use super::file::rows;
 use super::reclaim::check_indexes;
 use crate::backup::{self, STAGING};
-use crate::command::{Command, Outcome, Refusal, RestoreStep};
-use crate::digest::Digest;
-use crate::id::{BackupId, ClusterId};
-use crate::limits::BACKUP_HOLD;
 use crate::lineage::{Ancestor, LogEnd};
-use crate::planted::Planted;
 
 fn cluster() -> Bench {
     Bench::born(Planted::NONE, 3, 3).raised()

@@ -1,13 +1,12 @@
 //! A state in a temporary directory with members in it, for tests.
 
 use bytes::Bytes;
+use trow_raft_types::command::{LEVEL, NewManifest, TagCondition};
+use trow_raft_types::{
+    Applied, ClusterId, Command, Digest, Envelope, Evidence, Generation, Member, MemberState, NodeId,
+    Outcome, PartitionId, Planted, RepoName, Tag,
+};
 
-use crate::command::{Applied, Command, Envelope, LEVEL, NewManifest, Outcome, TagCondition};
-use crate::digest::{Digest, PartitionId};
-use crate::id::{ClusterId, Generation, NodeId};
-use crate::member::{Evidence, Member, MemberState};
-use crate::name::{RepoName, Tag};
-use crate::planted::Planted;
 use crate::state::{ApplyEntry, State, View};
 
 pub(super) struct Bench {

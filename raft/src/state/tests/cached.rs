@@ -1,12 +1,11 @@
 //! Cached manifests of upstream registries, and pins.
 
+use trow_raft_types::command::NewManifest;
+use trow_raft_types::limits::{CACHED_MAX, CACHED_TAGS_MAX, PINS_MAX, RECLAIMED_TAGS};
+use trow_raft_types::{Command, Digest, Outcome, Planted, Reference, Refusal, RepoName};
+
 use super::bench::{Bench, commit, held_by, manifest, put, repo, tag};
-use crate::command::{Command, NewManifest, Outcome, Refusal};
-use crate::digest::Digest;
-use crate::limits::{CACHED_MAX, CACHED_TAGS_MAX, PINS_MAX, RECLAIMED_TAGS};
-use crate::name::{Reference, RepoName};
-use crate::planted::Planted;
-use crate::state::row::TAG;
+use crate::state::row::{ManifestRow, TAG};
 use crate::state::{Import, State, View};
 
 const NGINX: &str = "f/docker.io/library/nginx";
@@ -380,7 +379,10 @@ fn what_is_cached_has_a_bound_and_room_comes_back() {
     let mut expect = [padded(2).digest, small.digest];
     expect.sort();
     assert_eq!(left, expect);
-    assert_eq!(bench.view().cached_bytes().unwrap(), padded(2).weight() + small.weight() + TAG);
+    assert_eq!(
+        bench.view().cached_bytes().unwrap(),
+        ManifestRow::weight_of(&padded(2)) + ManifestRow::weight_of(&small) + TAG
+    );
 }
 
 #[test]
@@ -417,7 +419,7 @@ fn tags_of_what_is_cached_weigh_and_have_a_bound() {
     bench.done(cache(NGINX, &m, Some(("0", 0))));
     bench.done(cache(NGINX, &n, None));
     let held = |bench: &Bench| bench.view().cached_bytes().unwrap();
-    let alone = m.weight() + n.weight();
+    let alone = ManifestRow::weight_of(&m) + ManifestRow::weight_of(&n);
     for of in 1..CACHED_TAGS_MAX {
         let command = match of % 2 {
             0 => cache(NGINX, &m, Some((&of.to_string(), 0))),
@@ -435,11 +437,11 @@ fn tags_of_what_is_cached_weigh_and_have_a_bound() {
     assert_eq!(held(&bench), alone + CACHED_TAGS_MAX * TAG);
     bench.done(tag_only(NGINX, &m, "more", 0));
     assert_eq!(held(&bench), alone + (CACHED_TAGS_MAX + 1) * TAG);
-    let condition = Some(crate::command::TagCondition::Is(n.digest));
+    let condition = Some(trow_raft_types::command::TagCondition::Is(n.digest));
     bench.done(Command::DeleteTag { repo: repo(NGINX), tag: tag("0"), condition });
     assert_eq!(held(&bench), alone + CACHED_TAGS_MAX * TAG);
     bench.done(drop_all(NGINX, &[&m]));
-    assert_eq!(held(&bench), n.weight(), "they go with it");
+    assert_eq!(held(&bench), ManifestRow::weight_of(&n), "they go with it");
 }
 
 #[test]
@@ -488,7 +490,7 @@ fn tags_that_were_pushed_before_the_level_rose_are_counted_with_what_is_cached_o
     assert_eq!(bench.view().cached_bytes().unwrap(), 0);
     assert_eq!(refused(bench.run(tag_only("f/old", &m, "c", 0))), Refusal::NotFound, "it is not cached");
     bench.done(cache("f/old", &m, Some(("a", 0))));
-    assert_eq!(bench.view().cached_bytes().unwrap(), m.weight() + 2 * TAG);
+    assert_eq!(bench.view().cached_bytes().unwrap(), ManifestRow::weight_of(&m) + 2 * TAG);
     bench.done(Command::DeleteTag { repo: repo("f/old"), tag: tag("b"), condition: None });
     bench.done(Command::DeleteManifest { repo: repo("f/old"), digest: m.digest });
     assert_eq!(bench.view().cached_bytes().unwrap(), 0);

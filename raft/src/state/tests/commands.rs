@@ -1,13 +1,14 @@
 //! What each command does to the rows, and which it refuses.
 
+use trow_raft_types::command::{LEVEL, TagCondition};
+use trow_raft_types::limits::TAG_HISTORY;
+use trow_raft_types::{
+    Algorithm, ClusterId, Command, Digest, Generation, Member, MemberState, Outcome, PartitionId, Planted,
+    Refusal,
+};
+
 use super::super::StateError;
 use super::bench::{Bench, commit, held_by, manifest, member, node, put, put_if, repo, tag};
-use crate::command::{Command, LEVEL, Outcome, Refusal, TagCondition};
-use crate::digest::{Algorithm, Digest, PartitionId};
-use crate::id::{ClusterId, Generation};
-use crate::limits::TAG_HISTORY;
-use crate::member::{Member, MemberState};
-use crate::planted::Planted;
 
 fn bench() -> Bench {
     Bench::born(Planted::NONE, 3, 3)
@@ -375,7 +376,8 @@ fn lists_are_paged_in_byte_order() {
         bench.done(put(name, &m, &["B", "a", "1", "b.c", "b"]));
     }
     let view = bench.view();
-    let names = |list: Vec<crate::name::RepoName>| list.iter().map(|one| one.to_string()).collect::<Vec<_>>();
+    let names =
+        |list: Vec<trow_raft_types::RepoName>| list.iter().map(|one| one.to_string()).collect::<Vec<_>>();
     assert_eq!(names(view.repos(None, 10).unwrap()), ["a", "a-b", "a/b", "a/b/c", "b"]);
     assert_eq!(names(view.repos(Some("a-b"), 2).unwrap()), ["a/b", "a/b/c"]);
     assert_eq!(names(view.repos(Some("aa"), 9).unwrap()), ["b"]);

@@ -8,13 +8,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use redb::StorageBackend;
 use redb::backends::InMemoryBackend;
+use trow_raft_types::{Command, Planted, Tag};
 
 use super::super::prefetch::prefetch;
 use super::super::{State, View, file};
 use super::bench::{Bench, manifest, put, repo, tag};
-use crate::command::Command;
-use crate::name::Tag;
-use crate::planted::Planted;
 
 /// Memory that counts how often it is read.
 #[derive(Debug)]

@@ -3,14 +3,12 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use trow_raft_types::{Command, Digest, Outcome, Planted};
 
 use super::super::key::Table;
 use super::super::rows::Rows as _;
 use super::super::{ApplyEntry, FileOptions, Import, ImportError, State, StateError, View};
 use super::bench::{Bench, commit, held_by, manifest, put, repo, tag};
-use crate::command::{Command, Outcome};
-use crate::digest::Digest;
-use crate::planted::Planted;
 
 /// Every row of every table.
 pub(super) fn rows(view: &View) -> Vec<(Table, Vec<u8>, Vec<u8>)> {

@@ -1,14 +1,12 @@
 //! The policy of admission, verdicts on signatures, and sealed secrets.
 
 use bytes::Bytes;
-
-use super::bench::{Bench, node};
-use crate::command::{Command, Outcome, Refusal};
-use crate::digest::Digest;
-use crate::limits::{
+use trow_raft_types::limits::{
     POLICY_MAX, SEALED_COUNT_MAX, SEALED_MAX, SEALED_NAME_MAX, SIGNER_MAX, SIGNERS_MAX, VERDICTS_MAX,
 };
-use crate::planted::Planted;
+use trow_raft_types::{Command, Digest, Outcome, Planted, Refusal};
+
+use super::bench::{Bench, node};
 use crate::state::key::Table;
 use crate::state::{Import, State, View};
 

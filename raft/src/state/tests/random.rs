@@ -4,26 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use trow_raft_types::command::{NewManifest, TagCondition};
+use trow_raft_types::{Command, Digest, Evidence, Generation, MemberState, Planted, Reference, RepoName};
 
-use super::super::hash;
 use super::super::key::{self, Table, meta};
 use super::super::row::{self, BlobRow, LinkRow, ManifestRow, Row as _, TagRow, VerdictRow};
 use super::super::rows::Rows as _;
-use super::super::{ApplyEntry, View};
+use super::super::{ApplyEntry, View, hash};
 use super::bench::{Bench, held_by, manifest, member, node, repo, tag};
 use super::file::rows;
-use crate::command::{Command, NewManifest, TagCondition};
-use crate::digest::Digest;
-use crate::id::Generation;
-use crate::member::{Evidence, MemberState};
-use crate::name::{Reference, RepoName};
-use crate::planted::Planted;
 
 fn blob(n: u8) -> Digest {
     // Two partitions, so that placement and blobs meet.
     let mut bytes = [n; 32];
     (bytes[0], bytes[1]) = (n % 2, 0);
-    Digest::new(crate::digest::Algorithm::Sha256, &bytes).unwrap()
+    Digest::new(trow_raft_types::Algorithm::Sha256, &bytes).unwrap()
 }
 
 fn some_manifest(n: u8) -> NewManifest {

@@ -2,15 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use trow_raft_types::command::{RECLAIM_LEVEL, Running};
+use trow_raft_types::{Command, Digest, Outcome, Planted, Reference, Refusal};
+
 use super::super::key::{self, Table};
 use super::super::row::{DeletedManifest, FormerTag, Row as _};
 use super::super::{Page, View, valid};
 use super::bench::{Bench, commit, held_by, manifest, put, repo, tag};
 use super::file::rows;
-use crate::command::{Command, Outcome, RECLAIM_LEVEL, Refusal, Running};
-use crate::digest::Digest;
-use crate::name::Reference;
-use crate::planted::Planted;
 
 const DAY: Command = Command::Tick { elapsed: 86_400_000 };
 
@@ -92,7 +91,7 @@ fn h6_what_is_pushed_after_it_was_listed_stays() {
 #[cfg(debug_assertions)]
 #[test]
 fn h6_a_reclaim_that_ignores_a_link_made_meanwhile_is_caught() {
-    assert!(!survives_a_late_reclaim(Planted::new(crate::Variant::H6BlindReclaim), "b"));
+    assert!(!survives_a_late_reclaim(Planted::new(trow_raft_types::Variant::H6BlindReclaim), "b"));
 }
 
 #[test]

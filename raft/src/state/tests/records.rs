@@ -1,13 +1,11 @@
 //! What entries tell the journal.
 
 use bytes::Bytes;
+use trow_raft_types::command::NewManifest;
+use trow_raft_types::{Command, MemberState, Planted, Reference};
 
 use super::bench::{Bench, manifest, member, node, put, repo, tag};
-use crate::command::{Command, NewManifest};
 use crate::journal::{Change, Document, Image, ImageAction, MemberAction};
-use crate::member::MemberState;
-use crate::name::Reference;
-use crate::planted::Planted;
 use crate::state::ApplyEntry;
 
 fn bench() -> Bench {

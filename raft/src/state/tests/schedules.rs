@@ -13,11 +13,10 @@ mod h10;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::digest::Digest;
-use crate::id::NodeId;
-#[cfg(debug_assertions)]
-use crate::planted::{Planted, Variant};
 use crate::state::View;
+use trow_raft_types::{Digest, NodeId};
+#[cfg(debug_assertions)]
+use trow_raft_types::{Planted, Variant};
 
 /// Fails unless the schedule finds `variant` out.
 #[cfg(debug_assertions)]

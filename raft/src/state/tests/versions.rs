@@ -5,12 +5,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use trow_raft_types::{Command, Digest, Planted};
+
 use super::super::versions::Versions;
 use super::super::{Stamp, State, View, apply};
 use super::bench::{Bench, manifest, put, repo, tag};
-use crate::command::Command;
-use crate::digest::Digest;
-use crate::planted::Planted;
 
 /// A stamp on where the tag `t` of the repository points now.
 fn stamp(view: &View, name: &str) -> Stamp {
@@ -200,7 +199,7 @@ fn what_is_kept_is_never_older_than_what_was_acknowledged() {
             let (names, entries): (Vec<usize>, Vec<_>) = batch.into_iter().unzip();
             let outcomes = race.state.apply(&entries).unwrap();
             for (name, applied) in names.into_iter().zip(outcomes) {
-                if applied.outcome == crate::command::Outcome::Done {
+                if applied.outcome == trow_raft_types::Outcome::Done {
                     race.acknowledged[name].fetch_max(applied.index, Ordering::AcqRel);
                 }
             }

@@ -1,8 +1,8 @@
 //! Reads for people who look through the registry.
 
+use trow_raft_types::{Digest, RepoName};
+
 use super::{View, unreadable};
-use crate::digest::Digest;
-use crate::name::RepoName;
 use crate::state::StateError;
 use crate::state::key::{self, Table};
 use crate::state::rows::Rows as _;

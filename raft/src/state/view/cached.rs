@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use trow_raft_types::name::CACHED;
+use trow_raft_types::{Digest, Reference, RepoName, Tag};
+
 use super::{View, past, resume, unreadable};
-use crate::digest::Digest;
-use crate::name::{CACHED, Reference, RepoName, Tag};
-use crate::state::StateError;
 use crate::state::key::{self, Table, meta};
-use crate::state::row;
 use crate::state::rows::Rows as _;
+use crate::state::{StateError, row};
 
 /// A cached manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,7 +96,7 @@ impl View {
         Ok(Some(row.weight() + row::TAG * self.tag_count(repo, digest)?))
     }
 
-    /// About how many bytes all cached manifests take with their tags: at most [`crate::limits::CACHED_MAX`].
+    /// About how many bytes all cached manifests take with their tags: at most [`trow_raft_types::limits::CACHED_MAX`].
     pub fn cached_bytes(&self) -> Result<u64, StateError> {
         self.rows.number(Table::Meta, meta::CACHED_BYTES)
     }

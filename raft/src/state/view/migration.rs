@@ -1,10 +1,9 @@
 //! Reads the manifests that may lack references to their foreign layers.
 
 use bytes::Bytes;
+use trow_raft_types::{Digest, RepoName};
 
 use super::{View, resume, unreadable};
-use crate::digest::Digest;
-use crate::name::RepoName;
 use crate::state::StateError;
 use crate::state::key::{self, Table, meta, migration};
 use crate::state::row::ManifestRow;

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
+use trow_raft_types::{BackupId, ClusterId, Member, NodeId, RepoName};
+
 use super::View;
-use crate::id::{BackupId, ClusterId, NodeId};
 use crate::lineage::{Ancestor, LogEnd};
-use crate::member::Member;
-use crate::name::RepoName;
 use crate::state::StateError;
 use crate::state::key::{self, Table, meta};
 use crate::state::rows::Rows as _;

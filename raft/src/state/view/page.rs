@@ -1,7 +1,8 @@
 //! Reads long lists in pages, so that each page can come from a view of its own.
 
+use trow_raft_types::limits::STEP;
+
 use super::{View, unreadable};
-use crate::limits::STEP;
 use crate::state::StateError;
 use crate::state::key::{self, Table};
 use crate::state::rows::Rows as _;

@@ -1,7 +1,8 @@
 //! Reads the admission policy, verdicts on signatures, and sealed secrets.
 
+use trow_raft_types::Digest;
+
 use super::{View, unreadable};
-use crate::digest::Digest;
 use crate::state::StateError;
 use crate::state::key::{self, Table, meta};
 use crate::state::row::{PolicyRow, SealedRow, VerdictRow};

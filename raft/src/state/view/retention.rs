@@ -1,9 +1,9 @@
 //! Reads the rules of retention, and what they go by.
 
+use trow_raft_types::command::Running;
+use trow_raft_types::{Digest, Reference, RepoName, Tag};
+
 use super::{Page, Position, View};
-use crate::command::Running;
-use crate::digest::Digest;
-use crate::name::{Reference, RepoName, Tag};
 use crate::state::StateError;
 use crate::state::key::{self, Table, meta};
 use crate::state::row::{LinkRow, ManifestRow, Moment, PolicyRow, Row as _, TagRow};

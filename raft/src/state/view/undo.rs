@@ -1,9 +1,8 @@
 //! Reads what was deleted, moved or purged.
 
+use trow_raft_types::{Digest, NodeId, Reference, RepoName, Tag};
+
 use super::{Page, Position, View};
-use crate::digest::Digest;
-use crate::id::NodeId;
-use crate::name::{Reference, RepoName, Tag};
 use crate::state::StateError;
 use crate::state::key::{self, Table};
 use crate::state::row::{DeletedManifest, FormerTag, Moment, Row as _};

@@ -1,8 +1,8 @@
 //! Reads which links and blobs nothing refers to.
 
+use trow_raft_types::{Digest, RepoName};
+
 use super::{Page, Position, View};
-use crate::digest::Digest;
-use crate::name::RepoName;
 use crate::state::StateError;
 use crate::state::key::{self, Table, meta};
 use crate::state::row::{BlobRow, LinkRow, Row as _};

@@ -17,7 +17,8 @@ use tonic::Status;
 use tonic::transport::server::Connected;
 use tonic::transport::{Channel, Endpoint};
 use tower::Service;
-use trow_raft::{ConnectError, NodeId, PeerId};
+use trow_raft::{ConnectError, PeerId};
+use trow_raft_types::NodeId;
 
 /// What happens to one kind of call on one link.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use prometheus_client::registry::Registry;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tonic::{Response, Status};
-use trow_raft::command::LEVEL;
+use trow_raft_types::command::LEVEL;
 
 use super::*;
 

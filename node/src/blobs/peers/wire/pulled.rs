@@ -7,9 +7,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use trow_raft::Reference;
-use trow_raft::limits::MANIFEST_MAX;
-use trow_raft::{Digest, RepoName, Tag};
+use trow_raft_types::limits::MANIFEST_MAX;
+use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
 /// The registries that a node ever had credentials for, as it tells the others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

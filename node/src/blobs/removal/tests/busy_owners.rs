@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-use trow_raft::{Command, Digest, Outcome, Planted};
+use trow_raft_types::{Command, Digest, Outcome, Planted};
 
 use super::blob;
 use crate::blobs::other_nodes::OtherNodes;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trow_raft::command::RestoreStep;
-use trow_raft::{ClusterId, Command, Digest, NodeId, Outcome, Planted};
+use trow_raft_types::command::RestoreStep;
+use trow_raft_types::{ClusterId, Command, Digest, NodeId, Outcome, Planted};
 
 use super::blob;
 use crate::blobs::removal::Removal;

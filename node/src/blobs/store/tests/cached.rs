@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use bytes::Bytes;
-use trow_raft::{Digest, RepoName};
+use trow_raft_types::{Digest, RepoName};
 
 use super::{content, open, path, put, read, sidecar};
 use crate::blobs::store::{Acknowledged, CHUNK, CachedTotals, HoldError, Store};

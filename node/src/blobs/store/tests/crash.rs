@@ -8,7 +8,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use bytes::Bytes;
-use trow_raft::{Digest, Planted};
+use trow_raft_types::{Digest, Planted};
 
 use crate::blobs::store::{CHUNK, Store};
 

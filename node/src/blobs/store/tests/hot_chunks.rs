@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 
 use futures::TryStreamExt as _;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::super::hot_chunks::{FileVersion, LONGEST};
 use super::super::{CHUNK, ReadError};

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use futures::TryStreamExt as _;
 use rustix::fs::{Advice, fadvise};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::super::no_wait;
 use super::super::page_cache::KEPT;

@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trow_raft::{Digest, Planted};
+use trow_raft_types::{Digest, Planted};
 
 use super::{content, open, path, put, read};
 use crate::blobs::store::{Store, blocking};

@@ -3,7 +3,7 @@
 use std::fs;
 
 use bytes::Bytes;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::super::{CHUNK, ReadError, Store};
 use super::{content, open, path, put, sidecar};

@@ -4,7 +4,7 @@
 //! session in a restart; the one that has every byte takes the session over then.
 
 use tracing::info;
-use trow_raft::{NodeId, RepoName};
+use trow_raft_types::{NodeId, RepoName};
 
 use super::home_client::{HomeClient, Place};
 use crate::blobs::fault::peer_fault;

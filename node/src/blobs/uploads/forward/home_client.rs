@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use http::Method;
 use trow_api::registry::storage::ByteStream;
-use trow_raft::{Algorithm, Digest, NodeId, RepoName};
+use trow_raft_types::{Algorithm, Digest, NodeId, RepoName};
 
 use crate::blobs::peers::wire::{Claimed, Finished, UploadQuery};
 use crate::blobs::peers::{LONG, PeerBlobs, PeerError, QUICK, body_of};

@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
 use trow_api::http::task;
-use trow_raft::{NodeId, RepoName};
+use trow_raft_types::{NodeId, RepoName};
 
 use crate::blobs::fault::peer_fault;
 use crate::blobs::peers::wire::{Fault, Length};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::join_all;
 use tracing::info;
-use trow_raft::{Digest, Evidence, NodeId, Planted, Variant};
+use trow_raft_types::{Digest, Evidence, NodeId, Planted, Variant};
 
 use super::feed::{Feed, PIECE};
 use super::slow_mirrors::{SLOW, SlowMirrors};

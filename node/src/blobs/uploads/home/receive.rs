@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tracing::debug;
 use trow_api::registry::storage::ByteStream;
-use trow_raft::{Planted, Variant};
+use trow_raft_types::{Planted, Variant};
 
 use super::SlowMirrors;
 use super::feed::{Feed, PIECE};

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use tokio::time::{Instant, timeout_at};
 use trow_api::registry::storage::ByteStream;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::Home;
 use crate::blobs::fault::store_fault;

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trow_raft::NodeId;
+use trow_raft_types::NodeId;
 
 use crate::blobs::AgreedState;
 use crate::blobs::candidates::{self, Members};

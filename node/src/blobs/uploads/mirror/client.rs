@@ -3,7 +3,7 @@
 use axum::body::Body;
 use bytes::Bytes;
 use http::Method;
-use trow_raft::{Digest, NodeId};
+use trow_raft_types::{Digest, NodeId};
 
 use crate::blobs::peers::wire::{Finished, Length, UploadQuery};
 use crate::blobs::peers::{LONG, PeerBlobs, PeerError, QUICK};

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{OwnedMutexGuard, watch};
-use trow_raft::{Algorithm, Digest, NodeId, RepoName};
+use trow_raft_types::{Algorithm, Digest, NodeId, RepoName};
 
 use super::abandoned::Activity;
 use super::{Reservation, lock};

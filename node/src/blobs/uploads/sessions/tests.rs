@@ -134,7 +134,7 @@ async fn a_request_that_has_not_begun_to_read_its_body_is_interrupted_as_well() 
 #[tokio::test]
 async fn cut_off_uploads_are_dropped_before_idle_ones_and_active_ones_never() {
     let (dir, repo) = (tempfile::tempdir().unwrap(), "a".parse().unwrap());
-    let store = Store::open(dir.path(), trow_raft::Planted::NONE).unwrap();
+    let store = Store::open(dir.path(), trow_raft_types::Planted::NONE).unwrap();
     let sessions = Sessions::new(Limits { max_sessions: 4, ..LIMITS });
     let begin = |id| {
         let staged =

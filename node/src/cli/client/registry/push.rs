@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::io::ReaderStream;
 use trow_api::http::headers::PUSH_ORDER;
-use trow_raft::{RepoName, SourceOrder, Tag};
+use trow_raft_types::{RepoName, SourceOrder, Tag};
 
 use super::{Registry, below_v2, header, unusable, with_retries};
 use crate::cli::failure::Failure;

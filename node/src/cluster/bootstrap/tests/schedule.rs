@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
-use trow_raft::{ClusterId, Generation, Member, MemberState, NodeId, Planted};
+use trow_raft_types::{ClusterId, Generation, Member, MemberState, NodeId, Planted};
 
 use crate::cluster::bootstrap::decide::{Decision, NodeSet, OwnState, decide};
 use crate::cluster::peers::{BootstrapState, HelloAnswer};
@@ -186,7 +186,7 @@ fn c4_empty_nodes_that_cannot_reach_each_other_start_nothing() {
 #[cfg(debug_assertions)]
 #[test]
 fn c4_empty_nodes_that_cannot_reach_each_other_is_caught() {
-    let planted = Planted::new(trow_raft::Variant::C4BootstrapWithoutAll);
+    let planted = Planted::new(trow_raft_types::Variant::C4BootstrapWithoutAll);
     assert!(three_empty_nodes_cut_off(planted).is_err());
 }
 
@@ -198,7 +198,7 @@ fn c4_disk_lost_between_two_answers_makes_no_second_set_of_founders() {
 #[cfg(debug_assertions)]
 #[test]
 fn c4_disk_lost_between_two_answers_is_caught() {
-    let planted = Planted::new(trow_raft::Variant::C4UnboundAnswer);
+    let planted = Planted::new(trow_raft_types::Variant::C4UnboundAnswer);
     assert!(disk_lost_between_two_answers(planted).is_err());
 }
 

@@ -17,11 +17,11 @@ use tokio::io::AsyncBufReadExt as _;
 use tokio::time::timeout;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
-use trow_raft::NodeId;
 use trow_raft::metadata::DirectConnection;
 use trow_raft::proto::raft::direct_call::Call;
 use trow_raft::proto::raft::direct_reply::Reply;
 use trow_raft::proto::raft::{DirectCall, DirectReply, Header};
+use trow_raft_types::NodeId;
 
 use super::{PREFACE, expect_preface, receive, say, send};
 use crate::cluster::peers::dial::{self, PeerStream};

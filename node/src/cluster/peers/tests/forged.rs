@@ -8,7 +8,7 @@ use http_body::Body as _;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use trow_raft::Metadata;
-use trow_raft::command::LEVEL;
+use trow_raft_types::command::LEVEL;
 
 use super::*;
 
@@ -104,7 +104,8 @@ impl Scene {
 
     /// Consensus still works.
     pub(super) async fn goes_on(&self) {
-        let applied = self.metadata.propose("test", trow_raft::Command::Tick { elapsed: 1 }).await.unwrap();
+        let applied =
+            self.metadata.propose("test", trow_raft_types::Command::Tick { elapsed: 1 }).await.unwrap();
         assert!(self.metadata.read(BOUND).await.unwrap().applied().unwrap() >= applied.index);
         assert_eq!(self.call(&format!("{RAFT}ReadIndex"), &[0; 5]).await, tonic::Code::PermissionDenied);
     }

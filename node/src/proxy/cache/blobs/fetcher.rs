@@ -7,7 +7,7 @@ use std::io;
 use futures::{StreamExt as _, stream};
 use trow_api::proxy::PullError;
 use trow_api::registry::storage::ByteStream;
-use trow_raft::{NodeId, RepoName};
+use trow_raft_types::{NodeId, RepoName};
 
 use super::fill::{Reader, Stopped};
 use super::fills::{Fills, Joined};

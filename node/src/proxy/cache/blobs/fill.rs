@@ -18,7 +18,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::watch;
 use trow_api::proxy::{PullError, UpstreamName};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::blobs::store::StagedReader;
 use positions::Positions;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use trow_api::http::task;
 use trow_api::proxy::{Host, PullError, UpstreamName};
-use trow_raft::{Digest, NodeId};
+use trow_raft_types::{Digest, NodeId};
 
 use super::fill::run::{Ended, run};
 use super::fill::sources::Sources;

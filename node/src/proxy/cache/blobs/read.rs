@@ -10,7 +10,7 @@ use bytes::Bytes;
 use tokio::time::timeout;
 use trow_api::proxy::PullError;
 use trow_api::registry::storage::ByteStream;
-use trow_raft::{NodeId, RepoName};
+use trow_raft_types::{NodeId, RepoName};
 
 use super::fetcher::{BlobFetcher, Opened};
 use super::stats::ReadFrom;

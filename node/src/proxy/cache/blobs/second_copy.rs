@@ -6,7 +6,7 @@
 use futures::StreamExt as _;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use trow_raft::{Digest, NodeId};
+use trow_raft_types::{Digest, NodeId};
 
 use crate::blobs::peers::PeerBlobs;
 use crate::proxy::cache::fetcher_ring::FetcherRing;

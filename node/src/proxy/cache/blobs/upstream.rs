@@ -9,7 +9,7 @@ use futures::{StreamExt as _, stream};
 use tokio::sync::Semaphore;
 use trow_api::proxy::{PullError, UpstreamName};
 use trow_api::registry::storage::ByteStream;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::proxy::cache::errors;
 use crate::proxy::cache::local_blobs::BlobRequest;

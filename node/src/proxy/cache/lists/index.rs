@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use serde_json::Value;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 /// The type of a list of referrers.
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";

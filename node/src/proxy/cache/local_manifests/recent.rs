@@ -12,7 +12,7 @@ use tracing::info;
 use trow_api::proxy::UpstreamName;
 use trow_api::registry::manifest::kind;
 use trow_api::registry::manifest::parse::{self, Parsed};
-use trow_raft::{Digest, RepoName};
+use trow_raft_types::{Digest, RepoName};
 
 /// How long a manifest is kept. By then it is recorded or purged; if it could not be recorded, it is fetched
 /// again.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use trow_api::proxy::{PullError, Pulled, UpstreamName};
-use trow_raft::{Digest, Reference};
+use trow_raft_types::{Digest, Reference};
 
 use crate::proxy::cache::errors;
 use crate::proxy::cache::local_manifests::LocalManifests;

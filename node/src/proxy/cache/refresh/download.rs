@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use tracing::warn;
 use trow_api::proxy::{PullError, UpstreamName};
-use trow_raft::Reference;
-use trow_raft::{Digest, RepoName};
+use trow_raft_types::{Digest, Reference, RepoName};
 
 use super::freshness::{Answer, LastAnswer, RepoRules, TagAction, decide};
 use super::last_answers::LastAnswers;

@@ -9,7 +9,7 @@ mod tests;
 use std::time::{Duration, Instant};
 
 use trow_api::proxy::{PullError, UpstreamName};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::proxy::cache::local_manifests::RecordedTag;
 use crate::proxy::upstream::{Registries, Rules};

@@ -8,8 +8,7 @@ use std::time::{Duration, Instant};
 
 use tracing::debug;
 use trow_api::proxy::{PullError, UpstreamName};
-use trow_raft::Reference;
-use trow_raft::{Digest, RepoName, Tag};
+use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
 use super::freshness::{Answer, Failure, FailureKind, LastAnswer, Memory, NEGATIVE};
 use crate::proxy::cache::errors;

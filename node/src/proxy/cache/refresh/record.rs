@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 use tracing::debug;
 use trow_api::proxy::UpstreamName;
-use trow_raft::command::NewManifest;
-use trow_raft::{Digest, RepoName, Tag};
+use trow_raft_types::command::NewManifest;
+use trow_raft_types::{Digest, RepoName, Tag};
 
 use super::last_answers::LastAnswers;
 use crate::blobs::AgreedState;

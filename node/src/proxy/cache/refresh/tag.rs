@@ -11,8 +11,7 @@ use rand::Rng as _;
 use tracing::info;
 use trow_api::proxy::{PullError, UpstreamName};
 use trow_api::registry::manifest::kind;
-use trow_raft::Reference;
-use trow_raft::{Digest, RepoName};
+use trow_raft_types::{Digest, Reference, RepoName};
 
 use super::download::{ManifestDownloads, supported};
 use super::freshness::{Answer, LastAnswer, Memory, RepoRules, TagAction, decide};

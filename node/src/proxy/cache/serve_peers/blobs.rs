@@ -9,7 +9,7 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use http::{HeaderMap, StatusCode, header};
 use trow_api::proxy::UpstreamName;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::blobs::peers::answer::{JsonReply, Refused, repo_of};
 use crate::blobs::peers::wire::{self, Fault, KeepFrom};

@@ -8,12 +8,11 @@ use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use trow_api::proxy::UpstreamName;
-use trow_raft::RepoName;
+use trow_raft_types::RepoName;
 
 use crate::blobs::peers::answer::{JsonReply, Refused};
-use crate::blobs::peers::wire::KnownLogins;
 use crate::blobs::peers::wire::{
-    AskHas, AskList, AskListedSize, AskManifest, CONFIRM_MAX, Fault, Has, ListedSizeAnswer,
+    AskHas, AskList, AskListedSize, AskManifest, CONFIRM_MAX, Fault, Has, KnownLogins, ListedSizeAnswer,
 };
 use crate::proxy::cache::lists;
 use crate::proxy::cache::local_blobs::LocalBlobs;

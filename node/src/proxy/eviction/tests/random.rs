@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
-use trow_raft::{Command, Digest, Generation, NodeId, Outcome, Reference};
+use trow_raft_types::{Command, Digest, Generation, NodeId, Outcome, Reference};
 
 use super::{Node, content, repo};
 

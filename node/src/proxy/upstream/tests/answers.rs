@@ -6,8 +6,7 @@ use std::time::Duration;
 use axum::body::Body;
 use futures::StreamExt as _;
 use tokio::sync::Notify;
-use trow_raft::Reference;
-use trow_raft::{Algorithm, Digest};
+use trow_raft_types::{Algorithm, Digest, Reference};
 
 use super::fake::{BOUND, Fake, MANIFEST, host_named, manifest, name, registries, status, tag, with};
 use crate::proxy::upstream::{Registries, Repositories, UpstreamError, UpstreamSettings};

@@ -10,7 +10,7 @@ use axum::response::Response;
 use futures::future::BoxFuture;
 use http::{HeaderMap, Method, StatusCode};
 use trow_api::proxy::{Host, UpstreamName};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use crate::proxy::upstream::{HostSettings, Registries, UpstreamSettings};
 
@@ -129,8 +129,8 @@ pub fn name(repo: &str) -> UpstreamName {
     UpstreamName::new(host_named("registry.test"), &repo.parse().unwrap()).unwrap()
 }
 
-pub fn tag(text: &str) -> trow_raft::Reference {
-    trow_raft::Reference::Tag(text.parse().unwrap())
+pub fn tag(text: &str) -> trow_raft_types::Reference {
+    trow_raft_types::Reference::Tag(text.parse().unwrap())
 }
 
 pub fn status(code: u16) -> Response {

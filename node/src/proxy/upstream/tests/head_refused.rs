@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::fake::{Fake, MANIFEST, manifest, name, registries, status, tag, with};
 use crate::proxy::upstream::{HostSettings, UpstreamError};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::fake::{BOUND, Fake, manifest, name, registries, tag, with};
 use crate::proxy::upstream::{HostSettings, UpstreamError};

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use axum::response::Response;
 use serde_json::{Value, json};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::fake::{Fake, Seen, name, status, with};
 use crate::proxy::upstream::{ListPage, Registries, UpstreamError};

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
 use futures::future::BoxFuture;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::fake::{Fake, host_named, name, settled, status, tag, with};
 use super::loopback::{Nameless, was_led_to};

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout, timeout_at};
-use trow_raft::{NodeId, StateError};
+use trow_raft::StateError;
+use trow_raft_types::NodeId;
 
 use crate::audit::filter::Filter;
 use crate::audit::line::{Line, kind};

@@ -6,7 +6,8 @@ mod copies;
 use serde::Deserialize;
 use trow_api::access::{Rights, Verb};
 use trow_api::retention::running::{refusal, resolve};
-use trow_raft::{Digest, Reference, StateError, Tag, TagRow, View};
+use trow_raft::{StateError, TagRow, View};
+use trow_raft_types::{Digest, Reference, Tag};
 
 use super::images::TAGS_MAX;
 use super::layers::{self, LAYERS_MAX, RepoCounts};

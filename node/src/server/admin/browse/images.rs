@@ -3,8 +3,9 @@
 use std::cmp::Ordering;
 
 use serde::Deserialize;
-use trow_raft::request::within;
-use trow_raft::{Digest, RepoName, StateError, Tag, View};
+use trow_raft::{StateError, View};
+use trow_raft_types::request::within;
+use trow_raft_types::{Digest, RepoName, Tag};
 
 use super::listing::{Listed, Listing, Which};
 use super::manifests::Manifests;

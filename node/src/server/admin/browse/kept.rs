@@ -4,7 +4,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until};
-use trow_raft::{RepoName, Stamp};
+use trow_raft::Stamp;
+use trow_raft_types::RepoName;
 
 use super::Browse;
 use super::listing::{Listing, ROWS_MAX, Which};

@@ -2,7 +2,8 @@
 
 use std::collections::{HashMap, HashSet};
 
-use trow_raft::{Digest, StateError};
+use trow_raft::StateError;
+use trow_raft_types::Digest;
 
 use super::Viewer;
 use super::manifests::{Descriptor, Manifest, Manifests, cut, total};

@@ -5,7 +5,8 @@ use std::ops::Range;
 
 use trow_api::image::attachment::Subject;
 use trow_raft::state::Page;
-use trow_raft::{Digest, RepoName, StateError, Tag, View};
+use trow_raft::{StateError, View};
+use trow_raft_types::{Digest, RepoName, Tag};
 
 use super::natural;
 use crate::server::admin::blob::rfc3339;

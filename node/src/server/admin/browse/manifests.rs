@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
-use trow_raft::{Digest, ManifestRow, RepoName, StateError, View};
+use trow_raft::{ManifestRow, StateError, View};
+use trow_raft_types::{Digest, RepoName};
 
 use super::natural;
 use crate::server::admin::document::browse::{IMAGE, NamedDocument};

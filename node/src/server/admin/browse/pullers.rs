@@ -10,7 +10,8 @@ use http::Uri;
 use tokio::time::{Instant, timeout, timeout_at};
 use trow_api::access::Rights;
 use trow_api::retention::running::resolve;
-use trow_raft::{Reference, StateError};
+use trow_raft::StateError;
+use trow_raft_types::Reference;
 
 use super::image::ImageQuery;
 use super::{PAGE, Viewer};

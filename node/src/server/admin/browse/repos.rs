@@ -4,8 +4,8 @@ use std::cmp::Ordering;
 
 use serde::Deserialize;
 use trow_api::access::Verb;
-use trow_raft::RepoName;
-use trow_raft::request::within;
+use trow_raft_types::RepoName;
+use trow_raft_types::request::within;
 
 use super::count::Count;
 use super::pulls::Pulls;

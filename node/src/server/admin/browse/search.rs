@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use serde::Deserialize;
-use trow_raft::{Digest, RepoName, StateError, Tag, View};
+use trow_raft::{StateError, View};
+use trow_raft_types::{Digest, RepoName, Tag};
 
 use super::listing::is_attachment;
 use super::manifests::Manifests;

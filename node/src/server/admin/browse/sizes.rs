@@ -6,7 +6,8 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use trow_raft::{Digest, RepoName, StateError, View};
+use trow_raft::{StateError, View};
+use trow_raft_types::{Digest, RepoName};
 
 use super::count::Count;
 use crate::audit::line;

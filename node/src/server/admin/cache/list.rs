@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use http::Uri;
 use serde::Deserialize;
 use trow_api::registry::manifest::parse::parse;
-use trow_raft::Reference;
-use trow_raft::{Cached, Digest, ManifestRow, Member, Metadata, NodeId, RepoName, StateError, Tag, View};
+use trow_raft::{Cached, ManifestRow, Metadata, StateError, View};
+use trow_raft_types::{Digest, Member, NodeId, Reference, RepoName, Tag};
 
 use super::names::{cursor, image_name, parse_cursor, prefix, repository};
 use super::recent;

@@ -1,9 +1,8 @@
 //! How cached images, and places in their list, are written in requests and replies.
 
 use trow_api::proxy::{Host, Image, InvalidImage, UpstreamName};
-use trow_raft::Reference;
-use trow_raft::name::CACHED;
-use trow_raft::{Digest, RepoName};
+use trow_raft_types::name::CACHED;
+use trow_raft_types::{Digest, Reference, RepoName};
 
 use crate::server::admin::error::AdminError;
 

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use http::Uri;
 use serde::Deserialize;
 use trow_api::proxy::Image;
-use trow_raft::Reference;
-use trow_raft::{Command, Digest, Metadata, RepoName, StateError, View};
+use trow_raft::{Metadata, StateError, View};
+use trow_raft_types::{Command, Digest, Reference, RepoName};
 
 use super::names::{cursor, image, parse_cursor, prefix};
 use crate::server::admin::document::cache::PurgedDocument;

@@ -2,7 +2,8 @@
 
 use std::cmp::Reverse;
 
-use trow_raft::{Cached, Digest, RepoName, StateError, View};
+use trow_raft::{Cached, StateError, View};
+use trow_raft_types::{Digest, RepoName};
 
 use super::names::{cursor, parse_cursor};
 use crate::server::admin::error::AdminError;

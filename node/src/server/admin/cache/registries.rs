@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use trow_api::proxy::UpstreamName;
-use trow_raft::name::CACHED;
 use trow_raft::{StateError, View};
+use trow_raft_types::name::CACHED;
 
 use super::recent;
 use crate::audit::line::{now, timestamp};

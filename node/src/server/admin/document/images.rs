@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use trow_raft::{Digest, RepoName, Tag};
+use trow_raft_types::{Digest, RepoName, Tag};
 
 use crate::blobs::removal::peers::MemberFiles;
 use crate::reclaim::report::Report;

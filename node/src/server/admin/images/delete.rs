@@ -4,9 +4,10 @@ use serde::Deserialize;
 use trow_api::access::AccessRules;
 use trow_api::image;
 use trow_api::retention::running::refusal;
-use trow_raft::command::TagCondition;
-use trow_raft::limits::STEP;
-use trow_raft::{Command, Digest, Reference, RepoName, StateError, Tag, TagPatterns, View};
+use trow_raft::{StateError, View};
+use trow_raft_types::command::TagCondition;
+use trow_raft_types::limits::STEP;
+use trow_raft_types::{Command, Digest, Reference, RepoName, Tag, TagPatterns};
 
 use super::Target;
 use crate::reclaim::steps::Steps;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 use trow_api::access::AccessRules;
-use trow_raft::{Command, Digest, Reference, RepoName, StateError, View};
+use trow_raft::{StateError, View};
+use trow_raft_types::{Command, Digest, Reference, RepoName};
 
 use super::Target;
 use super::delete::{first_immutable, first_that_runs};

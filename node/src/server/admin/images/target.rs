@@ -6,7 +6,8 @@ use std::str::FromStr;
 use serde::Deserialize;
 use trow_api::retention::running::resolve;
 use trow_raft::state::Page;
-use trow_raft::{Digest, Reference, RepoName, StateError, View};
+use trow_raft::{StateError, View};
+use trow_raft_types::{Digest, Reference, RepoName};
 
 use crate::server::admin::error::AdminError;
 

@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use trow_api::image::attachment::Subject;
-use trow_raft::limits::STEP;
 use trow_raft::state::{Page, Undoable};
-use trow_raft::{Command, Digest, Reference, RepoName, StateError, Tag, View};
+use trow_raft::{StateError, View};
+use trow_raft_types::limits::STEP;
+use trow_raft_types::{Command, Digest, Reference, RepoName, Tag};
 
 use super::Target;
 use crate::reclaim::steps::Steps;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use trow_raft::NodeId;
+use trow_raft_types::NodeId;
 
 use crate::server::admin::document::Lag;
 use crate::server::admin::survey::{MemberReport, Question, Survey};

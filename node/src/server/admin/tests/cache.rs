@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use trow_api::registry::manifest::parse::parse;
-use trow_raft::command::NewManifest;
-use trow_raft::{Command, Digest, NodeId, RepoName};
+use trow_raft_types::command::NewManifest;
+use trow_raft_types::{Command, Digest, NodeId, RepoName};
 
 use super::{ME, Node};
 

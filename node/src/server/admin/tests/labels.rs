@@ -2,7 +2,7 @@
 
 use serde_json::json;
 use trow_raft::LevelRise;
-use trow_raft::command::LEVEL;
+use trow_raft_types::command::LEVEL;
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! How fast the cluster grows.
 
-use trow_raft::{Command, Digest, Evidence, Generation};
+use trow_raft_types::{Command, Digest, Evidence, Generation};
 
 use super::{ME, Node};
 use crate::server::admin::usage::grew_per_day;

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use trow_raft::member::write_quorum;
+use trow_raft_types::member::write_quorum;
 
 use super::remedy::Remedies;
 use super::{HEAL_LOST, Severity, Verdict, members, nodes};

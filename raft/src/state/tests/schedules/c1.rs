@@ -1,13 +1,11 @@
 //! C1: the state must know where a blob is durable before anything refers to it.
 
+use trow_raft_types::{Command, Digest, Generation, Outcome, Planted};
+
 use super::super::bench::{Bench, commit, held_by, manifest, put};
 use super::Disks;
-use crate::command::{Command, Outcome};
-use crate::digest::Digest;
-use crate::id::Generation;
-use crate::planted::Planted;
 #[cfg(debug_assertions)]
-use crate::planted::Variant;
+use trow_raft_types::Variant;
 
 fn schedule(planted: Planted) -> Result<(), String> {
     thin_evidence(planted)?;

@@ -1,13 +1,11 @@
 //! C2, the part of apply: evidence of a node is void after its store was fenced.
 
+use trow_raft_types::{Command, Digest, Generation, Outcome, Planted};
+
 use super::super::bench::{Bench, commit, held_by, node};
 use super::Disks;
-use crate::command::{Command, Outcome};
-use crate::digest::Digest;
-use crate::id::Generation;
-use crate::planted::Planted;
 #[cfg(debug_assertions)]
-use crate::planted::Variant;
+use trow_raft_types::Variant;
 
 /// 1 and 2 give evidence of a blob. 2 restarts, fences its store and removes what the state does not know.
 /// Only then the proposer goes on, and commits the blob with the old evidence.

@@ -1,11 +1,11 @@
 //! C3: sources stay until every owner is complete, also over several changes of placement.
 
+use trow_raft_types::{Digest, Planted};
+
 use super::super::bench::{Bench, commit, held_by, node};
 use super::Disks;
-use crate::digest::Digest;
-use crate::planted::Planted;
 #[cfg(debug_assertions)]
-use crate::planted::Variant;
+use trow_raft_types::Variant;
 
 fn schedule(planted: Planted) -> Result<(), String> {
     changes_stack(planted)?;

@@ -1,13 +1,11 @@
 //! C8: no new blob depends on a member that leaves, and it leaves only when no blob depends on it.
 
+use trow_raft_types::{Command, Digest, MemberState, Outcome, Planted, Refusal};
+
 use super::super::bench::{Bench, commit, held_by, node};
 use super::Disks;
-use crate::command::{Command, Outcome, Refusal};
-use crate::digest::Digest;
-use crate::member::MemberState;
-use crate::planted::Planted;
 #[cfg(debug_assertions)]
-use crate::planted::Variant;
+use trow_raft_types::Variant;
 
 fn drain(bench: &mut Bench, number: u64) {
     bench.done(Command::SetMemberState { node: node(number), state: MemberState::Draining });

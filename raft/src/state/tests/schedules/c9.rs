@@ -1,16 +1,13 @@
 //! C9: machines are replaced one after the other, the next as soon as the one before is ready.
 
+use trow_raft_types::{Command, Digest, Generation, MemberState, NodeId, Outcome, PartitionId, Planted};
+
 use super::super::bench::{Bench, commit, held_by, member, node};
 use super::Disks;
-use crate::command::{Command, Outcome};
-use crate::digest::{Digest, PartitionId};
-use crate::id::{Generation, NodeId};
-use crate::member::MemberState;
 use crate::placement::newcomer::Newcomer;
 use crate::placement::plan;
-use crate::planted::Planted;
 #[cfg(debug_assertions)]
-use crate::planted::Variant;
+use trow_raft_types::Variant;
 
 struct World {
     bench: Bench,

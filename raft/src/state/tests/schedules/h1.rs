@@ -1,12 +1,11 @@
 //! H1: any W healthy members may hold a new blob. Its owners fetch it later.
 
+use trow_raft_types::{Command, Digest, Outcome, Planted};
+
 use super::super::bench::{Bench, commit, held_by, node};
 use super::Disks;
-use crate::command::{Command, Outcome};
-use crate::digest::Digest;
-use crate::planted::Planted;
 #[cfg(debug_assertions)]
-use crate::planted::Variant;
+use trow_raft_types::Variant;
 
 /// Two of five nodes are down, and they own the partition of what is pushed now.
 fn schedule(planted: Planted) -> Result<(), String> {

@@ -1,11 +1,11 @@
 //! H10: a retry never brings back what a later command replaced.
 
+use trow_raft_types::limits::OUTCOMES;
+use trow_raft_types::{Applied, Command, Outcome, Planted, Refusal};
+
 use super::super::bench::{Bench, manifest, node, put, repo, tag};
-use crate::command::{Applied, Command, Outcome, Refusal};
-use crate::limits::OUTCOMES;
-use crate::planted::Planted;
 #[cfg(debug_assertions)]
-use crate::planted::Variant;
+use trow_raft_types::Variant;
 
 /// Tag → first applies and its reply is lost; tag → second is acknowledged; the first is retried,
 /// soon, after its outcome was forgotten, and after a restart of its proposer.

@@ -13,7 +13,7 @@ use futures::StreamExt as _;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use trow_api::proxy::PullError;
 use trow_api::registry::storage::ByteStream;
-use trow_raft::NodeId;
+use trow_raft_types::NodeId;
 
 use super::Fill;
 pub use super::sink::Ended;

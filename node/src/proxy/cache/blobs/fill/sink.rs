@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use trow_api::proxy::PullError;
-use trow_raft::{Hasher, RepoName};
+use trow_raft_types::{Hasher, RepoName};
 
 use super::sources::SentBy;
 use super::window::Window;

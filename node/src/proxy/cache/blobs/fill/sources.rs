@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use futures::future::join_all;
 use trow_api::registry::storage::ByteStream;
-use trow_raft::{NodeId, RepoName};
+use trow_raft_types::{NodeId, RepoName};
 
 use super::Fill;
 use crate::blobs::peers::{PeerBlobs, Wanted};

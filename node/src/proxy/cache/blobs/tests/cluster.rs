@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use trow_api::proxy::{PullError, UpstreamName};
 use trow_api::registry::storage::ByteStream;
-use trow_raft::{Digest, NodeId, Planted};
+use trow_raft_types::{Digest, NodeId, Planted};
 
 use super::upstream::Upstream;
 use crate::blobs::peers::PeerBlobs;

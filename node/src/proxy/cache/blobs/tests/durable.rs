@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use trow_api::proxy::PullError;
-use trow_raft::{Command, Outcome};
+use trow_raft_types::{Command, Outcome};
 
 use super::cluster::*;
 use crate::blobs::tests::harness::{content, read, repo, soon};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use trow_raft::Planted;
+use trow_raft_types::Planted;
 
 use super::cluster::name;
 use crate::blobs::store::Store;
@@ -38,7 +38,7 @@ async fn run(size: usize, steps: Vec<Step>) {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(dir.path(), Planted::NONE).unwrap();
     let bytes: Bytes = content(size as u64, size);
-    let digest = trow_raft::Digest::sha256(&bytes);
+    let digest = trow_raft_types::Digest::sha256(&bytes);
     let fill = Fill::new(name("app"), digest, size as u64);
     let mut staged = store.stage(None).unwrap();
     fill.show_file(staged.reader().await.unwrap());

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use trow_api::proxy::{PullError, UpstreamName};
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 use super::cluster::*;
 use crate::blobs::tests::harness::{content, read, soon};

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::stream;
 use http::{Method, StatusCode, header};
 use tokio::sync::watch;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 /// What is sent at once.
 const PIECE: usize = 16 << 10;

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use http::{Method, StatusCode, header};
 use serde_json::json;
 use tokio::sync::watch;
-use trow_raft::Digest;
+use trow_raft_types::Digest;
 
 pub const IMAGE: &str = "application/vnd.oci.image.manifest.v1+json";
 pub const INDEX: &str = "application/vnd.oci.image.index.v1+json";

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trow_raft::{Command, Outcome};
+use trow_raft_types::{Command, Outcome};
 
 use super::fake::{Mood, image};
 use super::world::{World, name, until};
@@ -96,7 +96,7 @@ async fn a_slow_refresh_does_not_put_what_was_before_over_what_is() {
     until(|| world.upstream.count(ASKED) == 2).await;
     // Meanwhile the tag moves on, and others, to whom the fetcher is lost, record that it did.
     world.upstream.has("app", "1", &new);
-    world.net.down(trow_raft::NodeId(fetcher));
+    world.net.down(trow_raft_types::NodeId(fetcher));
     let put = |made: &super::fake::Made| {
         let parse = trow_api::registry::manifest::parse::parse;
         let manifest = parse(made.digest, Some(made.media_type), made.bytes.clone()).unwrap().manifest;
@@ -120,7 +120,7 @@ async fn a_slow_refresh_does_not_put_what_was_before_over_what_is() {
     .await;
     assert_eq!(world.tag("app", "1"), Some(new.digest));
     assert_eq!(world.get(fetcher, "app", "1").await.unwrap().bytes, Some(new.bytes.clone()));
-    world.net.up(trow_raft::NodeId(fetcher));
+    world.net.up(trow_raft_types::NodeId(fetcher));
     assert_eq!(world.get(other, "app", "1").await.unwrap().bytes, Some(new.bytes));
     assert_eq!(world.tag("app", "1"), Some(new.digest));
 }

@@ -1,7 +1,7 @@
 //! What many ask for at once is asked for once.
 
 use trow_api::proxy::PullError;
-use trow_raft::Command;
+use trow_raft_types::Command;
 
 use super::fake::{Mood, blob, image, index};
 use super::world::{World, name, named, soon, until};

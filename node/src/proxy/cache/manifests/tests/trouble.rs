@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use trow_api::proxy::{PullError, Pulled};
-use trow_raft::{Digest, NodeId};
+use trow_raft_types::{Digest, NodeId};
 
 use super::fake::{Mood, blob, image};
 use super::world::{BOUND, World, name, until};

@@ -13,14 +13,13 @@ use http::{Request, Response};
 use tokio::sync::{oneshot, watch};
 use tower::ServiceExt as _;
 use trow_api::proxy::{PullError, Pulled, UpstreamName};
-use trow_raft::Reference;
-use trow_raft::command::LEVEL;
-use trow_raft::limits::CACHED_MAX;
 use trow_raft::metadata::{PeerId, ProposeError};
 use trow_raft::state::{ApplyEntry, State, View};
-use trow_raft::{
-    Applied, ClusterId, Command, Digest, Envelope, Member, MemberState, NodeId, Outcome, Planted, Refusal,
-    RepoName,
+use trow_raft_types::command::LEVEL;
+use trow_raft_types::limits::CACHED_MAX;
+use trow_raft_types::{
+    Applied, ClusterId, Command, Digest, Envelope, Member, MemberState, NodeId, Outcome, Planted, Reference,
+    Refusal, RepoName,
 };
 
 use super::super::{Manifests, Parts};

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trow_api::image::blobs as blobs_of;
-use trow_raft::{Digest, NodeId, StateError};
+use trow_raft::StateError;
+use trow_raft_types::{Digest, NodeId};
 
 use crate::server::admin::browse::manifests::{Manifest, Manifests};
 use crate::server::admin::document::browse::HoldingDocument;

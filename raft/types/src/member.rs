@@ -45,7 +45,7 @@ pub enum MemberState {
 
 impl MemberState {
     /// The number that stands for it in rows and log entries.
-    pub(crate) fn number(self) -> u32 {
+    pub fn number(self) -> u32 {
         match self {
             MemberState::Joining => 1,
             MemberState::Active => 2,
@@ -55,7 +55,7 @@ impl MemberState {
     }
 
     /// The state that `number` stands for.
-    pub(crate) fn from_number(number: u32) -> Option<MemberState> {
+    pub fn from_number(number: u32) -> Option<MemberState> {
         match number {
             1 => Some(MemberState::Joining),
             2 => Some(MemberState::Active),

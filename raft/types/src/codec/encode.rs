@@ -6,8 +6,8 @@ use crate::digest::Digest;
 use crate::id::NodeId;
 use crate::member::{Evidence, Member};
 use crate::name::{Reference, RepoName, Tag};
-use crate::proto::entry as proto;
-use crate::proto::entry::envelope::Command as Coded;
+use crate::proto;
+use crate::proto::envelope::Command as Coded;
 use crate::request::Origin;
 use crate::robot::{Robot, RobotSecret};
 
@@ -251,7 +251,8 @@ fn add_foreign_layers(manifests: &[ForeignLayers], progress: &ScanProgress) -> p
     proto::AddForeignLayers { manifests: manifests.collect(), through }
 }
 
-pub(crate) fn robot(robot: &Robot) -> proto::Robot {
+/// Encodes a robot account.
+pub fn robot(robot: &Robot) -> proto::Robot {
     let Robot { groups, secret, previous, life, created_at, created_by } = robot.clone();
     let coded =
         |it: RobotSecret| proto::RobotSecret { hash: it.hash.to_vec().into(), expires_at: it.expires_at };
@@ -271,7 +272,8 @@ pub(super) fn origin(origin: &Origin) -> Option<proto::Origin> {
     (*origin != Origin::default()).then_some(proto::Origin { id, address, agent, registry })
 }
 
-pub(crate) fn running(running: &Running) -> proto::Running {
+/// Encodes the record of a running image.
+pub fn running(running: &Running) -> proto::Running {
     let Running { digest, via, users, first_seen, gone_since } = running.clone();
     proto::Running { digest: digest_bytes(&digest), via, users, first_seen, gone_since }
 }

@@ -10,11 +10,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::reserve::Reserve;
-use super::{atomic_file, checked_file};
-use crate::command::Command;
-use crate::digest::{Digest, PartitionId};
-use crate::id::ClusterId;
+use trow_raft_disk::reserve::Reserve;
+use trow_raft_disk::{atomic_file, checked_file};
+use trow_raft_types::{ClusterId, Command, Digest, PartitionId};
+
 use crate::metadata::CHECKING_THREAD;
 use crate::state::{ApplyEntry, StateError, View};
 

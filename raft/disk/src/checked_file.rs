@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use crc_fast::CrcAlgorithm;
+use crate::checksum::crc64;
 
 use super::atomic_file;
 
@@ -35,7 +35,7 @@ pub fn read<T>(dir: &Path, name: &str, parse: impl FnOnce(&str) -> Option<T>) ->
 }
 
 fn checksum(text: &str) -> String {
-    format!("{:016x}", crc_fast::checksum(CrcAlgorithm::Crc64Nvme, text.as_bytes()))
+    format!("{:016x}", crc64(&[text.as_bytes()]))
 }
 
 #[cfg(test)]

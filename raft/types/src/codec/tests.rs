@@ -35,7 +35,8 @@ fn commands() -> Vec<Command> {
         subject: full.then_some(b),
         descriptor: full.then(|| Bytes::from_static(b"{\"size\":2}")),
         foreign_layers: full.then(|| vec![b]),
-        source_order: full.then_some(crate::SourceOrder { id: crate::ClusterId(7), position: 9 }),
+        source_order: full
+            .then_some(crate::push_order::SourceOrder { id: crate::id::ClusterId(7), position: 9 }),
     };
     let put = |full: bool, condition| Command::PutManifest {
         repo: repo(),
@@ -118,19 +119,19 @@ fn commands() -> Vec<Command> {
         Command::SetRunning { set: vec![running(None)], remove: vec![running(Some(0))], is_complete: true },
         Command::SetDue { add: pins(), remove: vec![] },
         Command::DeleteDue { references: pins(), planned: 9 },
-        Command::HoldForBackup { backup: crate::BackupId(7), renew: true },
+        Command::HoldForBackup { backup: crate::id::BackupId(7), renew: true },
         Command::RecordBackup,
-        Command::EndBackup { backup: crate::BackupId(7) },
+        Command::EndBackup { backup: crate::id::BackupId(7) },
         Command::SetRestoring { node: NodeId(1), step: crate::command::RestoreStep::Finish },
         Command::SetAccess { base: None, document: Bytes::from_static(b"version: 1\n") },
         Command::SetRoles { document: Bytes::from_static(b"[]") },
         Command::PutRobot {
             name: "ci".to_owned(),
             base: 3,
-            robot: crate::Robot {
+            robot: crate::robot::Robot {
                 groups: vec!["dev".to_owned()],
-                secret: crate::RobotSecret { hash: [1; 32], expires_at: None },
-                previous: Some(crate::RobotSecret { hash: [2; 32], expires_at: Some(0) }),
+                secret: crate::robot::RobotSecret { hash: [1; 32], expires_at: None },
+                previous: Some(crate::robot::RobotSecret { hash: [2; 32], expires_at: Some(0) }),
                 life: Some(7),
                 created_at: 5,
                 created_by: "alice".to_owned(),

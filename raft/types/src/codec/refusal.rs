@@ -3,9 +3,8 @@
 use crate::codec::{CodecError, decode, digest_bytes, encode};
 use crate::command::Refusal;
 use crate::id::{ClusterId, NodeId};
-use crate::proto::entry as proto;
-use crate::proto::entry::Nothing;
-use crate::proto::entry::refusal::Why;
+use crate::proto::refusal::Why;
+use crate::proto::{self, Nothing};
 
 pub(super) fn encode(refusal: &Refusal) -> proto::Refusal {
     let digests = |list| proto::Digests { digests: encode::digests(list) };

@@ -37,7 +37,7 @@ fn lock(file: &File) -> io::Result<()> {
 
 /// A file whose space is allocated before it is written to, if need be from the reserve.
 #[derive(Debug)]
-pub(crate) struct DatabaseFile {
+pub struct DatabaseFile {
     file: File,
     /// The steps that are allocated, by number.
     allocated: Mutex<HashSet<u64>>,
@@ -46,7 +46,7 @@ pub(crate) struct DatabaseFile {
 
 impl DatabaseFile {
     /// Opens or makes `path` for this process alone.
-    pub(crate) fn open(path: &Path, reserve: Arc<Reserve>) -> io::Result<DatabaseFile> {
+    pub fn open(path: &Path, reserve: Arc<Reserve>) -> io::Result<DatabaseFile> {
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
         lock(&file)?;
         if let Some(dir) = path.parent() {
@@ -105,7 +105,7 @@ impl StorageBackend for DatabaseFile {
 
 /// Counters of fsyncs, and the switch by which a planted variant skips them.
 #[derive(Clone, Debug)]
-pub(crate) struct Syncs {
+pub struct Syncs {
     /// fsyncs done.
     pub count: Arc<AtomicU64>,
     /// How long each took.
@@ -124,8 +124,10 @@ impl Default for Syncs {
 
 /// A backend that counts its fsyncs, and ends the process when one fails.
 #[derive(Debug)]
-pub(crate) struct Synced<B> {
+pub struct Synced<B> {
+    /// The wrapped backend.
     pub inner: B,
+    /// The fsync statistics of this backend.
     pub syncs: Syncs,
 }
 

@@ -11,17 +11,17 @@ use std::sync::Mutex;
 use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
 
 /// Size of the reserve in bytes.
-pub(crate) const RESERVE: u64 = 64 << 20;
+pub const RESERVE: u64 = 64 << 20;
 
 /// The reserve of one directory.
 #[derive(Debug)]
-pub(crate) struct Reserve {
+pub struct Reserve {
     file: Mutex<File>,
 }
 
 impl Reserve {
     /// Opens or makes the file. On a full disk it keeps the size that it had.
-    pub(crate) fn open(path: &Path) -> io::Result<Reserve> {
+    pub fn open(path: &Path) -> io::Result<Reserve> {
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
         let reserve = Reserve { file: Mutex::new(file) };
         reserve.refill();
@@ -29,7 +29,7 @@ impl Reserve {
     }
 
     /// Frees at least `bytes`; false when nothing is left.
-    pub(crate) fn give(&self, bytes: u64) -> bool {
+    pub fn give(&self, bytes: u64) -> bool {
         let file = self.lock();
         let held = file.metadata().map(|meta| meta.len()).unwrap_or(0);
         if held == 0 {
@@ -41,7 +41,7 @@ impl Reserve {
     }
 
     /// Grows to the full size again, if there is space.
-    pub(crate) fn refill(&self) {
+    pub fn refill(&self) {
         let file = self.lock();
         let held = file.metadata().map(|meta| meta.len()).unwrap_or(RESERVE);
         // A failing attempt would briefly take all free space, and make other writes fail.

@@ -11,8 +11,8 @@ use crate::digest::{Digest, PartitionId};
 use crate::id::{BackupId, ClusterId, Generation, NodeId};
 use crate::member::{Evidence, Member, MemberState};
 use crate::name::{Reference, RepoName, Tag};
-use crate::proto::entry as proto;
-use crate::proto::entry::envelope::Command as Coded;
+use crate::proto;
+use crate::proto::envelope::Command as Coded;
 use crate::push_order::SourceOrder;
 use crate::request::Origin;
 use crate::robot::{Robot, RobotSecret};
@@ -225,7 +225,8 @@ fn add_foreign_layers(it: &proto::AddForeignLayers) -> Decoded<Command> {
     Ok(Command::AddForeignLayers { manifests: manifests.collect::<Decoded<_>>()?, progress })
 }
 
-pub(crate) fn robot(it: proto::Robot) -> Decoded<Robot> {
+/// Decodes a robot account.
+pub fn robot(it: proto::Robot) -> Decoded<Robot> {
     let secret = |it: proto::RobotSecret| match it.hash[..].try_into() {
         Ok(hash) => Ok(RobotSecret { hash, expires_at: it.expires_at }),
         Err(_) => Err(CodecError::Invalid { what: "robot secret" }),
@@ -244,7 +245,8 @@ pub(super) fn origin(it: proto::Origin) -> Origin {
     Origin::new(&it.id, &it.address, &it.agent, &it.registry)
 }
 
-pub(crate) fn running(it: proto::Running) -> Decoded<Running> {
+/// Decodes the record of a running image.
+pub fn running(it: proto::Running) -> Decoded<Running> {
     let proto::Running { digest: bytes, via, users, first_seen, gone_since } = it;
     Ok(Running { digest: digest(&bytes)?, via, users, first_seen, gone_since })
 }

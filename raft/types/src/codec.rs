@@ -3,8 +3,8 @@
 //! Unknown fields and commands are an error: if this node applied the rest, its state would silently differ
 //! from that of the others.
 
-pub(crate) mod decode;
-pub(crate) mod encode;
+pub mod decode;
+pub mod encode;
 mod refusal;
 #[cfg(test)]
 mod tests;
@@ -15,7 +15,7 @@ use prost::Message;
 use crate::command::{Applied, Envelope, Outcome, max_level};
 use crate::digest::{Algorithm, Digest, InvalidDigest};
 use crate::id::NodeId;
-use crate::proto::entry as proto;
+use crate::proto;
 use crate::request::{ClientRequest, TagPatterns};
 
 /// The bytes are not an entry that this build can apply.
@@ -52,12 +52,12 @@ impl CodecError {
 }
 
 /// A digest as a protobuf field: its raw bytes. Their length tells the algorithm.
-pub(crate) fn digest_bytes(digest: &Digest) -> Bytes {
+pub fn digest_bytes(digest: &Digest) -> Bytes {
     Bytes::copy_from_slice(digest.as_bytes())
 }
 
 /// The digest of a protobuf field.
-pub(crate) fn digest_from(bytes: &[u8]) -> Result<Digest, InvalidDigest> {
+pub fn digest_from(bytes: &[u8]) -> Result<Digest, InvalidDigest> {
     match bytes.len() {
         32 => Digest::new(Algorithm::Sha256, bytes),
         _ => Digest::new(Algorithm::Sha512, bytes),

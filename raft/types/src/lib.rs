@@ -1,0 +1,34 @@
+//! The value types that all of Trow shares, and the commands that change metadata.
+//!
+//! Digests, names and IDs are valid by construction. A [`Command`] contains only such values, and [`codec`]
+//! defines how it is stored in the Raft log. This crate performs no I/O.
+//!
+//! `docs/development/protocol.md` explains rules such as C1 and H3.
+
+pub mod codec;
+pub mod command;
+pub mod digest;
+pub mod id;
+pub mod limits;
+pub mod member;
+pub mod name;
+pub mod planted;
+pub mod push_order;
+pub mod request;
+pub mod robot;
+
+/// The generated protobuf types of log entries.
+#[allow(missing_docs, clippy::all, reason = "generated code")]
+pub mod proto {
+    include!(concat!(env!("OUT_DIR"), "/trow.entry.v1.rs"));
+}
+
+pub use command::{Applied, Command, Envelope, Outcome, Refusal};
+pub use digest::{Algorithm, Digest, Hasher, PartitionId};
+pub use id::{BackupId, ClusterId, Generation, NodeId};
+pub use member::{Evidence, Member, MemberState, Owner, Partition};
+pub use name::{Reference, RepoName, Tag};
+pub use planted::{Planted, Variant};
+pub use push_order::{PushOrder, SourceOrder};
+pub use request::{ClientRequest, Origin, TagPatterns};
+pub use robot::{Robot, RobotSecret};
