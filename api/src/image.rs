@@ -17,7 +17,7 @@ mod layers;
 
 use std::collections::BTreeSet;
 
-use trow_raft::{ManifestRow, StateError, View};
+use trow_raft_state::{ManifestRow, StateError, View};
 use trow_raft_types::{Digest, RepoName};
 
 pub(crate) use layers::is_foreign;

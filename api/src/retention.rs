@@ -13,7 +13,7 @@ pub mod running;
 
 use std::time::Duration;
 
-use trow_raft::{StateError, View};
+use trow_raft_state::{StateError, View};
 use trow_raft_types::{RepoName, Tag};
 
 use crate::policy::Invalid;

@@ -7,7 +7,9 @@ use std::path::Path;
 /// Runs `target` over every file of the corpus of that `name`; it must not panic, and must take
 /// some inputs and refuse others: a parser that does only one of the two is not tested by it.
 pub fn corpus(name: &str, target: impl Fn(&[u8]) -> bool) {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../chaos-tests/fuzz/corpus").join(name);
+    let parents = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
+    let corpus = parents.map(|dir| dir.join("chaos-tests/fuzz/corpus")).find(|dir| dir.is_dir());
+    let dir = corpus.expect("the crate is in the repository").join(name);
     let files = std::fs::read_dir(&dir).unwrap_or_else(|why| panic!("{}: {why}", dir.display()));
     let (mut taken, mut refused) = (0, 0);
     for file in files {

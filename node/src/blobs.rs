@@ -40,7 +40,7 @@ use async_trait::async_trait;
 use axum::Router;
 use futures::future::join_all;
 use trow_api::registry::storage::{Blobs, ByteStream, Held, ReadBlobError, UploadError, UploadToken};
-use trow_raft::StateError;
+use trow_raft_state::StateError;
 use trow_raft_types::{Algorithm, Applied, Digest, NodeId, Planted, RepoName};
 
 use crate::blobs::peers::wire::Finished;

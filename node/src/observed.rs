@@ -14,7 +14,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use trow_api::admission::{SeenImages, SeenList};
 use trow_api::proxy::UpstreamName;
-use trow_raft::{Metadata, StateError};
+use trow_raft::Metadata;
+use trow_raft_state::StateError;
 use trow_raft_types::NodeId;
 
 use crate::audit::line::now;

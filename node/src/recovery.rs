@@ -17,7 +17,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use trow_raft::metadata::SuccessorError;
-use trow_raft::{Metadata, ProposeError, StateError, Unconfirmed};
+use trow_raft::{Metadata, ProposeError, Unconfirmed};
+use trow_raft_state::StateError;
 use trow_raft_types::ClusterId;
 
 use crate::blobs::store::blocking;

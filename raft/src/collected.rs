@@ -12,10 +12,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use trow_raft_disk::reserve::Reserve;
 use trow_raft_disk::{atomic_file, checked_file};
+use trow_raft_state::{ApplyEntry, StateError, View};
 use trow_raft_types::{ClusterId, Command, Digest, PartitionId};
 
 use crate::metadata::CHECKING_THREAD;
-use crate::state::{ApplyEntry, StateError, View};
 
 const FILE: &str = "collected";
 /// Limits memory to about 60 MB. The files of further blobs are treated as unknown.

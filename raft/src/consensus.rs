@@ -8,7 +8,7 @@ pub(crate) mod background;
 pub(crate) mod export;
 pub(crate) mod fork;
 #[cfg(any(test, feature = "fuzzing"))]
-pub(crate) mod fuzzing;
+pub mod fuzzing;
 pub(crate) mod incoming;
 pub(crate) mod log_store;
 pub(crate) mod log_tail;

@@ -4,19 +4,17 @@
 //! confirmed read in its own term. Each step is an entry that apply refuses if the state that it was based on
 //! has changed.
 
-pub mod decide;
-
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::{Instant, MissedTickBehavior, interval};
+use trow_raft_state::controller::{Observed, Step, decide};
+use trow_raft_state::level_rise::{self, Noted};
+use trow_raft_state::{StateError, View};
 use trow_raft_types::command::{SYSTEM, max_level};
 use trow_raft_types::{Command, MemberState, NodeId};
 
-use crate::level_rise::{self, Noted};
 use crate::metadata::{Liveness, Metadata};
-use crate::state::{StateError, View};
-use decide::{Observed, Step};
 
 /// How often the leader looks.
 const EVERY: Duration = Duration::from_millis(250);
@@ -102,7 +100,7 @@ impl LeaderTerm {
             level_delay: metadata.level_delay().as_millis() as u64,
             time: view.time()?.saturating_add(since_tick),
         };
-        let step = decide::decide(&seen);
+        let step = decide(&seen);
         drop(view);
         if let Some(step) = step {
             propose(metadata, step).await;

@@ -10,29 +10,18 @@
 //!
 //! Rules like C1 or H3 are explained in `docs/development/protocol.md`.
 
-pub mod backup;
 pub mod changes;
 pub mod collected;
 mod consensus;
 pub mod controller;
 #[cfg(any(test, feature = "fuzzing"))]
-pub mod fuzzing;
-pub mod journal;
-pub mod level_rise;
-pub mod lineage;
+pub use consensus::fuzzing;
 pub mod metadata;
-pub mod placement;
 pub mod probe;
 pub mod proto;
-pub mod state;
 
 pub use changes::{Changes, News, Touched};
-pub use level_rise::LevelRise;
 pub use metadata::{
     Connect, ConnectError, InitializeError, JoinError, Leadership, Metadata, Metrics, OpenError, PeerId,
     ProposeError, Settings, Silence, Unconfirmed,
-};
-pub use state::{
-    ApplyEntry, BlobRow, Cached, Exported, LinkRow, ManifestRow, PolicyRow, SealedRow, Stamp, State,
-    StateError, TagMove, TagRow, View,
 };

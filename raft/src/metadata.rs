@@ -55,8 +55,6 @@ pub use crate::consensus::fork::Fork;
 pub use crate::consensus::network::{Connect, ConnectError, Direct, DirectConnection};
 pub use crate::consensus::saved::SavedMetadata;
 pub use crate::consensus::successor::SuccessorError;
-pub use crate::state::View;
-pub use crate::state::successor::Losses;
 pub use abstention::LogProblem;
 pub use error::{InitializeError, JoinError, OpenError, ProposeError, Unconfirmed};
 pub(crate) use liveness::Liveness;
@@ -66,6 +64,8 @@ pub use scrub::CHECKING_THREAD;
 pub use service::Service;
 pub use settings::{Annotate, Find, PeerId, Settings, Silence};
 pub use successor::RecoveryDraft;
+pub use trow_raft_state::View;
+pub use trow_raft_state::successor::Losses;
 
 use trow_raft_disk::write_times::WriteTimes;
 use trow_raft_types::{Applied, ClusterId, Command, Member, NodeId, TagPatterns};

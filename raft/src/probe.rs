@@ -13,11 +13,11 @@ use openraft::impls::leader_id_adv::LeaderId;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use openraft::vote::RaftLeaderId;
 use trow_raft_disk::reserve::Reserve;
+use trow_raft_state::{ApplyEntry, State};
 use trow_raft_types::Planted;
 
 use crate::consensus::log_store::LogStore;
 use crate::consensus::types::{Entry, LogId, Payload, Vote};
-use crate::state::{ApplyEntry, State};
 
 /// Any error of the probe.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;

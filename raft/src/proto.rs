@@ -1,10 +1,6 @@
 //! The generated protobuf types: log entries, Raft traffic, control traffic between peers.
 #![allow(missing_docs, clippy::all, reason = "generated code")]
 
-/// The rows of the state as its file holds them.
-pub mod state {
-    tonic::include_proto!("trow.state.v1");
-}
 /// Raft between members.
 pub mod raft {
     tonic::include_proto!("trow.raft.v1");

@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use tokio::sync::watch;
-use trow_raft::state::AccessVersions;
-use trow_raft::{Metadata, StateError};
+use trow_raft::Metadata;
+use trow_raft_state::{AccessVersions, StateError};
 use trow_raft_types::{Digest, RepoName};
 
 use super::{AccessDocument, AccessRules, AnonymousLimits};

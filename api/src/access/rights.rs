@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use trow_raft::backup::STAGING;
+use trow_raft_state::backup::STAGING_REPO;
 use trow_raft_types::{RepoName, TagPatterns};
 
 use super::pattern::Placeholders;
@@ -56,7 +56,7 @@ impl Rights {
     /// The first rule that lets the caller do `verb` to a repository; one of another registry is `f/<host>/<repository>`.
     pub fn decide(&self, verb: Verb, repo: &RepoName) -> Option<Grant<'_>> {
         // During a restore the blobs of all repositories lie there, before the backup's rules are in force.
-        let is_open = self.settings_allow(verb) && repo.as_str() != STAGING;
+        let is_open = self.settings_allow(verb) && repo.as_str() != STAGING_REPO;
         let rule =
             self.named_in().filter(|_| is_open).find(|rule| rule.gives(verb, repo, self.placeholders()));
         rule.map(Rule::grant).or_else(|| self.decide_cluster(ClusterRight::Admin))

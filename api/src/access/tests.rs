@@ -118,7 +118,7 @@ fn settings_take_away_from_callers_without_a_name_only() {
         let rules = rules_of(text, Vec::new(), AnonymousLimits { pull, push });
         assert_eq!(can(&rules, &Caller::Anonymous, "a"), expected);
         assert_eq!(can(&rules, &user("alice"), "a"), "pull create push");
-        assert_eq!(can(&rules, &user("alice"), trow_raft::backup::STAGING), "");
+        assert_eq!(can(&rules, &user("alice"), trow_raft_state::backup::STAGING_REPO), "");
     }
 }
 

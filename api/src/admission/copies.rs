@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use futures::{StreamExt, stream};
-use trow_raft::{Metadata, StateError, View};
+use trow_raft::Metadata;
+use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, NodeId, Reference, RepoName};
 
 use crate::policy::Copies;

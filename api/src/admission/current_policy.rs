@@ -15,7 +15,8 @@ mod tests;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use trow_raft::{Metadata, StateError};
+use trow_raft::Metadata;
+use trow_raft_state::StateError;
 
 use super::pause::{Moment, PauseDetector};
 use crate::policy::Policy;

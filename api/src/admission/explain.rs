@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
 use tokio::time::Instant;
-use trow_raft::{Metadata, StateError};
+use trow_raft::Metadata;
+use trow_raft_state::StateError;
 use trow_raft_types::Digest;
 
 use super::current_policy::PolicyInForce;

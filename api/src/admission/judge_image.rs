@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use futures::{StreamExt, stream};
 use tokio::time::Instant;
-use trow_raft::StateError;
+use trow_raft_state::StateError;
 
 use super::current_policy::PolicyInForce;
 use super::facts::Sources;

@@ -9,7 +9,7 @@ use axum::response::Response;
 use http::header::WWW_AUTHENTICATE;
 use http::request::Parts;
 use http::{HeaderValue, StatusCode};
-use trow_raft::backup::STAGING;
+use trow_raft_state::backup::STAGING_REPO;
 use trow_raft_types::RepoName;
 
 use super::challenge::{BASIC, LOG_IN, TokenError, bearer, unauthorized};
@@ -94,7 +94,7 @@ impl Need {
             Verb::Delete => "delete from",
         };
         let repo = self.repo().map_or("any repository there", RepoName::as_str);
-        let remedy = if repo == STAGING {
+        let remedy = if repo == STAGING_REPO {
             "this name is reserved for `trow restore`"
         } else {
             "ask an administrator for permission"

@@ -8,8 +8,8 @@ use std::time::SystemTime;
 
 use http::request::Parts;
 use subtle::ConstantTimeEq as _;
-use trow_raft::state::AccessVersions;
-use trow_raft::{Metadata, StateError};
+use trow_raft::Metadata;
+use trow_raft_state::{AccessVersions, StateError};
 use trow_raft_types::{Origin, Robot, RobotSecret};
 
 use super::admin_token::AdminToken;

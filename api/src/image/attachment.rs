@@ -13,8 +13,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
-use trow_raft::state::Page;
-use trow_raft::{StateError, View};
+use trow_raft_state::{Page, StateError, View};
 use trow_raft_types::{Algorithm, Digest, Reference, RepoName, Tag};
 
 /// The suffixes of cosign's tags for signatures, attestations and SBOMs.

@@ -3,8 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use trow_raft::state::Page;
-use trow_raft::{ManifestRow, StateError, View};
+use trow_raft_state::{ManifestRow, Page, StateError, View};
 use trow_raft_types::{Digest, PushOrder, RepoName, Tag};
 
 use super::attachment::{Subject, has_only_cosign_layers};

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use trow_raft::{ManifestRow, StateError, View};
+use trow_raft_state::{ManifestRow, StateError, View};
 use trow_raft_types::{Digest, RepoName};
 
 use crate::registry::manifest::media_type::is_nondistributable;

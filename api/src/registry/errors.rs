@@ -2,7 +2,8 @@
 
 use http::HeaderValue;
 use serde_json::json;
-use trow_raft::{ProposeError, StateError};
+use trow_raft::ProposeError;
+use trow_raft_state::StateError;
 use trow_raft_types::{Applied, Digest, Outcome, Refusal};
 
 use crate::http::error::{Error, Problem};

@@ -12,7 +12,8 @@ use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use serde_json::json;
-use trow_raft::{Metadata, View};
+use trow_raft::Metadata;
+use trow_raft_state::View;
 use trow_raft_types::{Command, Reference, RepoName};
 
 use crate::access::Rights;

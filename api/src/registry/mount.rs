@@ -5,7 +5,8 @@
 use std::sync::Arc;
 
 use axum::response::Response;
-use trow_raft::{Metadata, View};
+use trow_raft::Metadata;
+use trow_raft_state::View;
 use trow_raft_types::{Command, Digest, RepoName};
 
 use super::blob::visible;

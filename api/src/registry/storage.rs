@@ -9,7 +9,7 @@ use std::io;
 use std::ops::Range;
 
 use async_trait::async_trait;
-use trow_raft::StateError;
+use trow_raft_state::StateError;
 use trow_raft_types::{Algorithm, Applied, Digest, NodeId, RepoName};
 
 pub use crate::http::body::ByteStream;

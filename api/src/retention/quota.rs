@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::json;
-use trow_raft::state::Page;
-use trow_raft::{Metadata, StateError, View};
+use trow_raft::Metadata;
+use trow_raft_state::{Page, StateError, View};
 use trow_raft_types::RepoName;
 
 use super::recount::Recount;

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::StreamExt;
 use serde::Deserialize;
-use trow_raft::{Metadata, StateError};
+use trow_raft::Metadata;
+use trow_raft_state::StateError;
 use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
 use super::bundle::{BUNDLE, says_that_it_signs};

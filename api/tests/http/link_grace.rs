@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use reqwest::Method;
 use trow_api::Settings;
-use trow_raft::LinkRow;
+use trow_raft_state::LinkRow;
 use trow_raft_types::{Command, Digest, RepoName};
 
 use crate::peers::Peers;

@@ -1,6 +1,6 @@
-//! See `trow_raft::fuzzing::digests`.
+//! See `trow_raft_state::fuzzing::digests`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    trow_raft::fuzzing::digests(bytes);
+    trow_raft_state::fuzzing::digests(bytes);
 });

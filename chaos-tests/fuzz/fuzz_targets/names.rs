@@ -1,6 +1,6 @@
-//! See `trow_raft::fuzzing::names`.
+//! See `trow_raft_state::fuzzing::names`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    trow_raft::fuzzing::names(bytes);
+    trow_raft_state::fuzzing::names(bytes);
 });

@@ -1,6 +1,6 @@
 //! Applied entries on their way to the files.
 
-use trow_raft::journal::Batch;
+use trow_raft_state::journal::Batch;
 
 /// The most changes that wait, which take some 40 MiB then.
 pub(super) const CHANGES_MAX: usize = 65_536;

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use futures::future::join_all;
-use trow_raft::StateError;
+use trow_raft_state::StateError;
 use trow_raft_types::{ClusterId, NodeId};
 
 use super::ChangePage;

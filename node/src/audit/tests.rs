@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 use tempfile::TempDir;
-use trow_raft::journal::{Change, Image, ImageAction, Record};
+use trow_raft_state::journal::{Change, Image, ImageAction, Record};
 use trow_raft_types::{Digest, NodeId, Origin};
 
 use super::filter::Filter;

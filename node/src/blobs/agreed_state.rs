@@ -11,7 +11,8 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 use trow_raft::collected::Collected;
 use trow_raft::metadata::{ProposeError, Unconfirmed};
-use trow_raft::{Changes, Metadata, StateError, View};
+use trow_raft::{Changes, Metadata};
+use trow_raft_state::{StateError, View};
 use trow_raft_types::{Applied, Command, NodeId};
 
 /// How long a read waits to be confirmed by a quorum.

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use tracing::{debug, warn};
 use trow_api::registry::storage::{ByteStream, ReadBlobError};
-use trow_raft::StateError;
+use trow_raft_state::StateError;
 use trow_raft_types::{Digest, NodeId};
 
 use super::{AgreedState, candidates};

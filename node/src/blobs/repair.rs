@@ -177,7 +177,7 @@ impl Repair {
             for id in asked {
                 compare::partition(&store, &view, agreed.me, id, &mut whole)?;
             }
-            Ok::<_, trow_raft::state::StateError>((single, whole))
+            Ok::<_, trow_raft_state::StateError>((single, whole))
         });
         match compared.await {
             Ok(Ok((single, whole))) => {

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
-use trow_raft::state::StateError;
+use trow_raft_state::StateError;
 use trow_raft_types::PartitionId;
 
 use crate::blobs::AgreedState;

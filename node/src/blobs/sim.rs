@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use trow_raft::Changes;
 use trow_raft::collected::Collected;
 use trow_raft::metadata::ProposeError;
-use trow_raft::state::{ApplyEntry, State, View};
+use trow_raft_state::{ApplyEntry, State, View};
 use trow_raft_types::command::{LEVEL, SYSTEM};
 use trow_raft_types::{
     Applied, ClusterId, Command, Digest, Envelope, Evidence, Generation, Member, MemberState, NodeId,

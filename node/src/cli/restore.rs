@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde::de::IgnoredAny;
 use tokio::time::{Instant, sleep};
 use tokio_util::io::ReaderStream;
-use trow_raft::backup::STAGING;
+use trow_raft_state::backup::STAGING_REPO;
 use trow_raft_types::{ClusterId, Digest, RepoName};
 
 use super::backup::summary;
@@ -220,7 +220,7 @@ impl Restore {
 
     async fn push(&self, layout: &Layout, blobs: Vec<Blob>) -> Result<(), Failure> {
         let registry = Login::as_admin(self.common.server.clone()).connect().await?;
-        let staging: RepoName = STAGING.parse().expect("a valid name");
+        let staging: RepoName = STAGING_REPO.parse().expect("a valid name");
         let bar = progress::of_bytes("blobs", &blobs);
         let pushed = concurrently(blobs, async |blob| {
             let mut on_progress = progress::of_one_file(&bar);

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
-use trow_raft::lineage::{Ancestor, Divergence, History};
 use trow_raft_disk::atomic_file;
+use trow_raft_state::lineage::{Ancestor, Divergence, History};
 
 const NEWEST: &str = "raft.before";
 const SUMMARY: &str = "history.json";
@@ -121,7 +121,7 @@ pub fn discard_contained(data_dir: &Path, ancestors: &[Ancestor]) -> io::Result<
 
 #[cfg(test)]
 mod tests {
-    use trow_raft::lineage::LogEnd;
+    use trow_raft_state::lineage::LogEnd;
     use trow_raft_types::ClusterId;
 
     use super::*;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use trow_raft::{StateError, View};
+use trow_raft_state::{StateError, View};
 
 /// The zones that may have several copies of one blob, with the names of their members.
 #[derive(Debug, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use http::request::Parts;
 use http::{HeaderMap, StatusCode, header};
 use serde_json::Value;
 use tokio::sync::{mpsc, watch};
-use trow_raft::journal::Record;
+use trow_raft_state::journal::Record;
 
 use super::*;
 use crate::audit::line::{self, kind};

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use tokio::time::sleep;
-use trow_raft::{Metadata, StateError};
+use trow_raft::Metadata;
+use trow_raft_state::StateError;
 use trow_raft_types::{Member, NodeId, Partition, PartitionId};
 
 use super::trouble::Trouble;

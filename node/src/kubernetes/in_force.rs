@@ -1,7 +1,7 @@
 //! What the present policy asks of Kubernetes.
 
 use trow_api::policy::Policy;
-use trow_raft::View;
+use trow_raft_state::View;
 
 /// What a policy does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -26,7 +26,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
-use trow_raft::state::StateError;
+use trow_raft_state::StateError;
 
 use crate::blobs::AgreedState;
 use crate::blobs::removal::{Fence, RemovalError};

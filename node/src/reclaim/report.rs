@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use serde::{Deserialize, Serialize};
-use trow_raft::state::Page;
-use trow_raft::{StateError, View};
+use trow_raft_state::{Page, StateError, View};
 use trow_raft_types::{Digest, Reference, RepoName};
 
 use super::Settings;

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use trow_raft::{StateError, View};
+use trow_raft_state::{StateError, View};
 use trow_raft_types::command::Running;
 use trow_raft_types::limits::STEP;
 use trow_raft_types::{Command, Digest, RepoName, Tag};

@@ -3,8 +3,7 @@
 //! Each of the three is indexed by age, so a run reads little more than what goes.
 
 use serde::{Deserialize, Serialize};
-use trow_raft::state::Position;
-use trow_raft::{StateError, View};
+use trow_raft_state::{Position, StateError, View};
 use trow_raft_types::{Command, Digest};
 
 use super::steps::{ReclaimError, Steps};

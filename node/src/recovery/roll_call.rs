@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use trow_raft::lineage::LogEnd;
+use trow_raft_state::lineage::LogEnd;
 use trow_raft_types::{Member, NodeId};
 
 /// What a survivor says about itself. Versions before feature level 10 send only `end`.

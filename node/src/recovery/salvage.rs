@@ -8,9 +8,8 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use serde::Serialize;
 use trow_api::image::attachment::Subject;
-use trow_raft::View;
-use trow_raft::state::Page;
 use trow_raft_disk::atomic_file;
+use trow_raft_state::{Page, View};
 use trow_raft_types::{Digest, RepoName, Tag};
 
 use crate::image_layout::{Blob, BlobList, Entry, LayoutError, LayoutWriter, Manifest};

@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
 use trow_raft::Metadata;
-use trow_raft::lineage::{Ancestor, Divergence};
 use trow_raft::metadata::Fork;
+use trow_raft_state::lineage::{Ancestor, Divergence};
 
 use crate::blobs::store::blocking;
 use crate::cluster::former_members;

@@ -10,8 +10,9 @@
 
 use std::time::{Duration, Instant};
 
-use trow_raft::placement::newcomer::{self, Waits};
-use trow_raft::{Silence, StateError};
+use trow_raft::Silence;
+use trow_raft_state::StateError;
+use trow_raft_state::placement::newcomer::{self, Waits};
 use trow_raft_types::{Member, MemberState, NodeId, Planted};
 
 use super::cluster::Cluster;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use trow_raft::StateError;
+use trow_raft_state::StateError;
 use trow_raft_types::{Digest, PartitionId};
 
 use super::pass::{Damage, Outcome, Pass, Passes};

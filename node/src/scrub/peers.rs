@@ -10,7 +10,7 @@ use axum::{Json, Router, middleware};
 use futures::future::{BoxFuture, join_all};
 use http::{Method, Request};
 use serde::{Deserialize, Serialize};
-use trow_raft::StateError;
+use trow_raft_state::StateError;
 use trow_raft_types::Member;
 
 use super::Scrub;

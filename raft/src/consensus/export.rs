@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio::io::AsyncReadExt;
 use tokio::sync::{mpsc, watch};
+use trow_raft_state::{Exported, FORMAT, State, StateError, View};
 
 use super::meter::{Direction, Meter};
 use super::state_files::StateFiles;
@@ -20,7 +21,6 @@ use super::types::{SnapshotMeta, Vote};
 use super::wire;
 use crate::proto::raft as pb;
 use crate::proto::raft::snapshot_part::Part;
-use crate::state::{Exported, FORMAT, State, StateError, View};
 
 /// Bytes of one part.
 const PART: usize = 256 << 10;

@@ -1,4 +1,7 @@
-//! The part of [`crate::fuzzing`] for consensus.
+//! Entry points for fuzz targets. Each accepts any bytes, asserts invariants, and returns whether the input was
+//! valid.
+//!
+//! The tests run them on the corpus in `chaos-tests/fuzz/corpus`.
 
 use bytes::Bytes;
 use openraft::raft::AppendEntriesRequest;
@@ -9,8 +12,9 @@ use super::types::{LogId, TypeConfig};
 use super::{incoming, wire};
 use crate::proto::raft as pb;
 
-/// An entry as the log holds it; whether it is valid.
-pub(crate) fn entry(bytes: Bytes) -> bool {
+/// Checks that log entries, log IDs and memberships survive re-encoding.
+pub fn log_entries(bytes: &[u8]) -> bool {
+    let bytes = Bytes::copy_from_slice(bytes);
     if let Ok(id) = wire::decode_log_id(&bytes) {
         assert_eq!(wire::decode_log_id(&wire::encode_log_id(&id)).ok(), Some(id));
     }
@@ -24,8 +28,10 @@ pub(crate) fn entry(bytes: Bytes) -> bool {
     true
 }
 
-/// A request of the given kind; whether consensus would get it.
-pub(crate) fn request(kind: u8, bytes: Bytes) -> bool {
+/// Checks that a Raft request is rejected or well formed. The first byte selects the kind of request.
+pub fn raft_frames(bytes: &[u8]) -> bool {
+    let Some((kind, message)) = bytes.split_first() else { return false };
+    let bytes = Bytes::copy_from_slice(message);
     match kind % 5 {
         0 => pb::AppendRequest::decode(bytes).is_ok_and(append),
         1 => pb::VoteRequest::decode(bytes).is_ok_and(|request| {
@@ -73,5 +79,24 @@ fn consecutive(rpc: &AppendEntriesRequest<TypeConfig>) {
     for (index, entry) in (first..).zip(&rpc.entries) {
         assert_eq!(entry.log_id.index, index);
         assert!(entry.log_id.leader_id.term <= rpc.vote.leader_id.term);
+    }
+}
+
+#[cfg(test)]
+#[path = "../../../chaos-tests/fuzz/replay.rs"]
+mod replay;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_corpus_of_log_entries_survives_reencoding() {
+        replay::corpus("log_entries", log_entries);
+    }
+
+    #[test]
+    fn the_corpus_of_raft_frames_is_refused_or_well_formed() {
+        replay::corpus("raft_frames", raft_frames);
     }
 }

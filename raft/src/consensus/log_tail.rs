@@ -4,12 +4,12 @@ use std::io;
 
 use openraft::RaftLogReader as _;
 use openraft::storage::RaftLogStorage as _;
+use trow_raft_state::lineage::LogEnd;
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{Command, Envelope, Member, NodeId, codec};
 
 use super::log_store::LogStore;
 use super::types::{Entry, LogId};
-use crate::lineage::LogEnd;
 
 /// How many entries are read together.
 const WINDOW: u64 = 64;

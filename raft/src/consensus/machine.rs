@@ -28,6 +28,8 @@ use openraft::{OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
 use trow_raft_disk::fatal;
+use trow_raft_state::journal::Journal;
+use trow_raft_state::{FileOptions, Import, ImportError, State, View};
 use trow_raft_types::{NodeId, Planted, Variant};
 
 use super::background;
@@ -40,8 +42,6 @@ use super::task::join;
 use super::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::changes::Changes;
 use crate::collected::Collected;
-use crate::journal::Journal;
-use crate::state::{FileOptions, Import, ImportError, State, View};
 
 type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
 

@@ -13,12 +13,12 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::{io, thread};
 
 use openraft::entry::RaftEntry as _;
+use trow_raft_state::View;
+use trow_raft_state::prefetch::prefetch;
 use trow_raft_types::codec;
 
 use super::machine::Machine;
 use super::types::{Encoded, Entry};
-use crate::state::View;
-use crate::state::prefetch::prefetch;
 
 /// Appends that may wait, and bytes of their entries. One append alone may have `limits::BATCH_MAX`.
 const WAITING: usize = 64;
@@ -94,12 +94,12 @@ mod tests {
     use std::time::Duration;
 
     use bytes::Bytes;
+    use trow_raft_state::State;
 
     use super::*;
     use crate::consensus::types::Payload;
     use crate::consensus::wire;
     use crate::proto::raft as pb;
-    use crate::state::State;
 
     fn entry(index: u64) -> Entry {
         entry_of(index, Bytes::from_static(b"no envelope"))
@@ -112,7 +112,8 @@ mod tests {
 
     #[test]
     fn whoever_appends_never_waits_and_what_cannot_be_read_is_passed_over() {
-        let state = State::in_memory().unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let state = State::open(&dir.path().join("state.redb"), Default::default()).unwrap();
         let (asked, asks) = channel();
         let (go_on, goes_on) = channel::<()>();
         let prefetcher = Prefetcher::reading(move || {

@@ -6,12 +6,12 @@ use std::{fs, io};
 
 use openraft::storage::RaftLogStorage as _;
 use trow_raft_disk::reserve::Reserve;
+use trow_raft_state::{State, View};
 use trow_raft_types::Planted;
 
 use super::log_store::LogStore;
 use super::machine::replay;
 use super::state_files::StateFiles;
-use crate::state::{State, View};
 
 /// The metadata that a node left on its disk.
 pub struct SavedMetadata {

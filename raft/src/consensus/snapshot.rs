@@ -6,10 +6,11 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use trow_raft_state::View;
+
 use super::export::Export;
 use super::types::{LogId, SnapshotMeta};
 use super::wire;
-use crate::state::View;
 
 /// The content of a snapshot.
 pub(crate) enum SnapshotData {

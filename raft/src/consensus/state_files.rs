@@ -10,9 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use rustix::fs::statvfs;
 use trow_raft_disk::atomic_file;
 use trow_raft_disk::reserve::RESERVE;
+use trow_raft_state::{FileOptions, State, StateError};
 use trow_raft_types::Planted;
-
-use crate::state::{FileOptions, State, StateError};
 
 const CURRENT: &str = "CURRENT";
 /// The state file of a new directory.

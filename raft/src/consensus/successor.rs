@@ -13,6 +13,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use openraft::storage::RaftLogStorage as _;
 use tokio::task::spawn_blocking;
 use trow_raft_disk::reserve::Reserve;
+use trow_raft_state::backup::Unreadable;
+use trow_raft_state::lineage::Ancestor;
+use trow_raft_state::successor::{self, Beginning, Losses};
+use trow_raft_state::{Import, ImportError, State, StateError, View};
 use trow_raft_types::{BackupId, ClusterId, Digest, NodeId, PartitionId, Planted};
 
 use super::log_store::LogStore;
@@ -21,11 +25,7 @@ use super::snapshot::position;
 use super::state_files::StateFiles;
 use super::types::{LogId, Membership, StoredMembership, Vote};
 use super::{log_tail, wire};
-use crate::backup::Unreadable;
-use crate::lineage::Ancestor;
 use crate::proto::raft as pb;
-use crate::state::successor::{self, Beginning, Losses};
-use crate::state::{Import, ImportError, State, StateError, View};
 
 /// No new cluster was written. The one that runs is as it was.
 #[derive(Debug, thiserror::Error)]

@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 use std::time::SystemTime;
 
+use trow_raft_state::LevelRise;
 use trow_raft_types::Refusal;
-
-use crate::level_rise::LevelRise;
 
 /// The advice for a corrupt or missing log. It deletes nothing, so it is right for a single node and a last survivor too.
 const REPAIR_LOG: &str = "Keep the data directory, and start the node once with --repair-log (the setting \

@@ -3,12 +3,13 @@
 //! The [controller](crate::controller) raises the level, and each node's row says which one its program
 //! supports.
 
+use trow_raft_state::LevelRise;
+use trow_raft_state::level_rise::Noted;
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{Command, Outcome, Planted, Variant};
 
 use super::{Metadata, ProposeError};
 use crate::consensus::machine::Machine;
-use crate::level_rise::{LevelRise, Noted};
 
 /// Checks that what `level` introduced may be proposed now.
 pub(super) fn check(machine: &Machine, planted: Planted, level: u32) -> Result<(), ProposeError> {

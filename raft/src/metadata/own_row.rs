@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
+use trow_raft_state::{StateError, View};
 use trow_raft_types::command::{SYSTEM, max_level};
 use trow_raft_types::{Command, Member, NodeId, Outcome};
 
 use super::{Metadata, level};
-use crate::state::{StateError, View};
 
 /// How long a read of the row may take, and the time between attempts.
 const READ: Duration = Duration::from_secs(5);

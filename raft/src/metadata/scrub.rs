@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use tokio::sync::mpsc;
+use trow_raft_state::check;
 use trow_raft_types::NodeId;
 
 use super::Metadata;
 use super::snapshot::recover::{self, Room};
 use crate::consensus::background;
-use crate::state::check;
 
 /// The name of the thread that checks the state. The database panics on some damaged pages; on this thread that is a
 /// finding, and need not end the process.

@@ -10,11 +10,11 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tonic::metadata::MetadataMap;
 use trow_raft_disk::reserve::Reserve;
+use trow_raft_state::FileOptions;
+use trow_raft_state::journal::Journal;
 use trow_raft_types::{Member, NodeId, Planted};
 
 use crate::consensus::network::{Connect, ConnectError, Direct};
-use crate::journal::Journal;
-use crate::state::FileOptions;
 
 /// Adds to a call what the peer should know about its cause, such as a request's id. Runs in the task that
 /// proposes.

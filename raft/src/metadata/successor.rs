@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use openraft::storage::RaftLogStorage as _;
 use tokio::task::spawn_blocking;
+use trow_raft_state::StateError;
+use trow_raft_state::lineage::{History, LogEnd};
+use trow_raft_state::successor::Losses;
 use trow_raft_types::{BackupId, ClusterId, Member, NodeId, Variant};
 
 use super::{Metadata, Unconfirmed, View};
 use crate::consensus::log_tail;
 use crate::consensus::successor::{Draft, SuccessorError};
-use crate::lineage::{History, LogEnd};
-use crate::state::StateError;
-use crate::state::successor::Losses;
 
 /// A copy of a survivor's state with its whole log applied, from which a recovery makes the new cluster's first state.
 pub struct RecoveryDraft {

@@ -7,6 +7,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use trow_raft_disk::reserve::Reserve;
+use trow_raft_state::View;
 use trow_raft_types::command::WAL_LEVEL;
 
 use super::cut;
@@ -14,7 +15,6 @@ use crate::consensus::Raft;
 use crate::consensus::log_store::LogStore;
 use crate::consensus::machine::Machine;
 use crate::consensus::types::TypeConfig;
-use crate::state::View;
 
 /// A checkpoint is made when this many bytes of changes are in memory, or after this time. A larger limit
 /// would write less in total, because changed rows that share a page of the file are written together.

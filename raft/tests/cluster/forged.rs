@@ -304,13 +304,13 @@ async fn forged_snapshots_are_refused_before_consensus_hears_of_them() {
     let (leads, candidate) = (forger.leads(), vote(forger.term, forger.id, false));
     let file = tempfile::tempdir().expect("directory");
     let state = file.path().join("state.redb");
-    let opened = trow_raft::State::open(&state, Default::default()).expect("a state");
+    let opened = trow_raft_state::State::open(&state, Default::default()).expect("a state");
     let log_id = forger.at(forger.term, 5).encode_to_vec().into();
-    let entry = trow_raft::ApplyEntry { index: 5, log_id, envelope: None, membership: None };
+    let entry = trow_raft_state::ApplyEntry { index: 5, log_id, envelope: None, membership: None };
     opened.apply(&[entry]).expect("applied");
     let rows = file.path().join("rows");
     let view = opened.view().expect("readable");
-    trow_raft::State::export(&view, &rows, &mut |_| Ok(())).expect("exported");
+    trow_raft_state::State::export(&view, &rows, &mut |_| Ok(())).expect("exported");
     drop((view, opened));
     let [database, rows] = [state, rows].map(|file| std::fs::read(file).expect("readable"));
     for (what, header, data) in [

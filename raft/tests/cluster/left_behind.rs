@@ -122,7 +122,7 @@ async fn a_node_whose_log_was_cut_too_far_starts_with_the_state_of_another() {
     eventually("both have it", || *other.applied().borrow() >= index).await;
     let (ours, theirs) = (back.metadata.read(LONG).await, other.read(LONG).await);
     let hash =
-        |view: &trow_raft::View| (view.state_hash().expect("readable"), view.time().expect("readable"));
+        |view: &trow_raft_state::View| (view.state_hash().expect("readable"), view.time().expect("readable"));
     assert_eq!(hash(&ours.expect("a quorum")), hash(&theirs.expect("a quorum")));
     back.stop().await;
     drop(other);

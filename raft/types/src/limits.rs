@@ -25,7 +25,7 @@ pub const STEP: usize = 64;
 /// Most pins in the cluster.
 pub const PINS_MAX: u64 = 10_000;
 /// Most bytes of the state that cached manifests and their tags may take together, as
-/// [`trow_raft::View::cached_weight`] counts them. Everybody who may pull can add to them, and every node
+/// [`trow_raft_state::View::cached_weight`] counts them. Everybody who may pull can add to them, and every node
 /// has them all on its disk. An image needs some KiB, so there is room for more images than a cluster runs.
 pub const CACHED_MAX: u64 = if cfg!(test) { 1 << 20 } else { 1 << 30 };
 /// Most tags of one cached manifest. They are all removed with it in one step.

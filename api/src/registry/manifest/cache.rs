@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG};
 use http::{HeaderMap, HeaderValue};
-use trow_raft::{Stamp, StateError, View};
+use trow_raft_state::{Stamp, StateError, View};
 use trow_raft_types::{Digest, Reference, RepoName, SourceOrder};
 
 use crate::http::{etag, headers};

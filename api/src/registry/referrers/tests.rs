@@ -1,7 +1,7 @@
 //! Pages of referrers when there are more than one page may read.
 
 use serde_json::Value;
-use trow_raft::{ApplyEntry, State};
+use trow_raft_state::{ApplyEntry, State};
 use trow_raft_types::{Command, Envelope, NodeId, Planted};
 
 use super::*;

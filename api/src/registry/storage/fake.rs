@@ -11,7 +11,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, stream};
-use trow_raft::{Metadata, ProposeError, StateError};
+use trow_raft::{Metadata, ProposeError};
+use trow_raft_state::StateError;
 use trow_raft_types::{Algorithm, Applied, Command, Digest, Evidence, Outcome, Refusal, RepoName};
 
 use super::{Blobs, ByteStream, Held, ReadBlobError, UploadError, UploadToken};

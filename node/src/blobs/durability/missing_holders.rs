@@ -12,7 +12,7 @@ use futures::stream::FuturesUnordered;
 use tokio::time::timeout;
 use tracing::debug;
 use trow_api::registry::storage::UploadError;
-use trow_raft::StateError;
+use trow_raft_state::StateError;
 use trow_raft_types::{Digest, Evidence, NodeId};
 
 use super::evidence;

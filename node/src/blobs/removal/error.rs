@@ -1,7 +1,7 @@
 //! Why blobs could not be removed.
 
 use trow_raft::metadata::ProposeError;
-use trow_raft::state::StateError;
+use trow_raft_state::StateError;
 use trow_raft_types::Refusal;
 
 use crate::blobs::store::StoreError;

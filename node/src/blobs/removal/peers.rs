@@ -11,7 +11,7 @@ use futures::future::{BoxFuture, join_all};
 use http::{Method, Request};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
-use trow_raft::StateError;
+use trow_raft_state::StateError;
 use trow_raft_types::Member;
 
 use super::Removal;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
-use trow_raft::StateError;
+use trow_raft_state::StateError;
 
 use super::worklist::Portion;
 use super::{Removal, RemovalError};

@@ -1,6 +1,6 @@
 //! Comparing what this node should hold with what it holds. Everything here blocks.
 
-use trow_raft::state::{BlobRow, StateError, View};
+use trow_raft_state::{BlobRow, StateError, View};
 use trow_raft_types::{Digest, NodeId, PartitionId};
 
 use crate::blobs::store::Store;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::StreamExt;
-use trow_raft::state::{BlobRow, StateError, View};
+use trow_raft_state::{BlobRow, StateError, View};
 use trow_raft_types::{Digest, NodeId, Partition};
 
 use super::limit::Limit;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use trow_raft::state::{StateError, View};
+use trow_raft_state::{StateError, View};
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{Command, Digest, Evidence, NodeId, Outcome};
 

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use trow_raft::state::StateError;
+use trow_raft_state::StateError;
 use trow_raft_types::{Digest, PartitionId};
 
 use crate::blobs::AgreedState;

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use trow_raft::state::BlobRow;
+use trow_raft_state::BlobRow;
 use trow_raft_types::{Digest, NodeId};
 
 use super::Sum;

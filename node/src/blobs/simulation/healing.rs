@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use trow_raft::View;
-use trow_raft::state::Position;
+use trow_raft_state::{Position, View};
 use trow_raft_types::{MemberState, NodeId};
 
 use super::clock::sleep;

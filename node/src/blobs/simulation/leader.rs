@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use trow_raft::controller::decide::{Observed, Step, decide};
-use trow_raft::level_rise::Noted;
-use trow_raft::state::Position;
+use trow_raft_state::Position;
+use trow_raft_state::controller::{Observed, Step, decide};
+use trow_raft_state::level_rise::Noted;
 use trow_raft_types::command::LEVEL;
 use trow_raft_types::{Command, MemberState, NodeId, Outcome};
 

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use trow_raft::View;
+use trow_raft_state::View;
 use trow_raft_types::{Command, Digest, NodeId, RepoName};
 
 use super::world::GC;

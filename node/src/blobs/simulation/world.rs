@@ -9,7 +9,7 @@ use std::sync::{LazyLock, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use trow_raft::View;
+use trow_raft_state::View;
 use trow_raft_types::{Digest, NodeId, Partition, PartitionId, Planted, RepoName};
 
 use super::log::Log;

@@ -16,7 +16,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use trow_raft::collected::Collected;
-use trow_raft::{StateError, View};
+use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, Evidence, NodeId, Variant};
 
 use super::error::StoreError;

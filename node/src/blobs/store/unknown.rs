@@ -10,8 +10,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use trow_raft::View;
 use trow_raft_disk::checked_file;
+use trow_raft_state::View;
 use trow_raft_types::{ClusterId, Digest};
 
 use super::FileCount;

@@ -14,7 +14,7 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use tokio::sync::watch;
 use trow_api::registry::storage::{Blobs as _, ByteStream, UploadError, UploadToken};
 use trow_raft::metadata::PeerId;
-use trow_raft::state::{ApplyEntry, State, View};
+use trow_raft_state::{ApplyEntry, State, View};
 use trow_raft_types::command::LEVEL;
 use trow_raft_types::{
     Applied, ClusterId, Command, Digest, Envelope, Member, MemberState, NodeId, Outcome, Planted, RepoName,

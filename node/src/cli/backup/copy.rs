@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use trow_raft::backup::Reader;
+use trow_raft_state::backup::Reader;
 use trow_raft_types::{Algorithm, Digest, Hasher};
 
 use crate::backup::{Contents, LostBlobs};

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use trow_raft::{Metadata, StateError};
+use trow_raft::Metadata;
+use trow_raft_state::StateError;
 use trow_raft_types::{ClusterId, Member, NodeId};
 
 use super::status::StatusFn;

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use trow_api::proxy::PullError;
-use trow_raft::StateError;
+use trow_raft_state::StateError;
 
 use crate::blobs::peers::PeerError;
 use crate::blobs::peers::wire::{Fault, UpstreamSaid};

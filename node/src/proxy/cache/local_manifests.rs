@@ -7,7 +7,7 @@ pub mod recent;
 use bytes::Bytes;
 use trow_api::proxy::{PullError, Pulled, UpstreamName};
 use trow_api::registry::manifest::parse;
-use trow_raft::{StateError, View};
+use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, RepoName, Tag};
 
 use super::errors;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use trow_raft::Touched;
-use trow_raft::state::{StateError, View};
+use trow_raft_state::{StateError, View};
 use trow_raft_types::Digest;
 use trow_raft_types::name::CACHED;
 

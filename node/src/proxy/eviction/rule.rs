@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use trow_raft::state::{StateError, View};
+use trow_raft_state::{StateError, View};
 use trow_raft_types::Digest;
 
 use crate::blobs::store::Acknowledged;

@@ -115,7 +115,7 @@ async fn when_there_are_too_many_the_least_recently_wanted_go_first() {
     done(&metadata, Command::SetPins { add: vec![pin], remove: Vec::new() }).await;
     // The oldest is pulled again.
     done(&metadata, Command::WantCached { manifests: vec![(repo.clone(), all[0].digest)] }).await;
-    let one = trow_raft::ManifestRow::weight_of(&all[0]);
+    let one = trow_raft_state::ManifestRow::weight_of(&all[0]);
     assert_eq!(metadata.local().cached_bytes().unwrap(), 10 * one);
     let kept = |numbers: &[usize]| numbers.iter().map(|n| all[*n].digest).collect::<BTreeSet<_>>();
     let room = |high: u64, low: u64| Room { high: high * one, low: low * one };

@@ -49,7 +49,7 @@ pub enum AdminError {
     Unavailable(String),
     /// The state cannot be read.
     #[error("failed to read the metadata store")]
-    State(#[from] trow_raft::StateError),
+    State(#[from] trow_raft_state::StateError),
 }
 
 impl From<Unconfirmed> for AdminError {

@@ -10,8 +10,9 @@
 use std::collections::BTreeSet;
 
 use tokio::time::{Duration, Instant, sleep};
+use trow_raft::Metadata;
 use trow_raft::metadata::View;
-use trow_raft::{Metadata, StateError, placement};
+use trow_raft_state::{StateError, placement};
 use trow_raft_types::{Member, MemberState, NodeId};
 
 use super::document::HealthDocument;

@@ -5,7 +5,8 @@ use std::time::Duration;
 use axum::Json;
 use axum::response::{IntoResponse as _, Response};
 use http::HeaderValue;
-use trow_raft::{Metadata, View};
+use trow_raft::Metadata;
+use trow_raft_state::View;
 use trow_raft_types::{Applied, Command, Outcome};
 
 use super::error::AdminError;

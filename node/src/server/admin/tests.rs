@@ -64,7 +64,7 @@ impl Node {
         let node = Node::born_at(from, level_delay).await;
         let mut applied = node.metadata.applied();
         let noted = async {
-            while trow_raft::LevelRise::next(&node.metadata.local()).unwrap().is_none() {
+            while trow_raft_state::LevelRise::next(&node.metadata.local()).unwrap().is_none() {
                 applied.changed().await.unwrap();
             }
         };

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use trow_raft::{LevelRise, Metadata};
+use trow_raft::Metadata;
+use trow_raft_state::LevelRise;
 use trow_raft_types::{Member, Outcome, Refusal};
 
 use super::document::UpgradeDocument;

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use trow_api::retention::recount::Recount;
-use trow_raft::state::Page;
-use trow_raft::{StateError, View};
+use trow_raft_state::{Page, StateError, View};
 use trow_raft_types::{Digest, RepoName};
 
 use super::Admin;

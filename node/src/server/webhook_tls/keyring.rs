@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use time::OffsetDateTime;
 use trow_raft::metadata::ProposeError;
-use trow_raft::{StateError, View};
+use trow_raft_state::{StateError, View};
 use trow_raft_types::{Command, Outcome, Refusal};
 
 use super::authority::{Authorities, AuthorityError};

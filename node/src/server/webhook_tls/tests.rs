@@ -143,7 +143,7 @@ impl World {
         assert_eq!(self.metadata.propose("test", command).await.unwrap().outcome, Outcome::Done);
     }
 
-    fn row(&self) -> Option<trow_raft::SealedRow> {
+    fn row(&self) -> Option<trow_raft_state::SealedRow> {
         self.metadata.local().sealed(keyring::NAME).unwrap()
     }
 

@@ -11,7 +11,7 @@ use rustls::server::ParsedCertificate;
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, UnixTime};
 use time::OffsetDateTime;
-use trow_raft::View;
+use trow_raft_state::View;
 use x509_parser::prelude::X509Certificate;
 
 use super::keyring::{Keyring, WebhookCaError};

@@ -13,6 +13,7 @@ use futures::{Stream, StreamExt as _};
 use openraft::entry::RaftEntry;
 use openraft::storage::{ApplyResponder, EntryResponder};
 use trow_raft_disk::fatal;
+use trow_raft_state::ApplyEntry;
 use trow_raft_types::{Command, codec};
 
 use super::{Machine, hashes};
@@ -20,7 +21,6 @@ use crate::consensus::task::join;
 use crate::consensus::too_old::too_old;
 use crate::consensus::types::{Encoded, Entry, StoredMembership, TypeConfig};
 use crate::consensus::wire;
-use crate::state::ApplyEntry;
 
 /// A batch has at most this many entries, and about this many bytes.
 pub(super) const BATCH: usize = 512;

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use trow_raft_state::check::kept_hash;
+
 use super::Machine;
-use crate::state::check::kept_hash;
 
 /// On every node a batch ends at each multiple of this index, so that they have some in common under any load.
 pub(super) const COMMON: u64 = 512;

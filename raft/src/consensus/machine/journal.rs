@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use trow_raft_disk::fatal;
+use trow_raft_state::journal::{Batch, Journal, Record};
 use trow_raft_types::ClusterId;
 
 use super::Machine;
-use crate::journal::{Batch, Journal, Record};
 
 impl Machine {
     /// From now on `journal` hears of all that is applied. It learns first where the state stands.

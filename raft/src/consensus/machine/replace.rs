@@ -13,12 +13,12 @@ use openraft::entry::RaftEntry as _;
 use openraft::storage::RaftLogStorage as _;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
+use trow_raft_state::State;
 
 use super::apply::{BATCH, to_apply};
 use super::{Machine, PENDING_MAX};
 use crate::consensus::log_store::LogStore;
 use crate::consensus::snapshot::{SnapshotData, position};
-use crate::state::State;
 
 /// How long this node may take to apply what the other state has already.
 const CATCH_UP: Duration = Duration::from_secs(30);

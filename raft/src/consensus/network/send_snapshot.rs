@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 use tonic::transport::Channel;
+use trow_raft_state::Exported;
 
 use super::{C, Peer, Snapshot, client, rpc_error};
 use crate::consensus::export::Export;
@@ -24,7 +25,6 @@ use crate::consensus::snapshot::SnapshotData;
 use crate::consensus::types::Vote;
 use crate::proto::raft as pb;
 use crate::proto::raft::raft_client::RaftClient;
-use crate::state::Exported;
 
 /// A member that does not answer in this time is not up.
 const ANSWER: Duration = Duration::from_secs(2);

@@ -121,7 +121,7 @@ async fn a_crash_between_an_install_and_the_cut_of_a_log_of_a_later_term_is_star
         let sent = theirs.get_current_snapshot().await.unwrap().unwrap();
         let SnapshotData::Rows(rows) = sent.snapshot else { panic!("rows") };
         let file = machine.scratch("incoming");
-        crate::state::Import::copy(&rows.into_view().unwrap(), &file).unwrap();
+        trow_raft_state::Import::copy(&rows.into_view().unwrap(), &file).unwrap();
         machine.install_snapshot(&sent.meta, SnapshotData::File(file)).await.unwrap();
         let ends = Some(log_id(2, last));
         assert_eq!(starts(log_dir.path(), state_dir.path()).await, Ok((ends, ends)), "at entry {last}");

@@ -70,7 +70,7 @@ async fn a_received_state_that_stands_elsewhere_is_deleted_and_the_old_one_kept(
             .unwrap();
     let receive = |machine: &Machine, name| {
         let path = machine.scratch(name);
-        crate::state::Import::copy(&rows, &path).unwrap();
+        trow_raft_state::Import::copy(&rows, &path).unwrap();
         path
     };
     let wrong = SnapshotMeta { last_log_id: Some(log_id(1, 9)), ..sent.meta.clone() };

@@ -85,7 +85,7 @@ async fn the_log_goes_on_when_the_disk_is_full() {
         &state,
         log.flushed(),
         Planted::NONE,
-        crate::state::FileOptions { reserve: Some(reserve), ..Default::default() },
+        trow_raft_state::FileOptions { reserve: Some(reserve), ..Default::default() },
     )
     .unwrap();
     append(&mut log, [entry(1, 0, 10)]).await;

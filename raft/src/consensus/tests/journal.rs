@@ -3,10 +3,10 @@
 use std::sync::{Arc, Mutex};
 
 use tempfile::TempDir;
+use trow_raft_state::journal::{Batch, Journal};
 use trow_raft_types::ClusterId;
 
 use super::*;
-use crate::journal::{Batch, Journal};
 
 struct Heard(Machine, Mutex<Vec<String>>);
 

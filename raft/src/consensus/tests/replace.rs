@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use tempfile::TempDir;
+use trow_raft_state::Import;
+use trow_raft_state::check::{damage, kept_hash};
 
 use super::*;
-use crate::state::Import;
-use crate::state::check::{damage, kept_hash};
 
 fn entries(last: u64) -> impl Iterator<Item = Entry> {
     [membership(0)].into_iter().chain((1..=last).map(|index| entry(1, index, 1)))

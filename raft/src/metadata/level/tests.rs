@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use trow_raft_state::LevelRise;
 use trow_raft_types::command::{LEVEL, WAL_LEVEL};
 use trow_raft_types::{Command, Generation, Member, MemberState, NodeId, Outcome};
 
 use super::{Noted, begin_delay_anew};
-use crate::level_rise::LevelRise;
 use crate::metadata::{Metadata, ProposeError, Settings};
 
 const ME: NodeId = NodeId(1);

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 use tonic::Status;
+use trow_raft_state::{Import, ImportError};
 use trow_raft_types::{Algorithm, Hasher};
 
 use crate::consensus::machine::Machine;
-use crate::state::{Import, ImportError};
 
 /// A state file outside the place of the current one. It is deleted unless it is marked as taken.
 pub(in crate::metadata) struct ReceivedFile {

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use tonic::{Status, Streaming};
+use trow_raft_state::FORMAT;
 use trow_raft_types::NodeId;
 
 use super::install::Installer;
@@ -30,7 +31,6 @@ use crate::metadata::quorum::QuorumWatch;
 use crate::metadata::raft_status::RaftStatus;
 use crate::proto::raft as pb;
 use crate::proto::raft::snapshot_part::Part;
-use crate::state::FORMAT;
 
 /// Free space is checked each time after this many bytes.
 const CHECK_ROOM: u64 = 8 << 20;

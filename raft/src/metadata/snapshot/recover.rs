@@ -13,6 +13,7 @@ use std::time::Duration;
 use openraft::storage::RaftStateMachine;
 use tokio::time::Instant;
 use tonic::Status;
+use trow_raft_state::FORMAT;
 use trow_raft_types::NodeId;
 
 use super::new_file::{NewFile, NewFileError, ReceivedFile};
@@ -26,7 +27,6 @@ use crate::consensus::types::SnapshotMeta;
 use crate::metadata::Settings;
 use crate::proto::raft as pb;
 use crate::proto::raft::snapshot_part::Part;
-use crate::state::FORMAT;
 
 /// How long the others are asked, and how often.
 const ASK: Duration = Duration::from_secs(30);

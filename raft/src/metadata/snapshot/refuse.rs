@@ -2,12 +2,12 @@
 
 use tokio::task::JoinError;
 use tonic::Status;
+use trow_raft_state::{FORMAT, ImportError};
 use trow_raft_types::NodeId;
 
 use crate::consensus::types::Vote;
 use crate::metadata::complaints::About;
 use crate::metadata::gate::Gate;
-use crate::state::{FORMAT, ImportError};
 
 /// The rows cannot be taken. Ends the process if it is too old for the state of the leader that it follows.
 pub(super) fn rows(gate: &Gate, peer: NodeId, vote: Vote, last: u64, error: ImportError) -> Status {

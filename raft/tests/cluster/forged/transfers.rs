@@ -116,7 +116,7 @@ async fn the_leaders_snapshot_is_interrupted_by_nobody_else() {
 fn whole(leader: &Forger, node: &Node) -> (pb::SnapshotHeader, Vec<u8>) {
     let (view, dir) = (node.metadata.local(), tempfile::tempdir().expect("directory"));
     let file = dir.path().join("rows");
-    trow_raft::State::export(&view, &file, &mut |_| Ok(())).expect("exported");
+    trow_raft_state::State::export(&view, &file, &mut |_| Ok(())).expect("exported");
     let rows = std::fs::read(&file).expect("readable");
     let last_log_id = view.log_id().expect("readable").map(|id| pb::LogId::decode(id).expect("an id"));
     let membership = view.membership().expect("readable");

@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 use trow_api::proxy::{PullError, Relayed, UpstreamName};
-use trow_raft::{StateError, View};
+use trow_raft_state::{StateError, View};
 use trow_raft_types::Digest;
 
 use super::index::{descriptors, index};

@@ -9,7 +9,7 @@ use futures::{StreamExt as _, stream};
 use serde::Deserialize;
 use serde_json::Value;
 use trow_api::proxy::{PullError, Relayed, UpstreamName};
-use trow_raft::{StateError, View};
+use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, Reference, Tag};
 
 use super::index::{descriptors, index};

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use trow_raft::StateError;
+use trow_raft_state::StateError;
 
 use super::scan::Scan;
 use crate::audit::filter::Filter;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout, timeout_at};
-use trow_raft::StateError;
+use trow_raft_state::StateError;
 use trow_raft_types::NodeId;
 
 use crate::audit::filter::Filter;

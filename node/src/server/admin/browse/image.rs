@@ -6,7 +6,7 @@ mod copies;
 use serde::Deserialize;
 use trow_api::access::{Rights, Verb};
 use trow_api::retention::running::{refusal, resolve};
-use trow_raft::{StateError, TagRow, View};
+use trow_raft_state::{StateError, TagRow, View};
 use trow_raft_types::{Digest, Reference, Tag};
 
 use super::images::TAGS_MAX;

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use serde::Deserialize;
-use trow_raft::{StateError, View};
+use trow_raft_state::{StateError, View};
 use trow_raft_types::request::within;
 use trow_raft_types::{Digest, RepoName, Tag};
 

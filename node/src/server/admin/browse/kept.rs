@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until};
-use trow_raft::Stamp;
+use trow_raft_state::Stamp;
 use trow_raft_types::RepoName;
 
 use super::Browse;

@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use trow_raft::StateError;
+use trow_raft_state::StateError;
 use trow_raft_types::Digest;
 
 use super::Viewer;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
-use trow_raft::{ManifestRow, StateError, View};
+use trow_raft_state::{ManifestRow, StateError, View};
 use trow_raft_types::{Digest, RepoName};
 
 use super::natural;

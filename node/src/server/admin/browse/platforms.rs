@@ -7,7 +7,7 @@ use futures::{StreamExt as _, stream};
 use serde::Deserialize;
 use tokio::time::{Instant, timeout_at};
 use trow_api::Blobs as _;
-use trow_raft::StateError;
+use trow_raft_state::StateError;
 use trow_raft_types::Digest;
 
 use super::manifests::{Manifest, Manifests, Platform, cut};

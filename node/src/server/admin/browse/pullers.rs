@@ -10,7 +10,7 @@ use http::Uri;
 use tokio::time::{Instant, timeout, timeout_at};
 use trow_api::access::Rights;
 use trow_api::retention::running::resolve;
-use trow_raft::StateError;
+use trow_raft_state::StateError;
 use trow_raft_types::Reference;
 
 use super::image::ImageQuery;

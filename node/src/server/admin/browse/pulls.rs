@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
-use trow_raft::StateError;
+use trow_raft_state::StateError;
 
 use crate::audit::line;
 use crate::audit::nodes::{Question, TrailAnswer, Trails};

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use trow_raft::{Cached, StateError, View};
+use trow_raft_state::{Cached, StateError, View};
 use trow_raft_types::{Digest, RepoName};
 
 use super::names::{cursor, parse_cursor};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use trow_api::proxy::UpstreamName;
-use trow_raft::{StateError, View};
+use trow_raft_state::{StateError, View};
 use trow_raft_types::name::CACHED;
 
 use super::recent;

@@ -4,7 +4,7 @@ use serde::Deserialize;
 use trow_api::access::AccessRules;
 use trow_api::image;
 use trow_api::retention::running::refusal;
-use trow_raft::{StateError, View};
+use trow_raft_state::{StateError, View};
 use trow_raft_types::command::TagCondition;
 use trow_raft_types::limits::STEP;
 use trow_raft_types::{Command, Digest, Reference, RepoName, Tag, TagPatterns};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use trow_api::access::AccessRules;
-use trow_raft::{StateError, TagMove, View};
+use trow_raft_state::{StateError, TagMove, View};
 use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
 use super::Target;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 use trow_api::access::AccessRules;
-use trow_raft::{StateError, View};
+use trow_raft_state::{StateError, View};
 use trow_raft_types::{Command, Digest, Reference, RepoName};
 
 use super::Target;

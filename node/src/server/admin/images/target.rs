@@ -5,8 +5,7 @@ use std::str::FromStr;
 
 use serde::Deserialize;
 use trow_api::retention::running::resolve;
-use trow_raft::state::Page;
-use trow_raft::{StateError, View};
+use trow_raft_state::{Page, StateError, View};
 use trow_raft_types::{Digest, Reference, RepoName};
 
 use crate::server::admin::error::AdminError;

@@ -6,8 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use trow_api::image::attachment::Subject;
-use trow_raft::state::{Page, Undoable};
-use trow_raft::{StateError, View};
+use trow_raft_state::{Page, StateError, Undoable, View};
 use trow_raft_types::limits::STEP;
 use trow_raft_types::{Command, Digest, Reference, RepoName, Tag};
 

@@ -1,7 +1,7 @@
 //! Policies that ask for labels of namespaces.
 
 use serde_json::json;
-use trow_raft::LevelRise;
+use trow_raft_state::LevelRise;
 use trow_raft_types::command::LEVEL;
 
 use super::*;

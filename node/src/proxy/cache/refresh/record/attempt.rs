@@ -3,8 +3,8 @@
 //! Always holds: a tag is recorded only if it is still where it was when the upstream was asked.
 
 use tracing::{debug, warn};
-use trow_raft::StateError;
 use trow_raft::metadata::ProposeError;
+use trow_raft_state::StateError;
 use trow_raft_types::command::{NewManifest, SYSTEM, TagCondition};
 use trow_raft_types::limits::{CACHED_MAX, CACHED_TAGS_MAX};
 use trow_raft_types::{Command, Digest, Outcome, Refusal, RepoName, Tag};
@@ -126,7 +126,7 @@ impl Proposer {
             // The state has the manifest's bytes already, and the entry has the tag alone.
             return Ok(Some(Command::TagCached { repo, digest, tag, seen }));
         }
-        if state.cached_bytes()? + trow_raft::ManifestRow::weight_of(manifest) > CACHED_MAX {
+        if state.cached_bytes()? + trow_raft_state::ManifestRow::weight_of(manifest) > CACHED_MAX {
             return Ok(None);
         }
         Ok(Some(Command::PutCached { repo, manifest: manifest.clone(), tag: record.tag.clone() }))

@@ -1,6 +1,6 @@
 //! What is attached to an image: as a referrer, under one of cosign's tags, or in the index as BuildKit does it.
 
-use trow_raft::StateError;
+use trow_raft_state::StateError;
 use trow_raft_types::Digest;
 
 use crate::server::admin::blob::rfc3339;

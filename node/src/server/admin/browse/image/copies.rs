@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trow_api::image::blobs as blobs_of;
-use trow_raft::StateError;
+use trow_raft_state::StateError;
 use trow_raft_types::{Digest, NodeId};
 
 use crate::server::admin::browse::manifests::{Manifest, Manifests};

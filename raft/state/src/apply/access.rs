@@ -1,0 +1,66 @@
+//! Robots, voiding tokens, and how far receivers of events are.
+
+use trow_raft_types::limits::{RECEIVERS_MAX, ROBOTS_MAX};
+use trow_raft_types::{Refusal, Robot};
+
+use super::{Context, Effect};
+use crate::key::{Table, meta};
+use crate::row::RobotRow;
+use crate::rows::Rows;
+use crate::writer::Writer;
+
+/// `PutRobot`.
+pub(super) fn put_robot(
+    writer: &mut Writer<'_>,
+    cx: &Context<'_>,
+    name: &str,
+    base: u64,
+    robot: &Robot,
+) -> Effect {
+    let current = writer.row::<RobotRow>(Table::Robot, name.as_bytes())?.map_or(0, |row| row.revision);
+    if current != base {
+        return Ok(Err(Refusal::RevisionDiffers { current }));
+    }
+    if current == 0 {
+        let count = writer.number(Table::Meta, meta::ROBOTS)?;
+        if count >= ROBOTS_MAX {
+            return Ok(Err(Refusal::TooMany { limit: ROBOTS_MAX }));
+        }
+        writer.set_number(Table::Meta, meta::ROBOTS, count + 1)?;
+    }
+    writer.put_row(Table::Robot, name.as_bytes(), &RobotRow { revision: cx.index, robot: robot.clone() })?;
+    Ok(Ok(cx.index))
+}
+
+/// `RemoveRobot`.
+pub(super) fn remove_robot(writer: &mut Writer<'_>, cx: &Context<'_>, name: &str) -> Effect {
+    if !writer.remove(Table::Robot, name.as_bytes())? {
+        return Ok(Err(Refusal::NotFound));
+    }
+    let count = writer.number(Table::Meta, meta::ROBOTS)?;
+    writer.set_number(Table::Meta, meta::ROBOTS, count.saturating_sub(1))?;
+    Ok(Ok(cx.index))
+}
+
+/// `LogOut`.
+pub(super) fn log_out(writer: &mut Writer<'_>, cx: &Context<'_>) -> Effect {
+    let count = writer.number(Table::Meta, meta::LOG_OUTS)?;
+    writer.set_number(Table::Meta, meta::LOG_OUTS, count.saturating_add(1))?;
+    Ok(Ok(cx.index))
+}
+
+/// `SetDelivered`.
+pub(super) fn set_delivered(
+    writer: &mut Writer<'_>,
+    cx: &Context<'_>,
+    receivers: &[(String, u64)],
+) -> Effect {
+    if receivers.len() > RECEIVERS_MAX {
+        return Ok(Err(Refusal::TooMany { limit: RECEIVERS_MAX as u64 }));
+    }
+    writer.remove_prefix(Table::Delivered, &[])?;
+    for (receiver, index) in receivers {
+        writer.set_number(Table::Delivered, receiver.as_bytes(), *index)?;
+    }
+    Ok(Ok(cx.index))
+}

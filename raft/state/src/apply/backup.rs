@@ -1,0 +1,89 @@
+//! Backups that are running, and a restore that is.
+//!
+//! No blob is reclaimed while a backup holds. A hold ends by itself, so a backup that was killed keeps nothing for long.
+
+use trow_raft_types::command::RestoreStep;
+use trow_raft_types::limits::{BACKUP_HOLD, BACKUPS_MAX};
+use trow_raft_types::{BackupId, Command, NodeId, Refusal};
+
+use super::{Context, Effect};
+use crate::StateError;
+use crate::backup::STAGING_REPO;
+use crate::key::{self, Table, meta};
+use crate::rows::Rows;
+use crate::writer::Writer;
+
+/// `HoldForBackup`.
+pub(super) fn hold(writer: &mut Writer<'_>, cx: &Context<'_>, backup: BackupId, renew: bool) -> Effect {
+    let lasting = writer.backups()?;
+    if renew && !lasting.contains(&backup) {
+        return Ok(Err(Refusal::NotFound));
+    }
+    if !renew && lasting.len() as u64 >= BACKUPS_MAX {
+        return Ok(Err(Refusal::TooMany { limit: BACKUPS_MAX }));
+    }
+    for id in writer.suffixes(Table::Backup, &[])? {
+        if !lasting.iter().any(|lasts| key::index(lasts.0) == *id) {
+            writer.remove(Table::Backup, &id)?;
+        }
+    }
+    writer.set_number(Table::Backup, &key::index(backup.0), cx.time.saturating_add(BACKUP_HOLD))?;
+    Ok(Ok(cx.index))
+}
+
+/// `EndBackup`.
+pub(super) fn end(writer: &mut Writer<'_>, cx: &Context<'_>, backup: BackupId) -> Effect {
+    if !writer.backups()?.contains(&backup) {
+        return Ok(Err(Refusal::NotFound));
+    }
+    writer.remove(Table::Backup, &key::index(backup.0))?;
+    Ok(Ok(cx.index))
+}
+
+/// `RecordBackup`.
+pub(super) fn record(writer: &mut Writer<'_>, cx: &Context<'_>) -> Effect {
+    writer.set_number(Table::Meta, meta::BACKED_UP_AT, cx.now)?;
+    Ok(Ok(cx.index))
+}
+
+/// `SetRestoring`.
+pub(super) fn set_restoring(
+    writer: &mut Writer<'_>,
+    cx: &Context<'_>,
+    node: NodeId,
+    step: RestoreStep,
+) -> Effect {
+    let finisher = NodeId(writer.number(Table::Meta, meta::RESTORING)?);
+    if finisher != node && writer.member(finisher)?.is_some() {
+        return Ok(Err(Refusal::Restoring));
+    }
+    match step {
+        RestoreStep::Cancel => drop(writer.remove(Table::Meta, meta::RESTORING)?),
+        RestoreStep::Fill if writer.any_repo_in_use()?.is_some() => return Ok(Err(Refusal::InUse)),
+        RestoreStep::Fill => writer.set_number(Table::Meta, meta::RESTORING, 0)?,
+        RestoreStep::Finish if !writer.has(Table::Meta, meta::RESTORING)? => {
+            return Ok(Err(Refusal::NotFound));
+        }
+        RestoreStep::Finish => writer.set_number(Table::Meta, meta::RESTORING, node.0)?,
+    }
+    Ok(Ok(cx.index))
+}
+
+/// Whether a restore is running that would undo the command after it was acknowledged.
+pub(super) fn must_wait_for_restore(writer: &Writer<'_>, command: &Command) -> Result<bool, StateError> {
+    let would_be_lost = match command {
+        Command::CommitBlob { repo, .. } | Command::MountBlob { to: repo, .. } => {
+            repo.as_str() != STAGING_REPO
+        }
+        Command::PutManifest { .. }
+        | Command::SetPins { .. }
+        | Command::SetPolicy { .. }
+        | Command::SetRetention { .. }
+        | Command::SetAccess { .. }
+        | Command::PutRobot { .. }
+        | Command::RemoveRobot { .. }
+        | Command::HoldForBackup { .. } => true,
+        _ => false,
+    };
+    Ok(would_be_lost && writer.has(Table::Meta, meta::RESTORING)?)
+}

@@ -1,0 +1,210 @@
+//! Cached manifests of upstream registries' repositories.
+//!
+//! Such a repository has manifests, tags and edges, but no links, because each node caches blobs for itself.
+//! Each cached manifest has the time when it was last requested. The size of all of them with their tags is
+//! counted and limited. Whether a tag is still that of the upstream was checked by the node that proposed the
+//! command.
+
+use trow_raft_types::command::NewManifest;
+use trow_raft_types::limits::{CACHED_MAX, CACHED_TAGS_MAX, RECLAIMED_TAGS};
+use trow_raft_types::{Digest, Refusal, RepoName, Tag};
+
+use super::{Context, Effect, manifests, pins, tags};
+use crate::key::{self, Table, meta};
+use crate::rows::Rows;
+use crate::writer::Writer;
+use crate::{StateError, row};
+
+/// The feature level that introduced the cache.
+const LEVEL: u64 = 2;
+
+/// Whether nothing may be pushed to the repository, because it is an upstream's. What was pushed to such a
+/// name before there was a cache can still be read.
+pub(super) fn is_closed(writer: &Writer<'_>, repo: &RepoName) -> Result<bool, StateError> {
+    Ok(repo.is_cached() && writer.number(Table::Meta, meta::LEVEL)? >= LEVEL)
+}
+
+/// `PutCached`: two nodes may have fetched the same. So if nothing changes, the command succeeds whatever
+/// revision of the tag was seen, and the index of the earlier entry is returned.
+pub(super) fn put(
+    writer: &mut Writer<'_>,
+    cx: &Context<'_>,
+    repo: &RepoName,
+    manifest: &NewManifest,
+    tag: Option<&(Tag, u64)>,
+) -> Effect {
+    if !repo.is_cached() {
+        return Ok(Err(Refusal::Invalid));
+    }
+    let digest = &manifest.digest;
+    if let Some((tag, seen)) = tag
+        && let Err(refusal) = is_as_seen(writer, repo, digest, (tag, *seen))?
+    {
+        return Ok(Err(refusal));
+    }
+    let at = key::repo_digest(repo, digest);
+    let weight = |writer: &Writer<'_>| -> Result<u64, StateError> {
+        Ok(writer.manifest(repo, digest)?.map_or(0, |row| row.weight()))
+    };
+    // One that was pushed here before there was a cache may have tags, which count from now on.
+    let tags = tags_of(writer, repo, digest)?;
+    let is_known = writer.has(Table::Cached, &at)?;
+    let before = if is_known { weight(writer)? } else { 0 };
+    let new = if is_known { 0 } else { row::ManifestRow::weight_of(manifest) + row::TAG * tags };
+    if let Err(refusal) = has_room(writer, repo, digest, tag.map(|(tag, _)| tag), new)? {
+        return Ok(Err(refusal));
+    }
+    let stored = manifests::store(writer, cx, repo, manifest, cx.push_order(None))?;
+    asked_for(writer, cx, &at)?;
+    let after = weight(writer)? + if is_known { 0 } else { row::TAG * tags };
+    writer.count_cached(after, before)?;
+    let moved = match tag {
+        Some((tag, _)) => Some(point(writer, cx, repo, tag, digest)?),
+        None => None,
+    };
+    Ok(Ok(moved.unwrap_or(stored)))
+}
+
+/// `TagCached`: as `put`, for a manifest that is cached already.
+pub(super) fn put_tag(
+    writer: &mut Writer<'_>,
+    cx: &Context<'_>,
+    repo: &RepoName,
+    digest: &Digest,
+    (tag, seen): (&Tag, u64),
+) -> Effect {
+    if !repo.is_cached() {
+        return Ok(Err(Refusal::Invalid));
+    }
+    if !writer.is_cached(repo, digest)? {
+        return Ok(Err(Refusal::NotFound));
+    }
+    if let Err(refusal) = is_as_seen(writer, repo, digest, (tag, seen))? {
+        return Ok(Err(refusal));
+    }
+    if let Err(refusal) = has_room(writer, repo, digest, Some(tag), 0)? {
+        return Ok(Err(refusal));
+    }
+    asked_for(writer, cx, &key::repo_digest(repo, digest))?;
+    Ok(Ok(point(writer, cx, repo, tag, digest)?))
+}
+
+/// Checks that the tag was not moved since it was seen, except to `digest`.
+fn is_as_seen(
+    writer: &Writer<'_>,
+    repo: &RepoName,
+    digest: &Digest,
+    (tag, seen): (&Tag, u64),
+) -> Result<Result<(), Refusal>, StateError> {
+    let now = writer.tag(repo, tag)?;
+    let current = now.as_ref().map(|row| row.digest);
+    let is_so = current == Some(*digest) || now.map_or(0, |row| row.revision) == seen;
+    Ok(if is_so { Ok(()) } else { Err(Refusal::ConditionFailed { current }) })
+}
+
+/// Checks that there is room for a manifest that takes `new` bytes (0 if it is counted already), and for its
+/// new tag.
+fn has_room(
+    writer: &Writer<'_>,
+    repo: &RepoName,
+    digest: &Digest,
+    tag: Option<&Tag>,
+    new: u64,
+) -> Result<Result<(), Refusal>, StateError> {
+    let mut more = new;
+    if let Some(tag) = tag {
+        let now = writer.tag(repo, tag)?.map(|row| row.digest);
+        if now != Some(*digest) && tags_of(writer, repo, digest)? >= CACHED_TAGS_MAX {
+            return Ok(Err(Refusal::TooMany { limit: CACHED_TAGS_MAX }));
+        }
+        let is_counted = match now {
+            // It is part of `new`, or was counted before.
+            Some(now) => now == *digest || writer.is_cached(repo, &now)?,
+            None => false,
+        };
+        more += if is_counted { 0 } else { row::TAG };
+    }
+    let is_over = more > 0 && writer.number(Table::Meta, meta::CACHED_BYTES)? + more > CACHED_MAX;
+    Ok(if is_over { Err(Refusal::TooMany { limit: CACHED_MAX }) } else { Ok(()) })
+}
+
+/// Points the tag to a cached manifest, and counts it.
+fn point(
+    writer: &mut Writer<'_>,
+    cx: &Context<'_>,
+    repo: &RepoName,
+    tag: &Tag,
+    digest: &Digest,
+) -> Result<u64, StateError> {
+    let is_counted = match writer.tag(repo, tag)? {
+        Some(now) => writer.is_cached(repo, &now.digest)?,
+        None => false,
+    };
+    let index = tags::set(writer, cx, repo, tag, digest, cx.push_order(None))?;
+    if !is_counted {
+        writer.count_cached(row::TAG, 0)?;
+    }
+    Ok(index)
+}
+
+/// How many tags point to the manifest.
+fn tags_of(writer: &Writer<'_>, repo: &RepoName, digest: &Digest) -> Result<u64, StateError> {
+    writer.count_prefix(Table::TagOf, &key::repo_digest(repo, digest))
+}
+
+/// Notes that a manifest was requested now.
+fn asked_for(writer: &mut Writer<'_>, cx: &Context<'_>, at: &[u8]) -> Result<(), StateError> {
+    writer.set_number(Table::Cached, at, cx.time)
+}
+
+/// `DropCached`: some of them may be gone already.
+pub(super) fn drop_all(
+    writer: &mut Writer<'_>,
+    cx: &Context<'_>,
+    repo: &RepoName,
+    digests: &[Digest],
+) -> Effect {
+    if !repo.is_cached() {
+        return Ok(Err(Refusal::Invalid));
+    }
+    for digest in digests {
+        manifests::remove(writer, cx, repo, digest)?;
+    }
+    Ok(Ok(cx.index))
+}
+
+/// `WantCached`: manifests that are gone by now are not made again.
+pub(super) fn want(writer: &mut Writer<'_>, cx: &Context<'_>, manifests: &[(RepoName, Digest)]) -> Effect {
+    for (repo, digest) in manifests {
+        let at = key::repo_digest(repo, digest);
+        if writer.has(Table::Cached, &at)? {
+            asked_for(writer, cx, &at)?;
+        }
+    }
+    Ok(Ok(cx.index))
+}
+
+/// `ReclaimCached`: checks each manifest again, because it may have been requested since the leader made the
+/// list. Stops early after very many tags; the leader proposes the rest again.
+pub(super) fn reclaim(
+    writer: &mut Writer<'_>,
+    cx: &Context<'_>,
+    manifests: &[(RepoName, Digest)],
+    before: u64,
+) -> Effect {
+    let mut tags = 0;
+    for (repo, digest) in manifests {
+        if tags >= RECLAIMED_TAGS {
+            break;
+        }
+        let at = key::repo_digest(repo, digest);
+        let is_old =
+            writer.has(Table::Cached, &at)? && writer.number(Table::Cached, &at)? < before.min(cx.time);
+        // A child is removed only after its parents, so that an index that is in use keeps its images.
+        if is_old && !writer.has_prefix(Table::Child, &at)? && !pins::keeps(writer, repo, digest)? {
+            tags += tags_of(writer, repo, digest)?;
+            manifests::remove(writer, cx, repo, digest)?;
+        }
+    }
+    Ok(Ok(cx.index))
+}

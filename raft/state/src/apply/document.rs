@@ -1,0 +1,40 @@
+//! Documents of which only the current revision is kept. They are not read here: the node that proposed one has checked it.
+
+use trow_raft_types::Refusal;
+use trow_raft_types::limits::POLICY_MAX;
+
+use super::{Context, Effect};
+use crate::key::{self, Table, meta};
+use crate::rows::Rows;
+use crate::writer::Writer;
+
+/// The table of a document, and the single value that has its revision.
+pub(super) struct Location(Table, &'static [u8]);
+
+pub(super) const RETENTION: Location = Location(Table::Retention, meta::RETENTION);
+pub(super) const ACCESS: Location = Location(Table::Access, meta::ACCESS);
+pub(super) const ROLES: Location = Location(Table::Roles, meta::ROLES);
+
+/// The new revision is the entry's index. Setting the current document again changes nothing.
+pub(super) fn set(
+    writer: &mut Writer<'_>,
+    cx: &Context<'_>,
+    Location(table, revision): Location,
+    base: Option<u64>,
+    document: &[u8],
+) -> Effect {
+    if document.len() > POLICY_MAX {
+        return Ok(Err(Refusal::Invalid));
+    }
+    let current = writer.number(Table::Meta, revision)?;
+    if base.is_some_and(|base| base != current) {
+        return Ok(Err(Refusal::RevisionDiffers { current }));
+    }
+    if writer.get(table, &key::index(current))?.is_some_and(|old| old == *document) {
+        return Ok(Ok(current));
+    }
+    writer.remove(table, &key::index(current))?;
+    writer.put(table, &key::index(cx.index), document)?;
+    writer.set_number(Table::Meta, revision, cx.index)?;
+    Ok(Ok(cx.index))
+}

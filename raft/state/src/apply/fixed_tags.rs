@@ -1,0 +1,66 @@
+//! Refuses a command that would move or remove a tag that its entry says must stay.
+//!
+//! The proposer cannot check that itself: of two clients that push the same new tag at once, both would find it absent.
+
+use std::collections::BTreeSet;
+
+use trow_raft_types::{Command, Digest, Refusal, RepoName, Tag, TagPatterns};
+
+use crate::StateError;
+use crate::key::{self, Table};
+use crate::rows::Rows;
+use crate::writer::Writer;
+
+/// The refusal for the first of the `fixed` tags that `command` would change.
+pub(super) fn refusal(
+    writer: &Writer<'_>,
+    fixed: &TagPatterns,
+    command: &Command,
+) -> Result<Option<Refusal>, StateError> {
+    if fixed.0.is_empty() {
+        return Ok(None);
+    }
+    // Each tag with the manifest that it would point to afterwards.
+    let (repo, changes): (&RepoName, Vec<(Tag, Option<Digest>)>) = match command {
+        Command::PutManifest { repo, manifest, tags, .. } => {
+            // Bytes that do not state their media type can be pushed again with another, which their tags would then serve.
+            let old =
+                writer.manifest(repo, &manifest.digest)?.filter(|old| old.media_type != manifest.media_type);
+            let mut changes = removed_with(writer, repo, old.map(|_| manifest.digest).as_slice())?;
+            changes.extend(tags.iter().map(|tag| (tag.clone(), Some(manifest.digest))));
+            (repo, changes)
+        }
+        Command::Restore { repo, tags, .. } => {
+            (repo, tags.iter().map(|(tag, digest, _)| (tag.clone(), Some(*digest))).collect())
+        }
+        Command::DeleteTag { repo, tag, .. } => (repo, vec![(tag.clone(), None)]),
+        Command::DeleteManifest { repo, digest } => (repo, removed_with(writer, repo, &[*digest])?),
+        Command::DeleteMany { repo, manifests, .. } => (repo, removed_with(writer, repo, manifests)?),
+        _ => return Ok(None),
+    };
+    for (tag, after) in changes.into_iter().filter(|(tag, _)| fixed.contains(tag)) {
+        if let Some(row) = writer.tag(repo, &tag)?.filter(|row| Some(row.digest) != after) {
+            return Ok(Some(Refusal::TagStays { tag, digest: row.digest }));
+        }
+    }
+    Ok(None)
+}
+
+/// The tags of the manifests, and of the indexes that could not be pulled without them.
+fn removed_with(
+    writer: &Writer<'_>,
+    repo: &RepoName,
+    manifests: &[Digest],
+) -> Result<Vec<(Tag, Option<Digest>)>, StateError> {
+    let (mut all, mut next, mut seen) = (Vec::new(), manifests.to_vec(), BTreeSet::new());
+    while let Some(digest) = next.pop() {
+        let at = key::repo_digest(repo, &digest);
+        if !seen.insert(digest) || !writer.has(Table::Manifest, &at)? {
+            continue;
+        }
+        let removed = |name: &[u8], _: &[u8]| Some((std::str::from_utf8(name).ok()?.parse().ok()?, None));
+        all.extend(writer.collect(Table::TagOf, &at, removed)?);
+        next.extend(writer.collect(Table::Child, &at, |parent, _| key::only_digest(parent))?);
+    }
+    Ok(all)
+}

@@ -1,0 +1,225 @@
+//! Manifests, and the edges from them to blobs and children.
+//!
+//! Each edge is a row of its own. There are no reference counters, which could drift. All blobs of a manifest
+//! are linked in its repository and all its children are there, unless it was put as sparse, belongs to an
+//! upstream registry, or a child was deleted later. Foreign layers have an edge whether or not they are linked, so
+//! that one which is pushed after its manifest is in use from the start.
+
+use trow_raft_types::command::{NewManifest, TagCondition};
+use trow_raft_types::{Digest, PushOrder, Reference, Refusal, RepoName, Tag};
+
+use super::tags::{meets, set};
+use super::{Context, Effect, foreign_layers, links, undo};
+use crate::StateError;
+use crate::key::{self, Table};
+use crate::row::{self, ManifestRow, Row as _};
+use crate::rows::Rows;
+use crate::writer::Writer;
+
+/// Most digests in one refusal. Outcomes are remembered, so they must be small.
+const NAMED: usize = 100;
+
+/// A `PutManifest`.
+pub(super) struct Put<'c> {
+    pub(super) repo: &'c RepoName,
+    pub(super) manifest: &'c NewManifest,
+    pub(super) tags: &'c [Tag],
+    pub(super) condition: Option<TagCondition>,
+    pub(super) sparse: bool,
+}
+
+/// Stores the manifest and points the tags to it. If nothing changes, the index of the earlier entry is
+/// returned.
+pub(super) fn put(writer: &mut Writer<'_>, cx: &Context<'_>, put: &Put<'_>) -> Effect {
+    if let Some(refusal) = refuse(writer, put)? {
+        return Ok(Err(refusal));
+    }
+    let order = cx.push_order(put.manifest.source_order);
+    let stored = store(writer, cx, put.repo, put.manifest, order)?;
+    let mut moved = None;
+    for tag in put.tags {
+        moved = moved.max(Some(set(writer, cx, put.repo, tag, &put.manifest.digest, order)?));
+    }
+    Ok(Ok(moved.unwrap_or(stored)))
+}
+
+fn refuse(writer: &Writer<'_>, put: &Put<'_>) -> Result<Option<Refusal>, StateError> {
+    if let Some(condition) = put.condition {
+        if put.tags.is_empty() {
+            return Ok(Some(Refusal::Invalid));
+        }
+        for tag in put.tags {
+            if let Err(refusal) = meets(writer, put.repo, tag, condition)? {
+                return Ok(Some(refusal));
+            }
+        }
+    }
+    if put.sparse {
+        return Ok(None);
+    }
+    let mut digests = Vec::new();
+    for blob in &put.manifest.blobs {
+        if digests.len() < NAMED && !links::is_usable(writer, put.repo, blob)? {
+            digests.push(*blob);
+        }
+    }
+    if !digests.is_empty() {
+        return Ok(Some(Refusal::BlobsUnknown { digests }));
+    }
+    for child in &put.manifest.children {
+        let there = writer.has(Table::Manifest, &key::repo_digest(put.repo, child))?;
+        if digests.len() < NAMED && !there {
+            digests.push(*child);
+        }
+    }
+    Ok((!digests.is_empty()).then_some(Refusal::ManifestsUnknown { digests }))
+}
+
+/// Writes the manifest with its edges. Returns the index of the entry that last changed it. `order` applies
+/// unless the manifest is already there.
+pub(super) fn store(
+    writer: &mut Writer<'_>,
+    cx: &Context<'_>,
+    repo: &RepoName,
+    new: &NewManifest,
+    order: Option<PushOrder>,
+) -> Result<u64, StateError> {
+    let (at, body) = (key::repo_digest(repo, &new.digest), key::digest(&new.digest));
+    // If no repository has the bytes, this one does not have the manifest. So a new manifest costs only one
+    // read.
+    let is_known = writer.has_prefix(Table::BodyIn, &body)?;
+    let old = if is_known { writer.manifest(repo, &new.digest)? } else { None };
+    match old {
+        // Whoever pushes it again still needs it.
+        Some(_) => drop(writer.remove(Table::Due, &key::pin(repo, &Reference::Digest(new.digest)))?),
+        None => drop(undo::forget_manifest(writer, repo, &new.digest)?),
+    }
+    let mut row = ManifestRow {
+        media_type: new.media_type.clone(),
+        artifact_type: new.artifact_type.clone(),
+        subject: new.subject,
+        pushed_at: cx.now,
+        by: cx.actor.to_owned(),
+        size: new.bytes.len() as u64,
+        index: cx.index,
+        blobs: new.blobs.clone(),
+        children: new.children.clone(),
+        foreign_layers: new.foreign_layers.clone().unwrap_or_default(),
+        order,
+    };
+    if new.foreign_layers.is_none() {
+        foreign_layers::note_unstated(writer, cx, &at)?;
+    }
+    if let Some(old) = &old {
+        (row.pushed_at, row.by, row.index) = (old.pushed_at, old.by.clone(), old.index);
+        row.order = old.order;
+        if new.foreign_layers.is_none() {
+            row.foreign_layers.clone_from(&old.foreign_layers);
+        }
+        if row == *old {
+            return Ok(old.index);
+        }
+        // The bytes are the same. So the media type differs, or another version read something else in them.
+        (row.index, row.order) = (cx.index, cx.ordered(old.push_order()));
+        remove_edges(writer, cx, repo, &new.digest, old)?;
+        writer.put_row(Table::Manifest, &at, &row)?;
+    } else {
+        writer.put_new(Table::Manifest, &at, &row.encode())?;
+        if !is_known {
+            writer.put_new(Table::Body, &body, &new.bytes)?;
+        }
+        writer.mark_new(Table::BodyIn, &key::digest_repo(&new.digest, repo))?;
+    }
+    writer.notes.image(repo, None, &new.digest);
+    // These rows are new: the manifest was not there, or its edges were just removed.
+    for blob in row.referenced_blobs() {
+        writer.mark_new(Table::Use, &key::edge(repo, blob, &new.digest))?;
+        links::unindex(writer, cx, repo, blob)?;
+    }
+    for child in &row.children {
+        writer.mark_new(Table::Child, &key::edge(repo, child, &new.digest))?;
+    }
+    if let (Some(subject), Some(descriptor)) = (&row.subject, &new.descriptor) {
+        writer.put_new(Table::Referrer, &key::edge(repo, subject, &new.digest), descriptor)?;
+    }
+    Ok(row.index)
+}
+
+/// Removes the edges of a manifest. The grace period begins for links that lose their last use.
+fn remove_edges(
+    writer: &mut Writer<'_>,
+    cx: &Context<'_>,
+    repo: &RepoName,
+    digest: &Digest,
+    row: &ManifestRow,
+) -> Result<(), StateError> {
+    for blob in row.referenced_blobs() {
+        writer.remove(Table::Use, &key::edge(repo, blob, digest))?;
+        if !writer.has_prefix(Table::Use, &key::repo_digest(repo, blob))? {
+            links::release(writer, cx, repo, blob)?;
+        }
+    }
+    for child in &row.children {
+        writer.remove(Table::Child, &key::edge(repo, child, digest))?;
+    }
+    if let Some(subject) = &row.subject {
+        writer.remove(Table::Referrer, &key::edge(repo, subject, digest))?;
+    }
+    Ok(())
+}
+
+/// `DeleteManifest`: also removes the tags that point to it, and its bytes if no other repository has it.
+pub(super) fn delete(writer: &mut Writer<'_>, cx: &Context<'_>, repo: &RepoName, digest: &Digest) -> Effect {
+    Ok(if remove(writer, cx, repo, digest)? { Ok(cx.index) } else { Err(Refusal::NotFound) })
+}
+
+/// `DeleteMany`.
+pub(super) fn delete_many(
+    writer: &mut Writer<'_>,
+    cx: &Context<'_>,
+    repo: &RepoName,
+    manifests: &[Digest],
+    links: &[Digest],
+) -> Effect {
+    for digest in manifests {
+        remove(writer, cx, repo, digest)?;
+    }
+    for digest in links {
+        // One that is gone already, or in use again, is left as it is.
+        let _ = links::delete(writer, cx, repo, digest)?;
+    }
+    Ok(Ok(cx.index))
+}
+
+/// Removes the manifest, its edges and its tags. Returns whether it was there.
+pub(super) fn remove(
+    writer: &mut Writer<'_>,
+    cx: &Context<'_>,
+    repo: &RepoName,
+    digest: &Digest,
+) -> Result<bool, StateError> {
+    let Some(row) = writer.manifest(repo, digest)? else {
+        return Ok(false);
+    };
+    let prefix = key::repo_digest(repo, digest);
+    let tags: Vec<Tag> =
+        writer.collect(Table::TagOf, &prefix, |name, _| std::str::from_utf8(name).ok()?.parse().ok())?;
+    for tag in &tags {
+        super::tags::remove(writer, cx, repo, tag)?;
+    }
+    writer.notes.image(repo, None, digest);
+    undo::keep_manifest(writer, cx, repo, digest, &row)?;
+    writer.remove(Table::Due, &key::pin(repo, &Reference::Digest(*digest)))?;
+    remove_edges(writer, cx, repo, digest, &row)?;
+    writer.remove(Table::Manifest, &prefix)?;
+    writer.remove(Table::BodyIn, &key::digest_repo(digest, repo))?;
+    let body = key::digest(digest);
+    if !writer.has_prefix(Table::BodyIn, &body)? {
+        writer.remove(Table::Body, &body)?;
+        writer.remove(Table::Pulled, &body)?;
+    }
+    if repo.is_cached() && writer.remove(Table::Cached, &prefix)? {
+        writer.count_cached(0, row.weight() + row::TAG * tags.len() as u64)?;
+    }
+    Ok(true)
+}

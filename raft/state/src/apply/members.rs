@@ -1,0 +1,207 @@
+//! Members, the generations of their stores, and the few numbers that belong to the cluster.
+
+use std::collections::BTreeSet;
+
+use trow_raft_types::command::{DATA_SAFETY_LEVEL, RECLAIM_LEVEL, max_level};
+use trow_raft_types::{ClusterId, Generation, Member, MemberState, NodeId, PartitionId, Refusal, Variant};
+
+use super::{Context, Effect, partitions, recent};
+use crate::StateError;
+use crate::journal::{Change, MemberAction};
+use crate::key::{self, Table, meta};
+use crate::row::encode_member;
+use crate::rows::Rows;
+use crate::writer::Writer;
+
+/// From this feature level on, owners must report again when an away holder of their blobs is removed.
+const HELD_AWAY: u32 = 4;
+
+fn write(writer: &mut Writer<'_>, member: &Member) -> Result<(), StateError> {
+    writer.put(Table::Member, &key::node(member.id), &encode_member(member))
+}
+
+fn note(writer: &mut Writer<'_>, member: &Member, action: MemberAction) {
+    writer.notes.other(Change::Member(member.id, member.name.clone(), action));
+}
+
+/// Fails for a level above that of this build, which does not know what commands mean there.
+fn supported(level: u32) -> Result<(), StateError> {
+    if level > max_level() { Err(StateError::Level { level }) } else { Ok(()) }
+}
+
+/// `Bootstrap`: takes effect once. With the same id again it changes nothing.
+pub(super) fn bootstrap(
+    writer: &mut Writer<'_>,
+    cx: &Context<'_>,
+    cluster: ClusterId,
+    rf: u32,
+    level: u32,
+) -> Effect {
+    if writer.has(Table::Meta, meta::CLUSTER)? {
+        let known = ClusterId(writer.number(Table::Meta, meta::CLUSTER)?);
+        return Ok(if known == cluster {
+            Ok(cx.index)
+        } else {
+            Err(Refusal::AlreadyBootstrapped { cluster: known })
+        });
+    }
+    supported(level)?;
+    if rf == 0 || level == 0 {
+        return Ok(Err(Refusal::Invalid));
+    }
+    writer.set_number(Table::Meta, meta::CLUSTER, cluster.0)?;
+    writer.set_number(Table::Meta, meta::RF, rf.into())?;
+    writer.set_number(Table::Meta, meta::LEVEL, level.into())?;
+    if level >= RECLAIM_LEVEL {
+        writer.set_number(Table::Meta, meta::INDEXED_AT, cx.time)?;
+    }
+    if level >= DATA_SAFETY_LEVEL {
+        writer.set_number(Table::Meta, meta::LAYERS_MIGRATED, cx.index)?;
+    }
+    Ok(Ok(cx.index))
+}
+
+/// `ChangeMember`: a new member is joining. A known one keeps its state and generation.
+pub(super) fn change(writer: &mut Writer<'_>, cx: &Context<'_>, member: &Member) -> Effect {
+    if writer.has(Table::Removed, &key::node(member.id))? {
+        return Ok(Err(Refusal::Removed));
+    }
+    if u64::from(member.max_level) < writer.number(Table::Meta, meta::LEVEL)? {
+        return Ok(Err(Refusal::LevelUnsupported));
+    }
+    let members = writer.members()?;
+    if let Some(other) = members.iter().find(|other| other.name == member.name && other.id != member.id) {
+        return Ok(Err(Refusal::NameTaken { by: other.id }));
+    }
+    let known = members.iter().find(|known| known.id == member.id);
+    let row = Member {
+        state: known.map_or(MemberState::Joining, |known| known.state),
+        generation: known.map_or(member.generation, |known| known.generation),
+        weight: member.weight.max(1),
+        ..member.clone()
+    };
+    if known.is_none() {
+        note(writer, &row, MemberAction::Joined);
+    }
+    write(writer, &row)?;
+    Ok(Ok(cx.index))
+}
+
+/// `SetMemberState`.
+pub(super) fn set_state(writer: &mut Writer<'_>, cx: &Context<'_>, node: NodeId, to: MemberState) -> Effect {
+    use MemberState::{Active, Draining, Joining, Retired};
+    let Some(member) = writer.member(node)? else {
+        return Ok(Err(Refusal::UnknownMember));
+    };
+    let possible = match (member.state, to) {
+        (from, to) if from == to => true,
+        (Joining, Active) | (Active, Retired) | (Retired, Active) => true,
+        (Joining | Active | Retired, Draining) => true,
+        _ => false,
+    };
+    if !possible {
+        return Ok(Err(Refusal::Invalid));
+    }
+    if to == Draining && member.state != Draining {
+        note(writer, &member, MemberAction::Draining);
+    }
+    write(writer, &Member { state: to, ..member })?;
+    Ok(Ok(cx.index))
+}
+
+/// `RemoveMember`: the member owns nothing any more, and is no source and no away holder.
+pub(super) fn remove(writer: &mut Writer<'_>, cx: &Context<'_>, node: NodeId) -> Effect {
+    if writer.has(Table::Removed, &key::node(node))? {
+        return Ok(Ok(cx.index));
+    }
+    let Some(member) = writer.member(node)? else {
+        return Ok(Err(Refusal::UnknownMember));
+    };
+    note(writer, &member, MemberAction::Removed);
+    partitions::drop_member(writer, cx, node)?;
+    let mut held = BTreeSet::new();
+    for suffix in writer.suffixes(Table::Away, &key::node(node))? {
+        let unreadable = StateError::Row { table: Table::Away.name() };
+        let (digest, _) = key::split_digest(&suffix).ok_or(unreadable)?;
+        if let Some(mut row) = writer.blob(&digest)? {
+            row.away.retain(|away| *away != node);
+            writer.set_blob(&digest, Some(&row))?;
+            held.insert(digest.partition());
+        }
+    }
+    if cx.level >= HELD_AWAY && !cx.planted.is(Variant::C9AwayForgotten) {
+        partitions::verify_again(writer, cx, held)?;
+    }
+    recent::forget(writer, node)?;
+    writer.remove(Table::Proposer, &key::node(node))?;
+    writer.remove(Table::Member, &key::node(node))?;
+    writer.remove_prefix(Table::Purged, &key::node(node))?;
+    writer.mark(Table::Removed, &key::node(node))?;
+    Ok(Ok(cx.index))
+}
+
+/// `EndDrain`: refused while any blob may depend on the member. The leader checked that too, but a blob may
+/// have been committed since.
+pub(super) fn end_drain(writer: &mut Writer<'_>, cx: &Context<'_>, node: NodeId) -> Effect {
+    let leaves = |member: Member| member.state == MemberState::Draining;
+    if writer.member(node)?.is_some_and(|member| !leaves(member)) {
+        return Ok(Err(Refusal::Invalid));
+    }
+    if is_holder(writer, node)? && !cx.planted.is(Variant::C8BlindEnd) {
+        return Ok(Err(Refusal::StaleBase));
+    }
+    remove(writer, cx, node)
+}
+
+/// Whether the state counts on the node for any blobs.
+fn is_holder(writer: &Writer<'_>, node: NodeId) -> Result<bool, StateError> {
+    for id in PartitionId::all() {
+        let row = writer.partition(id)?;
+        if row.owned_by(node) || row.sources.contains(&node) {
+            return Ok(true);
+        }
+    }
+    writer.has_prefix(Table::Away, &key::node(node))
+}
+
+/// `FenceStore`: generations only grow, so that a late fence cannot make old evidence valid again.
+pub(super) fn fence(
+    writer: &mut Writer<'_>,
+    cx: &Context<'_>,
+    node: NodeId,
+    generation: Generation,
+) -> Effect {
+    let Some(member) = writer.member(node)? else {
+        return Ok(Err(Refusal::UnknownMember));
+    };
+    if generation <= member.generation {
+        return Ok(Err(Refusal::StaleBase));
+    }
+    write(writer, &Member { generation, ..member })?;
+    Ok(Ok(cx.index))
+}
+
+/// `SetLevel`: every member must support the level, also those that are down, or they could not come back.
+///
+/// If all members claim a level that this build does not support, the process ends. So the leader takes this
+/// command from no other node, and proposes only levels that it supports itself.
+pub(super) fn set_level(writer: &mut Writer<'_>, cx: &Context<'_>, level: u32) -> Effect {
+    if u64::from(level) < writer.number(Table::Meta, meta::LEVEL)? {
+        return Ok(Err(Refusal::Invalid));
+    }
+    if writer.members()?.iter().any(|member| member.max_level < level) {
+        return Ok(Err(Refusal::LevelUnsupported));
+    }
+    supported(level)?;
+    writer.set_number(Table::Meta, meta::LEVEL, level.into())?;
+    Ok(Ok(cx.index))
+}
+
+/// `SetRf`.
+pub(super) fn set_rf(writer: &mut Writer<'_>, cx: &Context<'_>, rf: u32) -> Effect {
+    if rf == 0 {
+        return Ok(Err(Refusal::Invalid));
+    }
+    writer.set_number(Table::Meta, meta::RF, rf.into())?;
+    Ok(Ok(cx.index))
+}

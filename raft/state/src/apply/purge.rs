@@ -1,0 +1,51 @@
+//! `Purge`: removes manifests and blobs at once and for good, and notes which members have yet to drop the files.
+
+use std::collections::BTreeSet;
+
+use trow_raft_types::{Digest, NodeId, Refusal, RepoName};
+
+use super::{Context, Effect, links, manifests, undo};
+use crate::key::{self, Table};
+use crate::rows::Rows;
+use crate::writer::Writer;
+
+pub(super) fn purge(
+    writer: &mut Writer<'_>,
+    cx: &Context<'_>,
+    manifests: &[(RepoName, Digest)],
+    blobs: &[Digest],
+) -> Effect {
+    let named: BTreeSet<_> = manifests.iter().collect();
+    for blob in blobs {
+        if !writer.users_of(blob)?.iter().all(|user| named.contains(user)) {
+            return Ok(Err(Refusal::InUse));
+        }
+    }
+    for (repo, digest) in manifests {
+        manifests::remove(writer, cx, repo, digest)?;
+        if writer.has(Table::Deleted, &key::repo_digest(repo, digest))? {
+            writer.notes.image(repo, None, digest);
+        }
+        undo::forget_manifest(writer, repo, digest)?;
+    }
+    // Running backups have all this too. They begin again when they find their hold gone.
+    writer.remove_prefix(Table::Backup, &[])?;
+    let members = writer.members()?;
+    for blob in blobs {
+        for repo in writer.collect(Table::LinkedIn, &key::digest(blob), |name, _| key::repo_name(name))? {
+            links::unlink(writer, cx, &repo, blob, cx.time)?;
+        }
+        writer.set_blob(blob, None)?;
+        let purged = key::numbered(cx.index, &key::digest(blob));
+        for member in &members {
+            writer.mark(Table::Purged, &key::numbered(member.id.0, &purged))?;
+        }
+    }
+    Ok(Ok(cx.index))
+}
+
+/// `PurgeDone`.
+pub(super) fn done(writer: &mut Writer<'_>, cx: &Context<'_>, node: NodeId, index: u64) -> Effect {
+    writer.remove_prefix(Table::Purged, &key::numbered(node.0, &key::index(index)))?;
+    Ok(Ok(cx.index))
+}

@@ -1,0 +1,86 @@
+//! Makes the [`Record`] of an entry from its command, and from what was noted while the rows were written.
+
+use std::collections::BTreeSet;
+
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::{Command, Digest, Envelope, RepoName, Tag};
+
+use crate::StateError;
+use crate::journal::{Change, Document, Image, ImageAction, Record, RobotAction};
+use crate::rows::Rows as _;
+use crate::writer::Writer;
+
+/// What was noted while one entry was applied.
+#[derive(Default)]
+pub(crate) struct Notes {
+    /// Tags and manifests that came or went. The command says which.
+    images: Vec<Image>,
+    others: Vec<Change>,
+}
+
+impl Notes {
+    pub(super) fn image(&mut self, repo: &RepoName, tag: Option<&Tag>, digest: &Digest) {
+        self.images.push(Image { repo: repo.clone(), tag: tag.cloned(), digest: *digest });
+    }
+
+    pub(super) fn other(&mut self, change: Change) {
+        self.others.push(change);
+    }
+}
+
+/// Takes the notes of the entry at `index`. `effect` is the index of the entry that had the effect of its command.
+pub(super) fn take(
+    writer: &mut Writer<'_>,
+    index: u64,
+    envelope: &Envelope,
+    effect: Option<u64>,
+) -> Result<Option<Record>, StateError> {
+    let Notes { images, others } = std::mem::take(&mut writer.notes);
+    let mut changes = of_images(images, envelope);
+    changes.extend(others);
+    changes.extend(of_command(&envelope.command).filter(|_| effect == Some(index)));
+    if changes.is_empty() {
+        return Ok(None);
+    }
+    let (actor, origin) = (envelope.actor.clone(), envelope.request.origin.clone());
+    Ok(Some(Record { index, now: envelope.now, actor, node: writer.member(envelope.node)?, origin, changes }))
+}
+
+/// One change for each tag, and one for each manifest that no tag stands for.
+fn of_images(images: Vec<Image>, envelope: &Envelope) -> Vec<Change> {
+    let action = match envelope.command {
+        Command::PutManifest { .. } => ImageAction::Pushed,
+        Command::Restore { .. } => ImageAction::Restored,
+        Command::DeleteTag { .. } => ImageAction::Untagged,
+        Command::DeleteManifest { .. } | Command::DeleteMany { .. } | Command::DropCached { .. } => {
+            ImageAction::Deleted
+        }
+        Command::DeleteDue { .. } => ImageAction::Expired,
+        Command::Purge { .. } => ImageAction::Purged,
+        // The cache fills and empties by itself.
+        _ => return Vec::new(),
+    };
+    let key = |image: &Image| (image.repo.clone(), image.digest);
+    let mut told: BTreeSet<_> = images.iter().filter(|image| image.tag.is_some()).map(key).collect();
+    let images = images.into_iter().filter(|image| image.tag.is_some() || told.insert(key(image)));
+    let change = |image: Image| match image.repo.is_cached() && action != ImageAction::Pushed {
+        true => (envelope.actor != SYSTEM).then_some(Change::Uncached(image)),
+        false => Some(Change::Image(image, action)),
+    };
+    images.filter_map(change).collect()
+}
+
+/// The change of a command that says it all by itself.
+fn of_command(command: &Command) -> Option<Change> {
+    Some(match command {
+        Command::SetAccess { .. } => Change::Document(Document::Access),
+        Command::SetRoles { .. } => Change::Document(Document::Roles),
+        Command::SetPolicy { .. } => Change::Document(Document::Policy),
+        Command::SetRetention { .. } => Change::Document(Document::Retention),
+        Command::LogOut => Change::LoggedOut,
+        Command::PutRobot { name, base: 0, .. } => Change::Robot(name.clone(), RobotAction::Created),
+        Command::PutRobot { name, .. } => Change::Robot(name.clone(), RobotAction::Rotated),
+        Command::RemoveRobot { name } => Change::Robot(name.clone(), RobotAction::Deleted),
+        _ => return None,
+    })
+}

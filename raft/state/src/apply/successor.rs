@@ -1,0 +1,197 @@
+//! Makes the first state of a new cluster out of an old one's: a survivor's, or a backup's.
+//!
+//! These are the only changes that no log entry makes. They are made to a copy that no node uses yet. Log indexes and state
+//! time go on from where they were, since rows refer to both.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::{BackupId, ClusterId, Digest, Member, MemberState, NodeId, PartitionId, Planted};
+
+use super::{Context, members, partitions, retention};
+use crate::key::{self, Table, meta};
+use crate::lineage::Ancestor;
+use crate::row::{BlobRow, Row as _, encode_member};
+use crate::rows::Rows;
+use crate::writer::Writer;
+use crate::{StateError, View};
+
+/// How the new cluster begins.
+pub struct Beginning {
+    /// The new cluster's ID.
+    pub cluster: ClusterId,
+    /// Its only voter.
+    pub founder: NodeId,
+    /// The cluster whose nodes it takes over.
+    pub replaces: Ancestor,
+    /// The founder's clock in milliseconds since 1970.
+    pub at: u64,
+    /// Its first position in the log, and that position and the membership as consensus encodes them.
+    pub index: u64,
+    /// The encoded ID of the first log entry.
+    pub log_id: Bytes,
+    /// The encoded initial Raft membership.
+    pub membership: Bytes,
+}
+
+/// What a recovery gives up.
+#[derive(Clone, Debug, Default)]
+pub struct Losses {
+    /// The nodes that are declared lost. They can only join again under new ids.
+    pub nodes: BTreeSet<NodeId>,
+    /// The blobs that no survivor has.
+    pub blobs: Vec<Digest>,
+}
+
+/// Records the `losses`. The other members keep their partitions, so their replicas count from the start.
+pub(crate) fn recover(
+    writer: &mut Writer<'_>,
+    beginning: &Beginning,
+    losses: &Losses,
+) -> Result<(), StateError> {
+    let cx = context(writer, beginning)?;
+    for &node in &losses.nodes {
+        // Only a node that is not a member is rejected.
+        if members::remove(writer, &cx, node)?.is_err() {
+            writer.mark(Table::Removed, &key::node(node))?;
+        }
+        writer.set_number(
+            Table::Meta,
+            &[meta::DECLARED_LOST, &key::node(node)].concat(),
+            beginning.cluster.0,
+        )?;
+    }
+    mark_lost(writer, &losses.blobs)?;
+    begin(writer, beginning)
+}
+
+/// Gives the rows of a backup the nodes of `nodes`, the cluster that has been given its blobs, all but the `lost` ones.
+pub(crate) fn restore(
+    writer: &mut Writer<'_>,
+    beginning: &Beginning,
+    backup: BackupId,
+    nodes: &View,
+    lost: &[Digest],
+) -> Result<(), StateError> {
+    without_nodes(writer)?;
+    let source = writer.number(Table::Meta, meta::CLUSTER)?;
+    writer.set_number(Table::Meta, &meta::of_cluster(meta::RESTORED, source), backup.0)?;
+    writer.set_number(Table::Meta, meta::RF, nodes.rf()?.into())?;
+    for (table, prefix) in [
+        (Table::Member, &[][..]),
+        (Table::Removed, &[]),
+        (Table::Partition, &[]),
+        (Table::Sealed, &[]),
+        (Table::Meta, meta::REPLACED),
+        (Table::Meta, meta::REPLACED_TERM),
+        (Table::Meta, meta::REPLACED_LEADER),
+        (Table::Meta, meta::REPLACED_COMMITTED),
+        (Table::Meta, meta::DECLARED_LOST),
+    ] {
+        nodes
+            .rows()
+            .scan_prefix(table, prefix, &mut |key, value| writer.put(table, key, value).map(|()| true))?;
+    }
+    // The directory may have had the file of a blob that was lost when the backup was made.
+    for partition in PartitionId::all() {
+        for (digest, here) in nodes.blobs_in(partition, None, usize::MAX)? {
+            if let Some(row) =
+                writer.blob(&digest)?.filter(|row| row.lost && !here.lost && row.size == here.size)
+            {
+                writer.set_blob(&digest, Some(&BlobRow { lost: false, ..row }))?;
+            }
+        }
+    }
+    for digest in held_away(nodes.rows())? {
+        if let Some((row, here)) = writer.blob(&digest)?.zip(nodes.blob(&digest)?) {
+            writer.set_blob(&digest, Some(&BlobRow { away: here.away, ..row }))?;
+        }
+    }
+    mark_lost(writer, lost)?;
+    begin(writer, beginning)
+}
+
+fn mark_lost(writer: &mut Writer<'_>, blobs: &[Digest]) -> Result<(), StateError> {
+    for digest in blobs {
+        if let Some(row) = writer.blob(digest)? {
+            writer.set_blob(digest, Some(&BlobRow { lost: true, ..row }))?;
+        }
+    }
+    Ok(())
+}
+
+/// Leaves what a backup has: nothing about nodes, no secrets, and no blobs that only wait to be reclaimed.
+pub(crate) fn without_nodes(writer: &mut Writer<'_>) -> Result<(), StateError> {
+    for digest in held_away(writer)? {
+        if let Some(row) = writer.blob(&digest)? {
+            writer.set_blob(&digest, Some(&BlobRow { away: Vec::new(), ..row }))?;
+        }
+    }
+    let mut unlinked = Vec::new();
+    writer.scan(Table::Blob, &[], None, &mut |key, value| {
+        if BlobRow::read(value)?.unlinked_since.is_some() {
+            unlinked.extend(key::only_digest(key));
+        }
+        Ok(true)
+    })?;
+    for digest in unlinked {
+        if !writer.has_prefix(Table::DeletedUse, &key::digest(&digest))? {
+            writer.set_blob(&digest, None)?;
+        }
+    }
+    for table in Table::ALL.iter().filter(|table| table.is_about_nodes()) {
+        writer.remove_prefix(*table, &[])?;
+    }
+    writer.remove_prefix(Table::Meta, meta::ORIGIN)?;
+    writer.remove(Table::Meta, meta::RESTORING).map(drop)
+}
+
+fn held_away(rows: &impl Rows) -> Result<Vec<Digest>, StateError> {
+    rows.collect(Table::Away, &[], |key, _| key::only_digest(key::split_number(key)?.1))
+}
+
+fn begin(writer: &mut Writer<'_>, beginning: &Beginning) -> Result<(), StateError> {
+    let (cx, Ancestor { cluster: replaced, end, committed }) =
+        (context(writer, beginning)?, beginning.replaces);
+    writer.set_number(Table::Meta, meta::CLUSTER, beginning.cluster.0)?;
+    writer.set_number(Table::Meta, meta::FOUNDER, beginning.founder.0)?;
+    writer.set_number(Table::Meta, meta::BEGAN_AT, beginning.at)?;
+    for (prefix, number) in [
+        (meta::REPLACED, end.index),
+        (meta::REPLACED_TERM, end.term),
+        (meta::REPLACED_LEADER, end.leader.0),
+        (meta::REPLACED_COMMITTED, committed),
+    ] {
+        writer.set_number(Table::Meta, &meta::of_cluster(prefix, replaced.0), number)?;
+    }
+    // It may have been joining or leaving.
+    if let Some(founder) = writer.member(beginning.founder)? {
+        let founder = Member { state: MemberState::Active, ..founder };
+        writer.put(Table::Member, &key::node(founder.id), &encode_member(&founder))?;
+    }
+    // All nodes begin with empty logs, and number their proposals anew.
+    for table in [Table::Proposer, Table::Recent, Table::Backup] {
+        writer.remove_prefix(table, &[])?;
+    }
+    // Files may have come and gone by entries that this state lacks.
+    partitions::verify_again(writer, &cx, PartitionId::all().collect())?;
+    // And so may pulls and Pods. Retention must not take the gap for a time in which nothing was used.
+    if cx.reclaims() {
+        let _ = retention::note_pulls(writer, &cx, &[], true)?;
+        writer.remove(Table::Meta, meta::RUNNING_AT)?;
+    }
+    writer.put(Table::Consensus, meta::MEMBERSHIP, &beginning.membership)?;
+    writer.advance(beginning.index, &beginning.log_id)
+}
+
+fn context(writer: &Writer<'_>, beginning: &Beginning) -> Result<Context<'static>, StateError> {
+    Ok(Context {
+        index: beginning.index,
+        level: writer.number(Table::Meta, meta::LEVEL)? as u32,
+        time: writer.number(Table::Meta, meta::TIME)?,
+        now: 0,
+        actor: SYSTEM,
+        planted: Planted::NONE,
+    })
+}

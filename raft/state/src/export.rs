@@ -1,0 +1,83 @@
+//! Writes the rows of a view as a stream of bytes, in which a snapshot is sent. [`super::import`] reads it.
+//!
+//! A row consists of the number of its table, the lengths of key and value (four bytes each, big-endian), the
+//! key and the value. Tables are in ascending order, and so are the keys of a table. Memory does not grow
+//! with the state.
+
+use std::fs::File;
+use std::io::{self, BufWriter, Write};
+use std::path::Path;
+
+use trow_raft_types::{Algorithm, Hasher};
+
+use super::key::Table;
+use super::rows::Rows as _;
+use super::{Exported, StateError, View};
+
+/// The number of this format. Another format must have another number.
+pub const FORMAT: u32 = 1;
+/// Bytes of a row before its key.
+pub(super) const HEAD: usize = 9;
+/// `go_on` is called after about this many bytes.
+const STEP: u64 = 1 << 20;
+
+/// See [`super::State::export`].
+pub(super) fn to_file(
+    view: &View,
+    to: &Path,
+    go_on: &mut dyn FnMut(u64) -> io::Result<()>,
+) -> Result<Exported, StateError> {
+    let file = BufWriter::with_capacity(256 << 10, File::create_new(to)?);
+    let mut hashed = Hashed { to: file, hasher: Hasher::new(Algorithm::Sha256), len: 0 };
+    write(view, &mut hashed, go_on)?;
+    hashed.flush()?;
+    Ok(Exported { digest: hashed.hasher.finish(), len: hashed.len })
+}
+
+/// Writes all rows of `view`; see [`super::State::export`] for `go_on`.
+pub(super) fn write(
+    view: &View,
+    to: &mut impl Write,
+    go_on: &mut dyn FnMut(u64) -> io::Result<()>,
+) -> Result<(), StateError> {
+    let (mut written, mut asked) = (0, 0);
+    go_on(written)?;
+    for table in Table::ALL {
+        view.rows().scan(*table, &[], None, &mut |key, value| {
+            let too_long = |_| StateError::Row { table: table.name() };
+            to.write_all(&[*table as u8])?;
+            for part in [key, value] {
+                to.write_all(&u32::try_from(part.len()).map_err(too_long)?.to_be_bytes())?;
+            }
+            to.write_all(key)?;
+            to.write_all(value)?;
+            written += (HEAD + key.len() + value.len()) as u64;
+            if written - asked >= STEP {
+                asked = written;
+                go_on(written)?;
+            }
+            Ok(true)
+        })?;
+    }
+    Ok(())
+}
+
+/// Counts and hashes what is written.
+struct Hashed<W> {
+    to: W,
+    hasher: Hasher,
+    len: u64,
+}
+
+impl<W: Write> Write for Hashed<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.to.write(bytes)?;
+        self.hasher.update(&bytes[..written]);
+        self.len += written as u64;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.to.flush()
+    }
+}

@@ -1,0 +1,41 @@
+//! Reads for people who look through the registry.
+
+use trow_raft_types::{Digest, RepoName};
+
+use super::{View, unreadable};
+use crate::StateError;
+use crate::key::{self, Table};
+use crate::rows::Rows as _;
+use crate::versions::Stamp;
+
+/// Is called with a digest and the name of a repository that has it, and returns whether to go on.
+pub type SeePlace<'s> = &'s mut dyn FnMut(Digest, &str) -> Result<bool, StateError>;
+
+impl View {
+    /// A stamp that later tells whether all tags and manifests of the repository are still as they are here.
+    pub fn stamp_of_repo(&self, repo: &RepoName) -> Result<Stamp, StateError> {
+        Ok(Stamp::of_repo(&self.versions, self.applied()?, repo.as_str()))
+    }
+
+    /// Calls `see` with each link of a blob whose digest begins with these bytes, ordered by digest.
+    pub fn links_beginning(&self, bytes: &[u8], see: SeePlace<'_>) -> Result<(), StateError> {
+        self.places(Table::LinkedIn, bytes, see)
+    }
+
+    /// The same for manifests.
+    pub fn manifests_beginning(&self, bytes: &[u8], see: SeePlace<'_>) -> Result<(), StateError> {
+        self.places(Table::BodyIn, bytes, see)
+    }
+
+    fn places(&self, table: Table, bytes: &[u8], see: SeePlace<'_>) -> Result<(), StateError> {
+        let mut goes_on = true;
+        for prefix in key::digest_prefixes(bytes) {
+            self.rows.scan_prefix(table, &prefix, &mut |key, _| {
+                let (digest, name) = key::split_digest(key).ok_or_else(|| unreadable(table))?;
+                goes_on = goes_on && see(digest, std::str::from_utf8(name).map_err(|_| unreadable(table))?)?;
+                Ok(goes_on)
+            })?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,64 @@
+//! Reads long lists in pages, so that each page can come from a view of its own.
+
+use trow_raft_types::limits::STEP;
+
+use super::{View, unreadable};
+use crate::StateError;
+use crate::key::{self, Table};
+use crate::rows::Rows as _;
+
+/// Where a list goes on. By default its beginning.
+#[derive(Clone, Debug, Default)]
+pub struct Position(Vec<u8>);
+
+/// A part of a list, of at most [`STEP`] items. It may be empty although more follows.
+#[derive(Debug)]
+pub struct Page<T> {
+    /// The items.
+    pub items: Vec<T>,
+    /// Where the next page begins; none after the last.
+    pub next: Option<Position>,
+}
+
+impl<T> Page<T> {
+    /// All items of the list whose pages `read` gives.
+    pub fn all(
+        read: impl Fn(&Position) -> Result<Page<T>, StateError>,
+    ) -> impl Iterator<Item = Result<T, StateError>> {
+        let mut next = Some(Position::default());
+        let pages = std::iter::from_fn(move || {
+            Some(match read(&next.take()?) {
+                Ok(page) => {
+                    next = page.next;
+                    page.items.into_iter().map(Ok).collect()
+                }
+                Err(error) => vec![Err(error)],
+            })
+        });
+        pages.flatten()
+    }
+}
+
+impl View {
+    /// What `read` makes of the next rows whose key begins with `prefix`. It gets the rest of the key, and the value.
+    pub(super) fn page<T>(
+        &self,
+        table: Table,
+        prefix: &[u8],
+        from: &Position,
+        read: impl Fn(&[u8], &[u8]) -> Option<T>,
+    ) -> Result<Page<T>, StateError> {
+        let mut page = Page { items: Vec::new(), next: None };
+        let (from, to) = ([prefix, &from.0].concat(), key::after_prefix(prefix));
+        self.rows.scan(table, &from, to.as_deref(), &mut |key, value| {
+            let rest = &key[prefix.len()..];
+            if page.items.len() == STEP {
+                page.next = Some(Position(rest.to_vec()));
+                return Ok(false);
+            }
+            page.items.push(read(rest, value).ok_or_else(|| unreadable(table))?);
+            Ok(true)
+        })?;
+        Ok(page)
+    }
+}

@@ -1,0 +1,87 @@
+//! Reads which links and blobs nothing refers to.
+
+use trow_raft_types::{Digest, RepoName};
+
+use super::{Page, Position, View};
+use crate::StateError;
+use crate::key::{self, Table, meta};
+use crate::row::{BlobRow, LinkRow, Row as _};
+use crate::rows::Rows as _;
+
+/// A link that no manifest of its repository uses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnusedLink {
+    /// The repository.
+    pub repo: RepoName,
+    /// The blob.
+    pub digest: Digest,
+    /// State time in milliseconds at which its grace period began.
+    pub since: u64,
+}
+
+/// A blob that no repository links.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UnlinkedBlob {
+    /// The blob.
+    pub digest: Digest,
+    /// State time in milliseconds at which its grace period began.
+    pub since: u64,
+}
+
+impl View {
+    /// State time since which all unused links and blobs are indexed; none while some of a lower feature level may be missing.
+    pub fn indexed_at(&self) -> Result<Option<u64>, StateError> {
+        let at = self.rows.number(Table::Meta, meta::INDEXED_AT)?;
+        Ok(self.rows.has(Table::Meta, meta::INDEXED_AT)?.then_some(at))
+    }
+
+    /// The unused links of the index, the oldest first.
+    pub fn unused_links(&self, from: &Position) -> Result<Page<UnusedLink>, StateError> {
+        self.page(Table::UnusedLink, &[], from, |key, _| {
+            let (since, rest) = key::split_number(key)?;
+            key::split_repo_digest(rest).map(|(repo, digest)| UnusedLink { repo, digest, since })
+        })
+    }
+
+    /// The unlinked blobs of the index, the oldest first.
+    pub fn unlinked_blobs(&self, from: &Position) -> Result<Page<UnlinkedBlob>, StateError> {
+        self.page(Table::UnlinkedBlob, &[], from, |key, _| {
+            let (since, rest) = key::split_number(key)?;
+            Some(UnlinkedBlob { digest: key::only_digest(rest)?, since })
+        })
+    }
+
+    /// The unused links, found by reading all links.
+    pub fn search_unused_links(&self, from: &Position) -> Result<Page<UnusedLink>, StateError> {
+        let all = self.page(Table::Link, &[], from, |key, value| {
+            let (repo, digest) = key::split_repo_digest(key)?;
+            Some(UnusedLink { repo, digest, since: LinkRow::decode(value)?.wanted_at })
+        })?;
+        let mut items = Vec::new();
+        for link in all.items {
+            if !self.in_use(&link.repo, &link.digest)? {
+                items.push(link);
+            }
+        }
+        Ok(Page { items, next: all.next })
+    }
+
+    /// The unlinked blobs, found by reading all blobs.
+    pub fn search_unlinked_blobs(&self, from: &Position) -> Result<Page<UnlinkedBlob>, StateError> {
+        let all = self.page(Table::Blob, &[], from, |key, value| {
+            let digest = key::only_digest(key)?;
+            Some(BlobRow::decode(value)?.unlinked_since.map(|since| UnlinkedBlob { digest, since }))
+        })?;
+        Ok(Page { items: all.items.into_iter().flatten().collect(), next: all.next })
+    }
+
+    /// Whether the link is unused because its manifest was deleted, and no client has asked for it since.
+    pub fn is_released(&self, repo: &RepoName, digest: &Digest, link: &LinkRow) -> Result<bool, StateError> {
+        self.rows.is_released(repo, digest, link)
+    }
+
+    /// The manifests that have the blob, deleted ones too.
+    pub fn users_of(&self, blob: &Digest) -> Result<Vec<(RepoName, Digest)>, StateError> {
+        self.rows.users_of(blob)
+    }
+}
