@@ -16,7 +16,7 @@
 //! | `http` | reading requests and writing replies |
 //!
 //! This crate does not touch files or talk to other nodes. It gets blobs through the trait [`Blobs`], other
-//! registries through [`proxy::Upstreams`], and the cluster's metadata through [`trow_raft::Metadata`].
+//! registries through [`proxy::Upstreams`], and the cluster's metadata through [`trow_raft_consensus::Metadata`].
 
 pub mod access;
 pub mod admission;

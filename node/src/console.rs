@@ -30,7 +30,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::routing::any;
 use trow_api::Auth;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_types::Member;
 
 use api::ApiError;

@@ -19,7 +19,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use prometheus_client::registry::Registry;
 use tokio::time::{Instant, sleep};
-use trow_raft::{Leadership, Metadata};
+use trow_raft_consensus::{Leadership, Metadata};
 use trow_raft_types::command::{ACCESS_LEVEL, SYSTEM};
 use trow_raft_types::limits::RECEIVERS_MAX;
 use trow_raft_types::{Command, Outcome};

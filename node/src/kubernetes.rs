@@ -40,7 +40,7 @@ use k8s_openapi::api::core::v1::Namespace;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use tokio::sync::watch;
 use tokio::time::sleep;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 
 pub use answers::register;
 pub use api::ApiError;

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
-use trow_raft::Metadata;
-use trow_raft::metadata::LogProblem;
+use trow_raft_consensus::Metadata;
+use trow_raft_consensus::metadata::LogProblem;
 use trow_raft_types::NodeId;
 
 /// The kind of problem of a node that abstains from elections.

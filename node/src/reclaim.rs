@@ -15,7 +15,7 @@ pub mod unused;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_types::command::RECLAIM_LEVEL;
 
 pub use meter::Meter;

@@ -16,8 +16,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, OwnedMutexGuard};
-use trow_raft::metadata::SuccessorError;
-use trow_raft::{Metadata, ProposeError, Unconfirmed};
+use trow_raft_consensus::metadata::SuccessorError;
+use trow_raft_consensus::{Metadata, ProposeError, Unconfirmed};
 use trow_raft_state::StateError;
 use trow_raft_types::ClusterId;
 

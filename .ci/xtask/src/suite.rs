@@ -19,7 +19,8 @@ const QUICK_SCENARIOS: &str = "
 
 /// Other tests that need root, strace or docker-registry.
 const NEED_TOOLS: &str = "
-    test(/^(consensus::tests::full_disk|blobs::store::tests::crash)::/)
+    package(trow-raft-consensus) & test(/^tests::full_disk::/)
+    | test(/^blobs::store::tests::crash::/)
     | test(=blobs::store::tests::a_full_disk_refuses_writes_serves_reads_and_recovers)
     | test(=server::listener::close::tests::nobody_is_connected_who_is_not_accepted)
     | test(=upstream::tests::without_rules_it_answers_as_docker_registry_does)";

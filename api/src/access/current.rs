@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use tokio::sync::watch;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_state::{AccessVersions, StateError};
 use trow_raft_types::{Digest, RepoName};
 

@@ -15,7 +15,7 @@ mod tests;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
 
 use super::pause::{Moment, PauseDetector};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
 use tokio::time::Instant;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
 use trow_raft_types::Digest;
 

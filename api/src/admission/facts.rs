@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_types::{Digest, Reference};
 
 use super::copies;

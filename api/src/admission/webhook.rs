@@ -11,7 +11,7 @@ use bytes::Bytes;
 use http::{HeaderMap, header};
 use serde_json::Value;
 use tracing::Span;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 
 use super::current_policy::{CurrentPolicy, NoPolicy};
 use super::facts::Sources;

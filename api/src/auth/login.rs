@@ -8,7 +8,7 @@ use std::time::SystemTime;
 
 use http::request::Parts;
 use subtle::ConstantTimeEq as _;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_state::{AccessVersions, StateError};
 use trow_raft_types::{Origin, Robot, RobotSecret};
 

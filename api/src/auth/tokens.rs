@@ -12,7 +12,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_types::ClusterId;
 
 use super::fingerprint::Fingerprint;

@@ -13,7 +13,7 @@ use axum::response::{IntoResponse, Response};
 use futures::{FutureExt, StreamExt, stream};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use serde_json::json;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Command, Digest, RepoName};
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::response::Response;
 use http::Method;
 use http::request::Parts;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_types::RepoName;
 
 use super::link_grace::LinkGrace;

@@ -2,7 +2,7 @@
 
 use http::HeaderValue;
 use serde_json::json;
-use trow_raft::ProposeError;
+use trow_raft_consensus::ProposeError;
 use trow_raft_state::StateError;
 use trow_raft_types::{Applied, Digest, Outcome, Refusal};
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
-use trow_raft::{Metadata, ProposeError};
+use trow_raft_consensus::{Metadata, ProposeError};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{Applied, Command, Digest, RepoName};

@@ -12,7 +12,7 @@ use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use serde_json::json;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_state::View;
 use trow_raft_types::{Command, Reference, RepoName};
 

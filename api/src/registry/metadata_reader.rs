@@ -15,7 +15,7 @@ use std::time::{Duration, Instant, SystemTime};
 use http::HeaderValue;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-use trow_raft::{Metadata, Unconfirmed};
+use trow_raft_consensus::{Metadata, Unconfirmed};
 use trow_raft_state::{StateError, View};
 
 use crate::http::error::{Error, Problem};

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use axum::response::Response;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_state::View;
 use trow_raft_types::{Command, Digest, RepoName};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_types::{Command, Outcome, Refusal, RepoName, TagPatterns};
 
 use super::errors;

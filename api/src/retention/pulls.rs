@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_state::View;
 use trow_raft_types::command::{RECLAIM_LEVEL, SYSTEM};
 use trow_raft_types::limits::STEP;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout};
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
 
 /// A count that takes less is repeated whenever the state has changed.

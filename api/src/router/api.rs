@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::Router;
 use http::HeaderMap;
 use tracing::Span;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 
 use crate::auth::{Auth, AuthSettings};
 use crate::http::metrics::HttpMetrics;

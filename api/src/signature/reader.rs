@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::StreamExt;
 use serde::Deserialize;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
 use trow_raft_types::{Digest, Reference, RepoName, Tag};
 

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt;
 use futures::future::{self, BoxFuture, Shared};
 use tokio::sync::Semaphore;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{Command, Digest, Outcome};

@@ -13,7 +13,7 @@ use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Endpoint, Server};
 use trow_api::Settings;
 use trow_api::registry::storage::fake::FakeBlobs;
-use trow_raft::{ConnectError, Metadata, PeerId};
+use trow_raft_consensus::{ConnectError, Metadata, PeerId};
 use trow_raft_types::NodeId;
 
 use crate::support::{BOUND, Registry, evidence, log_errors, member};
@@ -52,7 +52,7 @@ impl Peers {
         let (mut nodes, mut dirs) = (BTreeMap::new(), Vec::new());
         for id in &ids {
             let dir = tempfile::tempdir().unwrap();
-            let mut settings = trow_raft::Settings::alone(NodeId(*id), dir.path());
+            let mut settings = trow_raft_consensus::Settings::alone(NodeId(*id), dir.path());
             let (from, channels) = (*id, channels.clone());
             settings.connect = Arc::new(move |to| {
                 let channel = channels.get(&(from, to.0)).cloned();

@@ -16,7 +16,7 @@ use trow_api::auth::{Auth, AuthParts};
 use trow_api::proxy::fake::FakeUpstreams;
 use trow_api::registry::storage::fake::FakeBlobs;
 use trow_api::{AdminToken, Api, HttpMetrics, ManifestCache, Settings};
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_types::{Algorithm, Digest, Evidence, Generation, Member, MemberState, NodeId};
 
 pub const IMAGE: &str = "application/vnd.oci.image.manifest.v1+json";
@@ -84,7 +84,7 @@ impl Registry {
         log_errors();
         let dir = tempfile::tempdir().unwrap();
         let id = NodeId(1);
-        let metadata = Metadata::open(trow_raft::Settings::alone(id, dir.path())).await.unwrap();
+        let metadata = Metadata::open(trow_raft_consensus::Settings::alone(id, dir.path())).await.unwrap();
         metadata.initialize(BTreeSet::from([id])).await.unwrap();
         tokio::time::timeout(BOUND, metadata.bootstrap(1, vec![member(id)])).await.unwrap();
         let blobs = Arc::new(FakeBlobs::new(metadata.clone(), vec![evidence(id)]));

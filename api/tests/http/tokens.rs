@@ -13,7 +13,7 @@ use trow_api::auth::{AuthSettings, Htpasswd, Users};
 use trow_api::proxy::UpstreamName;
 use trow_api::proxy::fake::Repo;
 use trow_api::registry::storage::fake::FakeBlobs;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_types::{Command, Digest, NodeId};
 
 use crate::peers::Peers;
@@ -393,7 +393,8 @@ async fn until_all_nodes_know_tokens_everything_is_as_before() {
     let (dir, id) = (tempfile::tempdir().unwrap(), NodeId(1));
     // Without a delay, the leader would raise the feature level automatically during the test.
     let level_delay = Duration::from_secs(3600);
-    let settings = trow_raft::Settings { level_delay, ..trow_raft::Settings::alone(id, dir.path()) };
+    let settings =
+        trow_raft_consensus::Settings { level_delay, ..trow_raft_consensus::Settings::alone(id, dir.path()) };
     let metadata = Metadata::open(settings).await.unwrap();
     metadata.initialize([id].into()).await.unwrap();
     let mut old = member(id);

@@ -1,7 +1,7 @@
-//! See `trow_raft::fuzzing::log_entries` and `trow_raft_state::fuzzing::commands`.
+//! See `trow_raft_consensus::fuzzing::log_entries` and `trow_raft_state::fuzzing::commands`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     trow_raft_state::fuzzing::commands(bytes);
-    trow_raft::fuzzing::log_entries(bytes);
+    trow_raft_consensus::fuzzing::log_entries(bytes);
 });

@@ -2,7 +2,7 @@
 //! said that they are done.
 //!
 //! In a whole node the next append would sync what an earlier step left out, so the steps are done one
-//! at a time by `storage_probe`, an example program of the raft crate that stands still after each.
+//! at a time by `storage_probe`, an example program of the consensus crate that stands still after each.
 
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};

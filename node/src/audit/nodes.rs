@@ -11,7 +11,7 @@ use axum::{Json, Router, middleware};
 use futures::future::BoxFuture;
 use http::{Request, StatusCode, header};
 use serde::{Deserialize, Serialize};
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
 use trow_raft_types::{ClusterId, NodeId};
 

@@ -9,9 +9,8 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
-use trow_raft::collected::Collected;
-use trow_raft::metadata::{ProposeError, Unconfirmed};
-use trow_raft::{Changes, Metadata};
+use trow_raft_consensus::collected::Collected;
+use trow_raft_consensus::{Changes, Metadata, ProposeError, Unconfirmed};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Applied, Command, NodeId};
 

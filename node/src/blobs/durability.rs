@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use tracing::{debug, warn};
 use trow_api::registry::storage::UploadError;
-use trow_raft::metadata::ProposeError;
+use trow_raft_consensus::ProposeError;
 use trow_raft_types::{Applied, Command, Digest, Outcome, Refusal, RepoName};
 
 use super::AgreedState;

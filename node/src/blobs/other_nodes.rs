@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use trow_api::registry::storage::ByteStream;
-use trow_raft::Silence;
+use trow_raft_consensus::Silence;
 use trow_raft_types::{Digest, Evidence, NodeId};
 
 /// Gets all bytes of a blob from a node. The caller verifies them.

@@ -30,8 +30,8 @@ use std::time::Duration;
 
 #[cfg(not(test))]
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
-use trow_raft::News;
-use trow_raft::collected::CollectedBlob;
+use trow_raft_consensus::News;
+use trow_raft_consensus::collected::CollectedBlob;
 use trow_raft_types::limits::STEP;
 use trow_raft_types::{Digest, Planted, Variant};
 

@@ -27,7 +27,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
-use trow_raft::Touched;
+use trow_raft_consensus::Touched;
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{Command, Digest, Outcome, PartitionId};
 

@@ -11,9 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt};
 use tokio::sync::watch;
-use trow_raft::Changes;
-use trow_raft::collected::Collected;
-use trow_raft::metadata::ProposeError;
+use trow_raft_consensus::collected::Collected;
+use trow_raft_consensus::{Changes, ProposeError};
 use trow_raft_state::{ApplyEntry, State, View};
 use trow_raft_types::command::{LEVEL, SYSTEM};
 use trow_raft_types::{

@@ -53,7 +53,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::broadcast;
-use trow_raft::Changes;
+use trow_raft_consensus::Changes;
 use trow_raft_disk::write_times::WriteTimes;
 use trow_raft_types::{Algorithm, Digest, Generation, Planted};
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::Args;
-use trow_raft::metadata::SavedMetadata;
+use trow_raft_consensus::metadata::SavedMetadata;
 
 use super::client::block_on;
 use super::failure::Failure;

@@ -19,7 +19,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use tokio::task::JoinSet;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_types::command::max_level;
 use trow_raft_types::{ClusterId, Member, MemberState, NodeId, Planted, Refusal};
 

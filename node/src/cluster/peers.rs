@@ -42,7 +42,8 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
-use trow_raft::metadata::{Connect, ConnectError, Direct, Silence};
+use trow_raft_consensus::metadata::Direct;
+use trow_raft_consensus::{Connect, ConnectError, Silence};
 use trow_raft_types::{ClusterId, Member, NodeId};
 
 pub use hello::{BootstrapState, HelloAnswer};

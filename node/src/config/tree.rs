@@ -253,8 +253,8 @@ impl Config {
         let raft = Raft {
             heartbeat: r.or("raft.heartbeat", Duration::from_millis(150)),
             election: r.or("raft.election", Duration::from_millis(500)..Duration::from_millis(800)),
-            log_limit: r.or("raft.log_limit", ByteSize(trow_raft::Settings::LOG_LIMIT)),
-            cache_size: r.or("raft.cache_size", ByteSize(trow_raft::Settings::CACHE_SIZE as u64)),
+            log_limit: r.or("raft.log_limit", ByteSize(trow_raft_consensus::Settings::LOG_LIMIT)),
+            cache_size: r.or("raft.cache_size", ByteSize(trow_raft_consensus::Settings::CACHE_SIZE as u64)),
             repair_log: r.or("raft.repair_log", false),
         };
         let factor = r.or("replication.factor", 3_u64);

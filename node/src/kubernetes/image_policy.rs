@@ -17,7 +17,7 @@ use tokio::sync::watch::Receiver;
 use tokio::time::{sleep, timeout};
 use trow_api::admission::Explainer;
 use trow_api::policy::{Invalid, Policy};
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 
 use super::trouble::Trouble;
 use super::{Enforcement, Kubernetes, leads};

@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
-use trow_raft::{Metadata, Silence};
+use trow_raft_consensus::{Metadata, Silence};
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{Command, Member, MemberState, NodeId};
 

@@ -16,7 +16,7 @@ use kube::api::{ListParams, PartialObjectMeta, WatchEvent, WatchParams};
 use tokio::time::sleep;
 use trow_api::admission::Namespaces;
 use trow_api::policy::Labels;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 
 use super::in_force::InForce;
 use super::trouble::Trouble;

@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures::future::select_all;
 use tokio::time::sleep;
 use trow_api::access::{CurrentRules, Issuer};
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_types::limits::POLICY_MAX;
 use trow_raft_types::{Command, Outcome};
 

@@ -12,7 +12,7 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{ObjectMeta, PostParams};
 use tokio::time::{sleep, timeout};
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 
 use super::trouble::Trouble;
 use super::{ApiError, Kubernetes, founding, leads};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 
 use super::{Kubernetes, events, leads};
 use crate::cluster::zones::SharedZones;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams, WatchEvent, WatchParams};
 use tokio::time::{Instant, sleep_until, timeout_at};
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 
 use super::{ApiError, Kubernetes, leads};
 

@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::watch::Sender;
 use tokio::time::sleep;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_state::View;
 
 use super::in_force::{Enforcement, InForce, Traits};

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use kube::api::DynamicObject;
 use tokio::time::{Instant, sleep};
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 
 use super::trouble::Trouble;
 use super::watch_all::Seen;

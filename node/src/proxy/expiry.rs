@@ -16,8 +16,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trow_raft::Metadata;
-use trow_raft::metadata::{ProposeError, Unconfirmed};
+use trow_raft_consensus::{Metadata, ProposeError, Unconfirmed};
 use trow_raft_state::{Cached, StateError, View};
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::limits::CACHED_MAX;

@@ -9,7 +9,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use tokio::time::{Instant, sleep};
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 
 use super::report::Report;
 use super::{LOOK, Settings};

@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use trow_raft::{Metadata, ProposeError, Unconfirmed};
+use trow_raft_consensus::{Metadata, ProposeError, Unconfirmed};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{Command, Outcome, Refusal, TagPatterns};

@@ -13,7 +13,7 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_state::View;
 use trow_raft_types::command::{BACKUP_LEVEL, RestoreStep, SYSTEM};
 use trow_raft_types::{BackupId, ClusterId, Command, Outcome, Refusal};

@@ -15,7 +15,7 @@ use futures::future::try_join_all;
 use http::{Request, header};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
-use trow_raft::metadata::{Losses, RecoveryDraft};
+use trow_raft_consensus::metadata::{Losses, RecoveryDraft};
 use trow_raft_types::{ClusterId, Digest, NodeId};
 
 use super::RecoveryError::{self, Refused, Unavailable};

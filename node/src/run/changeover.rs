@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
-use trow_raft::Metadata;
-use trow_raft::metadata::Fork;
+use trow_raft_consensus::Metadata;
+use trow_raft_consensus::metadata::Fork;
 use trow_raft_state::lineage::{Ancestor, Divergence};
 
 use crate::blobs::store::blocking;

@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use trow_api::proxy::Upstreams;
 use trow_api::{Api, Auth};
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 
 use super::cluster::Cluster;
 use super::content::Content;
@@ -22,12 +22,11 @@ use crate::console::{self, Node};
 use crate::kubernetes::Kubernetes;
 use crate::proxy::warm::Warmer;
 use crate::recovery::restore::Restore;
-use crate::scrub;
 use crate::server::admin::{self, Admin};
 use crate::server::listener::{self, Limits};
 use crate::server::webhook_tls::Trust;
 use crate::tls::certificate::ServerTls;
-use crate::traces;
+use crate::{scrub, traces};
 
 /// Connections that may wait in the kernel to be accepted.
 pub(super) const BACKLOG: u32 = 1024;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::task::JoinHandle;
 use trow_api::AuthSettings;
 use trow_api::access::CurrentRules;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_types::{ClusterId, Member, Planted};
 
 use super::disk::OnDisk;
@@ -69,7 +69,7 @@ pub(super) async fn open(
         dial: config.cluster.dial.clone(),
         cluster: bootstrap::joined(disk.data.path(), disk.identity.id())?,
     })?;
-    let metadata = Metadata::open(trow_raft::Settings {
+    let metadata = Metadata::open(trow_raft_consensus::Settings {
         id: disk.identity.id(),
         row: Some(me),
         dir: disk.data.path().join("raft"),

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_types::Planted;
 
 use crate::blobs::store::Store;

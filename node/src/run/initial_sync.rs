@@ -10,7 +10,7 @@
 
 use std::time::{Duration, Instant};
 
-use trow_raft::Silence;
+use trow_raft_consensus::Silence;
 use trow_raft_state::StateError;
 use trow_raft_state::placement::newcomer::{self, Waits};
 use trow_raft_types::{Member, MemberState, NodeId, Planted};

@@ -44,7 +44,7 @@ pub(super) fn member(config: &Config, id: NodeId, listening: &Addresses, store: 
 pub(super) fn tick(config: &Config) -> Duration {
     let level_delay = Some(config.cluster.level_delay).filter(|delay| !delay.is_zero());
     let shortest = level_delay.map_or(config.gc_grace, |delay| delay.min(config.gc_grace));
-    (shortest / 8).clamp(Duration::from_secs(1), trow_raft::Settings::TICK)
+    (shortest / 8).clamp(Duration::from_secs(1), trow_raft_consensus::Settings::TICK)
 }
 
 /// How space is given back.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_types::NodeId;
 
 use crate::cluster::peers::{PeerStatus, Peers};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 
 use super::cluster::Cluster;
 use super::health::Health;

@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use trow_api::admission::{self, Admission, Namespaces};
 use trow_api::proxy::Prefixes;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 
 use super::clients::BACKLOG;
 use super::cluster::Cluster;

@@ -20,7 +20,7 @@ use std::time::Duration;
 use axum::Router;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_disk::atomic_file;
 use trow_raft_types::NodeId;
 

@@ -37,14 +37,15 @@ use axum::body::Body;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, Request, State};
 use axum::response::{IntoResponse, Response};
-use axum::{Json, Router, routing::any};
+use axum::routing::any;
+use axum::{Json, Router};
 use http::request::Parts;
 use http::{Method, header};
 use trow_api::Auth;
 use trow_api::access::{ClusterRight, Rights};
 use trow_api::admission::Explainer;
 use trow_api::auth::{Client, robot};
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 
 use crate::blobs::ClusterBlobs;
 use crate::observed::Observer;

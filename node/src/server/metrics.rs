@@ -17,8 +17,8 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 use trow_api::ManifestCache;
-use trow_raft::Metadata;
-use trow_raft::metadata::View;
+use trow_raft_consensus::Metadata;
+use trow_raft_consensus::metadata::View;
 use trow_raft_types::MemberState;
 
 use crate::blobs::replica_counts::ReplicaCounter;

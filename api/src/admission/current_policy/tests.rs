@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use trow_raft::Settings;
+use trow_raft_consensus::Settings;
 use trow_raft_types::{Command, Generation, Member, MemberState, NodeId, Outcome};
 
 use super::super::pause::PAUSE;

@@ -12,7 +12,10 @@ const HOUR: Duration = Duration::from_secs(3600);
 async fn cluster(level: u32) -> (Metadata, tempfile::TempDir) {
     let (dir, id) = (tempfile::tempdir().unwrap(), NodeId(1));
     // Without a delay, the leader would raise the feature level automatically.
-    let settings = trow_raft::Settings { level_delay: HOUR, ..trow_raft::Settings::alone(id, dir.path()) };
+    let settings = trow_raft_consensus::Settings {
+        level_delay: HOUR,
+        ..trow_raft_consensus::Settings::alone(id, dir.path())
+    };
     let metadata = Metadata::open(settings).await.unwrap();
     metadata.initialize(BTreeSet::from([id])).await.unwrap();
     let member = Member {

@@ -10,7 +10,7 @@ use axum::response::Response;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue};
 use serde_json::json;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::command::{DATA_SAFETY_LEVEL, NewManifest};
 use trow_raft_types::limits::MANIFEST_MAX;

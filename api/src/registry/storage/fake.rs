@@ -11,7 +11,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, stream};
-use trow_raft::{Metadata, ProposeError};
+use trow_raft_consensus::{Metadata, ProposeError};
 use trow_raft_state::StateError;
 use trow_raft_types::{Algorithm, Applied, Command, Digest, Evidence, Outcome, Refusal, RepoName};
 

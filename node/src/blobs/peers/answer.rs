@@ -9,7 +9,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, StatusCode};
 use trow_api::http::request_id::{self, RequestId};
-use trow_raft::metadata::PeerId;
+use trow_raft_consensus::PeerId;
 use trow_raft_types::RepoName;
 
 use super::wire::{self, Fault};

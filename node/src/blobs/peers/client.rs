@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 use trow_api::http::request_id;
 use trow_api::registry::storage::ByteStream;
-use trow_raft::metadata::Silence;
+use trow_raft_consensus::Silence;
 use trow_raft_types::NodeId;
 
 use super::PeerError;

@@ -1,6 +1,6 @@
 //! Why blobs could not be removed.
 
-use trow_raft::metadata::ProposeError;
+use trow_raft_consensus::ProposeError;
 use trow_raft_state::StateError;
 use trow_raft_types::Refusal;
 

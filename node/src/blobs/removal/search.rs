@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use trow_raft::News;
+use trow_raft_consensus::News;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, PartitionId, Planted, Variant};
 

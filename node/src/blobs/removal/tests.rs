@@ -200,7 +200,7 @@ async fn a_partition_that_comes_and_goes_between_two_looks_leaves_no_copy() {
     sim.push(&bytes, &[1, 2, 3]).await;
     let (removal, id) = (removal(&sim, 4, Planted::NONE), digest.partition());
     let (mut searched, mut worklist) = (super::Searched::default(), Worklist::default());
-    let news = trow_raft::News { placed: [id].into(), ..Default::default() };
+    let news = trow_raft_consensus::News { placed: [id].into(), ..Default::default() };
     removal.search.add_changes(&news, &mut searched, &mut worklist).unwrap();
     removal.pass(&mut worklist, false).await.unwrap();
 

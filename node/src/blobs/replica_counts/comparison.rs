@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use trow_raft::{News, Touched};
+use trow_raft_consensus::{News, Touched};
 use trow_raft_state::{BlobRow, StateError, View};
 use trow_raft_types::{Digest, PartitionId};
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::{oneshot, watch};
-use trow_raft::ProposeError;
+use trow_raft_consensus::ProposeError;
 use trow_raft_state::{ApplyEntry, State, View};
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{Applied, Command, Envelope, NodeId, Outcome, Planted, Refusal};

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use futures::FutureExt as _;
 use tokio::sync::watch;
-use trow_raft::Unconfirmed;
+use trow_raft_consensus::Unconfirmed;
 use trow_raft_state::{State, View};
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{ClusterId, Command, NodeId, Outcome};

@@ -2,7 +2,7 @@
 //!
 //! It sees the committed state and all disks at once, as no node does, and ends the run at the first broken promise.
 
-use trow_raft::Touched;
+use trow_raft_consensus::Touched;
 use trow_raft_state::View;
 use trow_raft_types::{Command, Digest, MemberState, NodeId, Outcome, Refusal};
 

@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use std::{fs, io};
 
-use trow_raft::collected::Collected;
+use trow_raft_consensus::collected::Collected;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, Evidence, NodeId, Variant};
 

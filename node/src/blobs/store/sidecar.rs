@@ -25,7 +25,7 @@ pub(super) fn rebuild(inner: &Inner, digest: &Digest, sums: &Checksums) -> Resul
 
 /// Writes or replaces a sidecar. The caller holds the digest's lock. Blocks.
 ///
-/// `trow_raft::durable` is not used: the new file is in `staging/`, which the start cleans up, a failed fsync must end
+/// `trow_raft_consensus::durable` is not used: the new file is in `staging/`, which the start cleans up, a failed fsync must end
 /// the process, and tests leave out the fsyncs.
 pub(super) fn write(inner: &Inner, digest: &Digest, sums: &Checksums) -> Result<(), StoreError> {
     let fsync = !inner.planted.is(Variant::SkipFsyncSidecar);

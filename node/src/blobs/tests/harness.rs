@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use tokio::sync::watch;
 use trow_api::registry::storage::{Blobs as _, ByteStream, UploadError, UploadToken};
-use trow_raft::metadata::PeerId;
+use trow_raft_consensus::PeerId;
 use trow_raft_state::{ApplyEntry, State, View};
 use trow_raft_types::command::LEVEL;
 use trow_raft_types::{

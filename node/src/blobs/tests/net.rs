@@ -14,7 +14,7 @@ use hyper_util::client::legacy;
 use hyper_util::rt::TokioExecutor;
 use tokio::sync::watch;
 use tower::ServiceExt as _;
-use trow_raft::metadata::PeerId;
+use trow_raft_consensus::PeerId;
 use trow_raft_types::NodeId;
 
 use crate::blobs::peers::{Call, PeerBlobs};

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use axum::Router;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
-use trow_raft::Settings;
-use trow_raft::proto::raft::JoinRequest;
-use trow_raft::proto::raft::raft_client::RaftClient;
+use trow_raft_consensus::Settings;
+use trow_raft_consensus::proto::raft::JoinRequest;
+use trow_raft_consensus::proto::raft::raft_client::RaftClient;
 use trow_raft_types::command::LEVEL;
 use trow_raft_types::{ClientRequest, Command, Envelope, Generation, codec};
 

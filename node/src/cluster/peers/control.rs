@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
-use trow_raft::PeerId;
-use trow_raft::proto::control as pb;
-use trow_raft::proto::control::control_client::ControlClient;
-use trow_raft::proto::control::control_server::{Control, ControlServer};
+use trow_raft_consensus::PeerId;
+use trow_raft_consensus::proto::control as pb;
+use trow_raft_consensus::proto::control::control_client::ControlClient;
+use trow_raft_consensus::proto::control::control_server::{Control, ControlServer};
 use trow_raft_types::{ClusterId, Member, NodeId};
 
 use super::hello::HelloAnswer;

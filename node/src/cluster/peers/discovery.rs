@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::timeout;
-use trow_raft::metadata::Find;
+use trow_raft_consensus::metadata::Find;
 use trow_raft_types::{ClusterId, Member, NodeId};
 
 use super::dial::{self, DialError};

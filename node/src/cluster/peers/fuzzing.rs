@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 
 use prost::Message as _;
-use trow_raft::proto::control as pb;
+use trow_raft_consensus::proto::control as pb;
 use trow_raft_types::{ClusterId, NodeId};
 
 use super::greeting::{Greeting, GreetingError, Session};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
 use trow_raft_types::{ClusterId, Member, NodeId};
 

@@ -25,10 +25,10 @@ use tokio_util::task::TaskTracker;
 use tonic::Status;
 use tower::ServiceExt as _;
 use tracing::{Instrument as _, Span};
-use trow_raft::PeerId;
-use trow_raft::metadata::Service;
-use trow_raft::proto::raft::direct_call::Call;
-use trow_raft::proto::raft::direct_reply::Reply;
+use trow_raft_consensus::PeerId;
+use trow_raft_consensus::metadata::Service;
+use trow_raft_consensus::proto::raft::direct_call::Call;
+use trow_raft_consensus::proto::raft::direct_reply::Reply;
 use trow_raft_types::NodeId;
 
 use super::counted_stream::{CountedStream, Socket, socket};

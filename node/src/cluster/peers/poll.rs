@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_types::NodeId;
 
 use super::hooks::Hooks;

@@ -12,7 +12,7 @@ use axum::body::Body;
 use axum::extract::Extension;
 use axum::routing::{get, post};
 use tokio::net::TcpListener;
-use trow_raft::PeerId;
+use trow_raft_consensus::PeerId;
 use trow_raft_types::{Generation, MemberState};
 
 use super::dial::{DialError, address_as};
@@ -67,7 +67,7 @@ impl World {
         cluster: Option<ClusterId>,
         dir: &Arc<ClusterDir>,
         leaf: impl FnOnce(&Identity) -> Option<Leaf>,
-        raft: impl FnOnce(NodeId) -> (tonic::service::Routes, Option<trow_raft::metadata::Service>),
+        raft: impl FnOnce(NodeId) -> (tonic::service::Routes, Option<trow_raft_consensus::metadata::Service>),
     ) -> Node {
         let data_dir = self.temp.path().join(name);
         std::fs::create_dir_all(&data_dir).unwrap();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use trow_raft::proto::control as pb;
+use trow_raft_consensus::proto::control as pb;
 use trow_raft_types::{ClusterId, Generation, Member, MemberState, NodeId};
 
 use super::hello::{BootstrapState, HelloAnswer};

@@ -8,7 +8,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use hashring::HashRing;
-use trow_raft::metadata::Silence;
+use trow_raft_consensus::Silence;
 use trow_raft_types::{MemberState, NodeId};
 
 use crate::blobs::AgreedState;

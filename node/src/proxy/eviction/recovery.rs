@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trow_raft::Touched;
+use trow_raft_consensus::Touched;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::Digest;
 use trow_raft_types::name::CACHED;

@@ -38,7 +38,7 @@ fn left(metadata: &Metadata) -> BTreeSet<Digest> {
 /// A cluster of one.
 async fn alone() -> (Metadata, tempfile::TempDir) {
     let (dir, me) = (tempfile::tempdir().unwrap(), NodeId(1));
-    let metadata = Metadata::open(trow_raft::Settings::alone(me, dir.path())).await.unwrap();
+    let metadata = Metadata::open(trow_raft_consensus::Settings::alone(me, dir.path())).await.unwrap();
     metadata.initialize(BTreeSet::from([me])).await.unwrap();
     let member = Member {
         id: me,

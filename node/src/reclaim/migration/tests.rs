@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::json;
 use trow_api::image;
 use trow_api::registry::manifest::parse::parse;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_types::command::{LEVEL, NewManifest};
 use trow_raft_types::{Digest, Evidence, Generation, Member, MemberState, NodeId, RepoName};
 
@@ -57,7 +57,10 @@ impl Cluster {
         let dir = tempfile::tempdir().unwrap();
         // Without a delay the level would rise by itself.
         let level_delay = Duration::from_secs(3600);
-        let settings = trow_raft::Settings { level_delay, ..trow_raft::Settings::alone(ME, dir.path()) };
+        let settings = trow_raft_consensus::Settings {
+            level_delay,
+            ..trow_raft_consensus::Settings::alone(ME, dir.path())
+        };
         let metadata = Metadata::open(settings).await.unwrap();
         metadata.initialize(BTreeSet::from([ME])).await.unwrap();
         tokio::time::timeout(Duration::from_secs(60), metadata.bootstrap(1, vec![member(9)])).await.unwrap();

@@ -15,7 +15,7 @@ use futures::future::join_all;
 use http::Request;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout};
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_types::NodeId;
 
 use super::judge::{Judgement, Statement, judge};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::Mutex;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 
 use crate::blobs::repair::Limit;
 

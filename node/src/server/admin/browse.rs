@@ -26,7 +26,7 @@ use axum::response::{IntoResponse as _, Response};
 use http::request::Parts;
 use tokio::sync::Semaphore;
 use trow_api::access::{ClusterRight, Rights, Verb};
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::RepoName;
 

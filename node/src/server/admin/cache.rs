@@ -13,7 +13,7 @@ use axum::response::Response;
 use http::Uri;
 use serde::Deserialize;
 use trow_api::proxy::Image;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_types::Command;
 
 use super::document::cache::PinDocument;

@@ -5,7 +5,7 @@ use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use trow_api::policy::Invalid;
 use trow_api::{Error, Problem};
-use trow_raft::{ProposeError, Unconfirmed};
+use trow_raft_consensus::{ProposeError, Unconfirmed};
 use trow_raft_types::Refusal;
 
 use crate::reclaim::steps::ReclaimError;

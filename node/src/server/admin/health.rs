@@ -10,8 +10,8 @@
 use std::collections::BTreeSet;
 
 use tokio::time::{Duration, Instant, sleep};
-use trow_raft::Metadata;
-use trow_raft::metadata::View;
+use trow_raft_consensus::Metadata;
+use trow_raft_consensus::metadata::View;
 use trow_raft_state::{StateError, placement};
 use trow_raft_types::{Member, MemberState, NodeId};
 

@@ -13,7 +13,7 @@ use axum::response::Response;
 use http::{Method, Uri};
 use trow_api::access::Rights;
 use trow_api::retention::recount::Recount;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_types::command::RECLAIM_LEVEL;
 
 use super::error::AdminError;

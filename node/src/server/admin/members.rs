@@ -1,7 +1,7 @@
 //! `members/<node>`: drains and removes members.
 
 use axum::response::Response;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_types::{Command, Member, MemberState, NodeId};
 
 use super::error::AdminError;

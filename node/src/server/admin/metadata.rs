@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::response::{IntoResponse as _, Response};
 use http::HeaderValue;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_state::View;
 use trow_raft_types::{Applied, Command, Outcome};
 

@@ -1,6 +1,6 @@
 //! `GET partitions`: which node has which partition, as this node knows it. No other node is asked.
 
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_types::{Member, Partition};
 
 use super::document::cluster::{

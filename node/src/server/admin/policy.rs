@@ -14,7 +14,7 @@ use http::Uri;
 use serde::Deserialize;
 use trow_api::admission::Explainer;
 use trow_api::policy::{self, Invalid, LENGTH_MAX, Policy};
-use trow_raft::{Metadata, ProposeError};
+use trow_raft_consensus::{Metadata, ProposeError};
 use trow_raft_types::{Applied, Command, Outcome, Refusal};
 
 use super::document::policy::{PolicyDocument, PolicySetDocument};

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 use serde::Deserialize;
 use tokio::sync::Mutex;
-use trow_raft::Leadership;
-use trow_raft::metadata::View;
+use trow_raft_consensus::Leadership;
+use trow_raft_consensus::metadata::View;
 use trow_raft_state::{LevelRise, StateError};
 use trow_raft_types::member::write_quorum;
 use trow_raft_types::{Member, MemberState, NodeId, Partition, PartitionId};

@@ -18,7 +18,7 @@ use http::{Request, StatusCode, header};
 use serde_json::Value;
 use tower::ServiceExt as _;
 use trow_api::{AdminToken, Auth};
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_types::{Command, Digest, Generation, Member, MemberState, NodeId, Outcome, Planted};
 
 use super::policy::Origin;
@@ -77,7 +77,8 @@ impl Node {
         let (log, data) = (dir.path().join("raft"), dir.path().join("data"));
         std::fs::create_dir_all(&log).unwrap();
         std::fs::create_dir_all(&data).unwrap();
-        let settings = trow_raft::Settings { level_delay, ..trow_raft::Settings::alone(ME, &log) };
+        let settings =
+            trow_raft_consensus::Settings { level_delay, ..trow_raft_consensus::Settings::alone(ME, &log) };
         let metadata = Metadata::open(settings).await.unwrap();
         metadata.initialize(BTreeSet::from([ME])).await.unwrap();
         let member = Member {

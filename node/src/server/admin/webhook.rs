@@ -2,7 +2,7 @@
 
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 
 use super::document::{WebhookCaDocument, WebhookCertificate};
 use super::error::AdminError;

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use time::OffsetDateTime;
 use tokio_util::sync::CancellationToken;
-use trow_raft::metadata::ProposeError;
+use trow_raft_consensus::ProposeError;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::command::SYSTEM;
 

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use time::OffsetDateTime;
-use trow_raft::metadata::ProposeError;
+use trow_raft_consensus::ProposeError;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Command, Outcome, Refusal};
 

@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_types::{Command, Generation, Member, MemberState, NodeId, Outcome};
 
 use super::authority::{Authorities, RETIREMENT, SUCCESSION, VALIDITY};
@@ -107,7 +107,7 @@ impl World {
         let (dir, me) = (tempfile::tempdir().unwrap(), NodeId(1));
         let raft = dir.path().join("raft");
         std::fs::create_dir_all(&raft).unwrap();
-        let metadata = Metadata::open(trow_raft::Settings::alone(me, &raft)).await.unwrap();
+        let metadata = Metadata::open(trow_raft_consensus::Settings::alone(me, &raft)).await.unwrap();
         metadata.initialize(BTreeSet::from([me])).await.unwrap();
         let member = Member {
             id: me,

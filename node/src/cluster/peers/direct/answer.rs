@@ -12,9 +12,9 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt as _};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
-use trow_raft::proto::raft::direct_call::Call;
-use trow_raft::proto::raft::direct_reply::Reply;
-use trow_raft::proto::raft::{DirectCall, DirectReply, Failure, Header};
+use trow_raft_consensus::proto::raft::direct_call::Call;
+use trow_raft_consensus::proto::raft::direct_reply::Reply;
+use trow_raft_consensus::proto::raft::{DirectCall, DirectReply, Failure, Header};
 
 use super::{PREFACE, expect_preface, receive, say, send};
 use crate::cluster::peers::counted_stream::PeerIo;

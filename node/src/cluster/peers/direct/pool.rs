@@ -17,10 +17,10 @@ use tokio::io::AsyncBufReadExt as _;
 use tokio::time::timeout;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
-use trow_raft::metadata::DirectConnection;
-use trow_raft::proto::raft::direct_call::Call;
-use trow_raft::proto::raft::direct_reply::Reply;
-use trow_raft::proto::raft::{DirectCall, DirectReply, Header};
+use trow_raft_consensus::metadata::DirectConnection;
+use trow_raft_consensus::proto::raft::direct_call::Call;
+use trow_raft_consensus::proto::raft::direct_reply::Reply;
+use trow_raft_consensus::proto::raft::{DirectCall, DirectReply, Header};
 use trow_raft_types::NodeId;
 
 use super::{PREFACE, expect_preface, receive, say, send};

@@ -3,10 +3,10 @@
 use prost::Message as _;
 use tonic::Code;
 use tonic::metadata::MetadataMap;
-use trow_raft::metadata::DirectConnection;
-use trow_raft::proto::raft::direct_call::Call;
-use trow_raft::proto::raft::direct_reply::Reply;
-use trow_raft::proto::raft::{DirectCall, Failure, ReadIndexRequest};
+use trow_raft_consensus::metadata::DirectConnection;
+use trow_raft_consensus::proto::raft::direct_call::Call;
+use trow_raft_consensus::proto::raft::direct_reply::Reply;
+use trow_raft_consensus::proto::raft::{DirectCall, Failure, ReadIndexRequest};
 
 use super::super::direct::PREFACE;
 use super::forged::{BOUND, Scene};

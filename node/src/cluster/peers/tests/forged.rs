@@ -7,7 +7,7 @@ use ::http::{HeaderMap, HeaderValue};
 use http_body::Body as _;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_types::command::LEVEL;
 
 use super::*;
@@ -37,7 +37,7 @@ impl Scene {
                 &dir,
                 |_| None,
                 |id| {
-                    let open = Metadata::open(trow_raft::Settings::alone(id, &log));
+                    let open = Metadata::open(trow_raft_consensus::Settings::alone(id, &log));
                     let metadata = tokio::task::block_in_place(|| {
                         tokio::runtime::Handle::current().block_on(open).unwrap()
                     });

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use http::Uri;
 use serde::Deserialize;
 use trow_api::proxy::Image;
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Command, Digest, Reference, RepoName};
 

@@ -10,7 +10,7 @@ use trow_api::policy::LENGTH_MAX;
 use trow_api::proxy::ImageName;
 use trow_api::retention::plan::Clock;
 use trow_api::retention::{self, Rules, quota};
-use trow_raft::Metadata;
+use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Command, Outcome, Reference, Refusal, RepoName};
 

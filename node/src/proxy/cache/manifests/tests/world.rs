@@ -13,7 +13,7 @@ use http::{Request, Response};
 use tokio::sync::{oneshot, watch};
 use tower::ServiceExt as _;
 use trow_api::proxy::{PullError, Pulled, UpstreamName};
-use trow_raft::metadata::{PeerId, ProposeError};
+use trow_raft_consensus::{PeerId, ProposeError};
 use trow_raft_state::{ApplyEntry, State, View};
 use trow_raft_types::command::LEVEL;
 use trow_raft_types::limits::CACHED_MAX;

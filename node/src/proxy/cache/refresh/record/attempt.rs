@@ -3,7 +3,7 @@
 //! Always holds: a tag is recorded only if it is still where it was when the upstream was asked.
 
 use tracing::{debug, warn};
-use trow_raft::metadata::ProposeError;
+use trow_raft_consensus::ProposeError;
 use trow_raft_state::StateError;
 use trow_raft_types::command::{NewManifest, SYSTEM, TagCondition};
 use trow_raft_types::limits::{CACHED_MAX, CACHED_TAGS_MAX};

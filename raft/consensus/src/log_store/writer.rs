@@ -1,0 +1,192 @@
+//! The thread that writes the log. It makes all that has queued up durable with one sync, in order, and then
+//! reports.
+//!
+//! This group commit is why a slow disk costs latency and not throughput: while one fsync runs, the next
+//! batch gathers. An error ends the process, because a log that may have holes must acknowledge nothing.
+
+use std::io;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
+
+use openraft::storage::IOFlushed;
+use tokio::sync::oneshot;
+use trow_raft_disk::database_file::Syncs;
+use trow_raft_disk::fatal;
+use trow_raft_disk::write_times::WriteTimes;
+use trow_raft_types::{Planted, Variant};
+
+use super::Loss;
+use super::files::Files;
+use super::memory::Memory;
+use crate::proto::raft::WalRecord;
+use crate::types::{LogId, TypeConfig, Vote};
+
+/// A commit has at most about this many bytes.
+const GATHER: usize = 16 << 20;
+
+/// One thing to write. `done` and `callback` run when it is durable.
+pub(super) enum Op {
+    Append {
+        record: WalRecord,
+        callback: IOFlushed<TypeConfig>,
+    },
+    Vote {
+        vote: Vote,
+        done: oneshot::Sender<()>,
+    },
+    /// Removes the entries from `from` on.
+    Truncate {
+        from: u64,
+        done: oneshot::Sender<()>,
+    },
+    /// Removes the entries up to and including `upto`.
+    Purge {
+        upto: LogId,
+        /// Bytes of the whole log that is left.
+        bytes: u64,
+        done: oneshot::Sender<()>,
+    },
+    Flush {
+        committed: Option<LogId>,
+        done: oneshot::Sender<()>,
+    },
+    /// Records what the log may have lost, or that it is complete again.
+    SetLoss {
+        loss: Option<Loss>,
+        done: oneshot::Sender<()>,
+    },
+    /// Small appends may go to the write-ahead file from now on.
+    UseWal,
+    Close,
+}
+
+impl Op {
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Op::Append { record, .. } => record.entries.iter().map(|indexed| indexed.entry.len()).sum(),
+            _ => 0,
+        }
+    }
+
+    /// Whether the planted rule skips the fsync of this operation.
+    fn unsynced(&self, planted: Planted) -> bool {
+        match self {
+            Op::Append { .. } => planted.is(Variant::SkipFsyncLogAppend),
+            Op::Vote { .. } => planted.is(Variant::SkipFsyncVote),
+            // Rule C5 of `docs/development/protocol.md` has two parts: truncation is durable, and the state waits for the
+            // log.
+            Op::Truncate { .. } => {
+                planted.is(Variant::SkipFsyncTruncate) || planted.is(Variant::C5CheckpointAhead)
+            }
+            _ => false,
+        }
+    }
+}
+
+pub(super) struct Writer {
+    queue: Mutex<Sender<Op>>,
+    thread: Mutex<Option<JoinHandle<()>>>,
+    planted: Planted,
+    /// How long its commits take.
+    pub(super) times: WriteTimes,
+}
+
+impl Writer {
+    pub(super) fn start(
+        files: Files,
+        memory: Arc<Memory>,
+        syncs: Syncs,
+        planted: Planted,
+    ) -> io::Result<Writer> {
+        let (queue, ops) = channel();
+        let times = WriteTimes::default();
+        let timed = times.clone();
+        let run = move || run(files, &memory, &syncs, &timed, planted, &ops);
+        let thread = std::thread::Builder::new().name("raft-log".into()).spawn(run)?;
+        Ok(Writer { queue: Mutex::new(queue), thread: Mutex::new(Some(thread)), planted, times })
+    }
+
+    pub(super) fn planted(&self) -> Planted {
+        self.planted
+    }
+
+    pub(super) fn send(&self, op: Op) -> io::Result<()> {
+        let queue = self.queue.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        queue.send(op).map_err(|_| io::Error::other("the log writer has stopped"))
+    }
+
+    pub(super) fn close(&self) {
+        let _ = self.send(Op::Close);
+        let thread = self.thread.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).take();
+        if let Some(thread) = thread {
+            let _ = thread.join();
+        }
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
+
+fn run(
+    mut files: Files,
+    memory: &Memory,
+    syncs: &Syncs,
+    times: &WriteTimes,
+    planted: Planted,
+    queue: &Receiver<Op>,
+) {
+    while let Ok(first) = queue.recv() {
+        let mut bytes = first.bytes();
+        let mut ops = vec![first];
+        while bytes < GATHER
+            && let Ok(op) = queue.try_recv()
+        {
+            bytes += op.bytes();
+            ops.push(op);
+        }
+        let close = ops.iter().any(|op| matches!(op, Op::Close));
+        let unsynced = ops.iter().all(|op| op.unsynced(planted));
+        syncs.skip.store(unsynced, Ordering::SeqCst);
+        if let Err(error) = times.time(|| files.write(&ops, memory.keep())) {
+            fatal("Raft log write", &error);
+        }
+        if let Some(end) = end_of(&ops) {
+            memory.mark_flushed(end, files.first_in_wal());
+        }
+        ops.into_iter().for_each(report);
+        syncs.skip.store(false, Ordering::SeqCst);
+        if close {
+            return;
+        }
+    }
+}
+
+/// One past the last index that `ops` leave, if any of them moves it up.
+fn end_of(ops: &[Op]) -> Option<u64> {
+    ops.iter().fold(None, |end, op| match op {
+        Op::Append { record, .. } => record.entries.last().map(|last| last.index + 1).or(end),
+        Op::Truncate { from, .. } => end.map(|end| end.min(*from)),
+        Op::Purge { upto, .. } => end.max(Some(upto.index + 1)),
+        _ => end,
+    })
+}
+
+fn report(op: Op) {
+    match op {
+        Op::Append { callback, .. } => callback.io_completed(Ok(())),
+        Op::Vote { done, .. }
+        | Op::Truncate { done, .. }
+        | Op::Purge { done, .. }
+        | Op::SetLoss { done, .. }
+        | Op::Flush { done, .. } => {
+            // It fails if the caller has stopped waiting.
+            let _ = done.send(());
+        }
+        Op::UseWal | Op::Close => {}
+    }
+}

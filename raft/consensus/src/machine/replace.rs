@@ -1,0 +1,98 @@
+//! Puts another member's state in the place of a damaged one, while consensus runs.
+//!
+//! The other state is brought up to the very entry at which this node's stands, with entries of this node's own log.
+//! So consensus sees no change, log and vote are not touched, and nothing that was acknowledged can go. Until `CURRENT`
+//! is renamed the old state is the one in use, whatever fails.
+
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use openraft::RaftLogReader as _;
+use openraft::entry::RaftEntry as _;
+use openraft::storage::RaftLogStorage as _;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+use trow_raft_state::State;
+
+use super::apply::{BATCH, to_apply};
+use super::{Machine, PENDING_MAX};
+use crate::log_store::LogStore;
+use crate::snapshot::{SnapshotData, position};
+
+/// How long this node may take to apply what the other state has already.
+const CATCH_UP: Duration = Duration::from_secs(30);
+/// How long applying may be held up for the log to be flushed.
+const FLUSH: Duration = Duration::from_secs(10);
+
+impl Machine {
+    /// Replaces the state by the checked file at `path`, unless it was replaced since it counted `installs`. The file
+    /// must have all that was applied then. Must not be interrupted.
+    pub(crate) async fn replace(&self, path: &Path, log: &LogStore, installs: u64) -> io::Result<()> {
+        let (file, planted) = (path.to_owned(), self.0.planted);
+        let state = spawn_blocking(move || State::open(&file, planted)).await?.map_err(io::Error::other)?;
+        if !self.applied_within(applied(&state)?, CATCH_UP).await {
+            return Err(io::Error::other("this node failed to catch up with the received snapshot"));
+        }
+        // Most entries first, while the node goes on applying.
+        let state = replay(state, log, applied(&self.state())?).await?;
+
+        let _saving = self.0.saving.lock().await;
+        let _changing = self.0.changing.lock().await;
+        if self.installs() != installs {
+            return Err(io::Error::other("the leader sent a snapshot in the meantime"));
+        }
+        let last = position(&self.view())?.last_log_id;
+        let index = last.map_or(0, |id| id.index);
+        let state = replay(state, log, index).await?;
+        // C5: the state on disk is never ahead of the durable log.
+        let mut flushed = self.0.flushed.clone();
+        if !matches!(timeout(FLUSH, flushed.wait_for(|flushed| *flushed > index)).await, Ok(Ok(_))) {
+            return Err(io::Error::other("timed out flushing the log"));
+        }
+        let (machine, file) = (self.clone(), SnapshotData::File(path.to_owned()));
+        spawn_blocking(move || {
+            state.checkpoint().map_err(io::Error::other)?;
+            if position(&state.saved())?.last_log_id != last {
+                return Err(io::Error::other("the received snapshot belongs to a different log"));
+            }
+            drop(state);
+            // After a failure in here it is not known which of the two files the next start would open.
+            if let Err(error) = machine.0.changes.during_everything(|| machine.install(file, last)) {
+                trow_raft_disk::fatal("metadata replacement", &error);
+            }
+            Ok(())
+        })
+        .await??;
+        self.0.installed.send_modify(|count| *count += 1);
+        // Wakes those that compare their files with the state.
+        self.0.applied.send_modify(|_| {});
+        Ok(())
+    }
+}
+
+/// Applies the log to `state` up to `last`, which is committed.
+pub(crate) async fn replay(mut state: State, log: &LogStore, last: u64) -> io::Result<State> {
+    let mut reader = log.clone().get_log_reader().await;
+    loop {
+        let next = applied(&state)? + 1;
+        if next > last {
+            return Ok(state);
+        }
+        let read = reader.limited_get_log_entries(next, (last + 1).min(next + BATCH as u64)).await?;
+        let in_order = read.iter().zip(next..).take_while(|(entry, index)| entry.index() == *index);
+        let entries: Vec<_> = in_order.map(|(entry, _)| to_apply(entry)).collect();
+        if entries.is_empty() {
+            return Err(io::Error::other(format!("entry {next} has been compacted")));
+        }
+        let apply = move || {
+            state.apply(&entries)?;
+            if state.pending() > PENDING_MAX { state.checkpoint().map(|_| state) } else { Ok(state) }
+        };
+        state = spawn_blocking(apply).await?.map_err(io::Error::other)?;
+    }
+}
+
+fn applied(state: &State) -> io::Result<u64> {
+    state.view().and_then(|view| view.applied()).map_err(io::Error::other)
+}

@@ -1,0 +1,251 @@
+//! Keeps a node whose log may have lost acknowledged entries out of elections (rule C11 of `docs/development/protocol.md`).
+//!
+//! Such a node could otherwise elect a leader that lacks an entry whose commit counted this node's replica. It first learns
+//! a *target*: the end of a log that has every committed entry that it may have lost. That is the log of a leader that is at
+//! least as recent as its own vote, or else the longest log of all other voters. Then it votes only for candidates that reach
+//! the target, and it stands for election only once its own log does.
+//!
+//! A node that may have lost its vote too rejects entries until it has adopted the highest vote of the others. It could
+//! otherwise acknowledge a leader that its own forgotten vote has deposed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::future::join_all;
+use openraft::raft::{VoteRequest, VoteResponse};
+use tokio::time::{sleep, timeout};
+use trow_raft_types::NodeId;
+
+use super::{Metadata, Parts};
+use crate::log_store::Loss;
+use crate::network::{client, vote_reply_from, vote_request_to};
+use crate::types::{LogId, TypeConfig, Vote};
+
+/// How often the voters are queried, and for how long.
+const POLL: Duration = Duration::from_millis(100);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Something about this node's log that an operator should know.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LogProblem {
+    /// It may have lost entries, and abstains from elections until it has them again.
+    Abstaining {
+        /// The voters that it has not reached, if it still has to find out what it lost.
+        waits_for: Vec<NodeId>,
+    },
+    /// It may have lost entries, and there was no other voter to get them from. Reported until the process ends.
+    EntriesLost {
+        /// The last entry that was kept.
+        after: u64,
+    },
+    /// Its file has changed on disk while the node was running.
+    Corrupt {
+        /// Where, or why it cannot be read.
+        cause: String,
+    },
+}
+
+/// Whether this node abstains, and what is wrong with its log.
+pub(super) struct Abstention(Mutex<Inner>);
+
+#[derive(Default)]
+struct Inner {
+    loss: Option<Loss>,
+    target: Option<Target>,
+    problem: Option<LogProblem>,
+}
+
+/// The log position that covers everything this node may have lost.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Target(Option<LogId>);
+
+type Responses = BTreeMap<NodeId, VoteResponse<TypeConfig>>;
+
+impl Abstention {
+    pub(super) fn new(loss: Option<Loss>) -> Abstention {
+        let problem = loss.map(|_| LogProblem::Abstaining { waits_for: Vec::new() });
+        Abstention(Mutex::new(Inner { loss, target: None, problem }))
+    }
+
+    pub(super) fn is_abstaining(&self) -> bool {
+        self.lock().loss.is_some()
+    }
+
+    /// Whether entries and snapshots may be accepted.
+    pub(super) fn knows_vote(&self) -> bool {
+        self.lock().loss != Some(Loss::EntriesAndVote)
+    }
+
+    /// Whether a candidate whose log ends with `last` may get this node's vote.
+    pub(super) fn may_vote_for(&self, last: Option<LogId>) -> bool {
+        let inner = self.lock();
+        inner.loss.is_none() || inner.target.is_some_and(|target| last >= target.0)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Metadata {
+    /// Whether this node abstains from elections because its log may have lost entries.
+    pub fn is_abstaining(&self) -> bool {
+        self.0.abstention.is_abstaining()
+    }
+
+    /// What is wrong with this node's log, if anything is.
+    pub fn log_problem(&self) -> Option<LogProblem> {
+        self.0.abstention.lock().problem.clone()
+    }
+
+    /// Reads the log's file. If it has changed on disk since the start, returns where, and reports it as
+    /// [`LogProblem::Corrupt`].
+    pub async fn verify_log(&self) -> Option<String> {
+        let log = self.0.log.clone();
+        let cause = tokio::task::spawn_blocking(move || log.verify())
+            .await
+            .ok()?
+            .err()
+            .map(|error| error.to_string());
+        let mut inner = self.0.abstention.lock();
+        inner.problem.take_if(|problem| matches!(problem, LogProblem::Corrupt { .. }));
+        if let Some(cause) = &cause {
+            tracing::error!(cause, "the Raft log is corrupt");
+            inner.problem.get_or_insert(LogProblem::Corrupt { cause: cause.clone() });
+        }
+        cause
+    }
+}
+
+/// Ends the abstention as soon as that is safe.
+pub(super) async fn run(metadata: Metadata) {
+    let node = &*metadata.0;
+    let Some(loss) = node.log.loss_at_start() else { return };
+    let kept = node.log.last().map_or(0, |id| id.index);
+    tracing::warn!(last_entry = kept, "the end of the log is unreadable, abstaining from elections");
+    let (target, is_only_voter) = loop {
+        let voters = node.status.voters();
+        let responses = node.query(&voters).await;
+        if let Some(target) = target(node.settings.id, &voters, node.log.vote(), loss, &responses)
+            && (loss == Loss::Entries || node.adopt_highest_vote(&responses).await)
+        {
+            break (target, voters.len() == 1 && voters.contains(&node.settings.id));
+        }
+        let is_unreachable = |voter: &NodeId| *voter != node.settings.id && !responses.contains_key(voter);
+        let waits_for = voters.into_iter().filter(is_unreachable).collect();
+        node.abstention.lock().problem = Some(LogProblem::Abstaining { waits_for });
+        sleep(POLL).await;
+    };
+    let problem = Some(LogProblem::Abstaining { waits_for: Vec::new() });
+    *node.abstention.lock() = Inner { loss: Some(Loss::Entries), target: Some(target), problem };
+    while node.log.last() < target.0 {
+        sleep(POLL).await;
+    }
+    if node.log.clear_loss().await.is_err() {
+        // The node is stopping.
+        return;
+    }
+    let problem = is_only_voter.then_some(LogProblem::EntriesLost { after: kept });
+    match problem {
+        Some(_) => tracing::error!(after = kept, "log entries may be lost, and no other voter has them"),
+        None => tracing::info!("the log is complete again, taking part in elections"),
+    }
+    *node.abstention.lock() = Inner { problem, ..Inner::default() };
+    node.raft.runtime_config().elect(true);
+}
+
+/// The target that the `responses` of the other voters establish, if they are enough.
+fn target(
+    me: NodeId,
+    voters: &BTreeSet<NodeId>,
+    own_vote: Option<Vote>,
+    loss: Loss,
+    responses: &Responses,
+) -> Option<Target> {
+    if voters.iter().all(|voter| *voter == me || responses.contains_key(voter)) {
+        return Some(Target(responses.values().map(|response| response.last_log_id).max().flatten()));
+    }
+    // A leader that was restarted reports its vote as uncommitted, so this one still has every entry that it has sent.
+    let leads = |node: &NodeId, vote: &Vote| vote.committed && vote.leader_id.node_id == node.0;
+    let leaders = responses.iter().filter(|(node, response)| leads(node, &response.vote));
+    let leader = leaders.map(|(_, response)| response).max_by_key(|response| response.vote.leader_id)?;
+    let is_current = |vote: &Vote| vote.leader_id <= leader.vote.leader_id;
+    let has_majority =
+        || responses.values().filter(|other| is_current(&other.vote)).count() > voters.len() / 2;
+    let is_recent = own_vote.as_ref().is_none_or(is_current) && (loss == Loss::Entries || has_majority());
+    is_recent.then_some(Target(leader.last_log_id))
+}
+
+impl Parts {
+    /// The vote and the last entry of each other voter that responds. A Pre-Vote returns both and changes nothing.
+    async fn query(&self, voters: &BTreeSet<NodeId>) -> Responses {
+        let vote = Vote::new(self.status.term(), self.settings.id.0);
+        let query = async |voter: NodeId| {
+            let request = vote_request_to(&VoteRequest::new(vote, None));
+            let call = async { client(&self.settings.connect, voter).await?.pre_vote(request).await };
+            let reply = timeout(QUERY_TIMEOUT, call).await.ok()?.ok()?;
+            Some((voter, vote_reply_from(reply.into_inner(), &vote).ok()?))
+        };
+        let others: Vec<NodeId> = voters.iter().copied().filter(|voter| *voter != self.settings.id).collect();
+        join_all(others.into_iter().map(query)).await.into_iter().flatten().collect()
+    }
+
+    /// Raises this node's vote to the highest in `responses`, and returns whether that is durable.
+    async fn adopt_highest_vote(&self, responses: &Responses) -> bool {
+        let Some(highest) = responses.values().map(|response| response.vote.leader_id).max() else {
+            return true;
+        };
+        let is_adopted = || self.log.vote().is_some_and(|vote| vote.leader_id >= highest);
+        if !is_adopted() {
+            // A node cannot be asked to vote for itself. No node has the id 0.
+            let vote = match highest.node_id == self.settings.id.0 {
+                true => Vote::new(highest.term + 1, 0),
+                false => Vote::new(highest.term, highest.node_id),
+            };
+            let _ = self.raft.vote(VoteRequest::new(vote, self.log.last())).await;
+        }
+        is_adopted()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::proto::raft as pb;
+    use crate::wire;
+
+    fn entry(index: u64) -> Option<LogId> {
+        Some(wire::log_id_from(pb::LogId { term: 2, node: 2, index }))
+    }
+
+    /// Node 1 has voted for node 2 in term 2. Each response is a node, the term in which it follows node 2, and its last index.
+    fn target_of(voters: u64, loss: Loss, responses: &[(u64, u64, u64)]) -> Option<Target> {
+        let response = |&(node, term, last): &(u64, u64, u64)| {
+            (NodeId(node), VoteResponse::new(Vote::new_committed(term, 2), entry(last), false))
+        };
+        let (voters, responses) =
+            ((1..=voters).map(NodeId).collect(), responses.iter().map(response).collect());
+        target(NodeId(1), &voters, Some(Vote::new_committed(2, 2)), loss, &responses)
+    }
+
+    #[test]
+    fn without_a_leader_every_other_voter_must_respond() {
+        assert_eq!(target_of(3, Loss::Entries, &[(3, 2, 7)]), None);
+        assert_eq!(target_of(3, Loss::Entries, &[(2, 1, 5), (3, 2, 7)]), Some(Target(entry(7))));
+        assert_eq!(target_of(1, Loss::EntriesAndVote, &[]), Some(Target(None)));
+    }
+
+    #[test]
+    fn a_leader_is_enough_unless_this_node_has_voted_later() {
+        assert_eq!(target_of(3, Loss::Entries, &[(2, 2, 9)]), Some(Target(entry(9))));
+        assert_eq!(target_of(3, Loss::Entries, &[(2, 1, 9)]), None);
+    }
+
+    #[test]
+    fn without_its_own_vote_a_node_needs_a_majority_that_confirms_the_leader() {
+        assert_eq!(target_of(5, Loss::EntriesAndVote, &[(2, 2, 9), (3, 2, 8)]), None);
+        let majority = [(2, 2, 9), (3, 2, 8), (4, 2, 8)];
+        assert_eq!(target_of(5, Loss::EntriesAndVote, &majority), Some(Target(entry(9))));
+    }
+}

@@ -1,0 +1,115 @@
+//! Whether this node may answer requests by digest from what it has applied.
+//!
+//! A node that was away has missed deletes. It was away before its start, while its process was paused, and
+//! while it had no quorum. It answers again once a quorum has confirmed what is applied here, or while there
+//! certainly is no quorum. That catching up takes long does not mean that there is none. With a quorum it first
+//! drops what was purged.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use trow_raft_types::{NodeId, Planted, Variant};
+
+use super::Unconfirmed;
+use super::quorum::QuorumWatch;
+use super::reads::Reads;
+use super::tasks::Tasks;
+use crate::machine::Machine;
+
+/// After this long without a quorum the node answers from what it has. That is several elections.
+const NO_QUORUM: Duration = Duration::from_secs(3);
+/// How often a request looks whether the process has noticed that it was paused.
+const LOOK: Duration = Duration::from_millis(20);
+
+pub(super) struct CaughtUp {
+    now: watch::Sender<bool>,
+    tasks: Tasks,
+    quorum: Arc<QuorumWatch>,
+}
+
+impl CaughtUp {
+    pub(super) fn new(tasks: Tasks, quorum: Arc<QuorumWatch>) -> CaughtUp {
+        CaughtUp { now: watch::Sender::new(false), tasks, quorum }
+    }
+
+    fn set(&self, caught_up: bool) {
+        self.now.send_replace(caught_up);
+    }
+
+    /// See [`Metadata::is_caught_up`](super::Metadata::is_caught_up).
+    pub(super) fn is_caught_up(&self) -> bool {
+        // Nothing notices pauses any more when the tasks have stopped.
+        *self.now.borrow() && (self.tasks.are_stopped() || !self.quorum.was_just_paused())
+    }
+
+    /// See [`Metadata::caught_up`](super::Metadata::caught_up).
+    pub(super) async fn wait(&self, wait: Duration) -> Result<(), Unconfirmed> {
+        if self.is_caught_up() {
+            return Ok(());
+        }
+        let mut now = self.now.subscribe();
+        let caught_up = async {
+            while !self.is_caught_up() {
+                let _ = tokio::time::timeout(LOOK, now.changed()).await;
+            }
+        };
+        tokio::time::timeout(wait, caught_up).await.map_err(|_| Unconfirmed::Behind)
+    }
+}
+
+/// Keeps `caught_up` up to date.
+pub(super) async fn run(
+    caught_up: Arc<CaughtUp>,
+    quorum: Arc<QuorumWatch>,
+    reads: Arc<Reads>,
+    (me, machine): (NodeId, Machine),
+    planted: Planted,
+) {
+    let mut pauses = quorum.pauses();
+    loop {
+        pauses.mark_unchanged();
+        let confirmed = catch_up(&quorum, &reads, planted).await;
+        let has_purged = || machine.view().purged_on(me).is_ok_and(|purged| !purged.is_empty());
+        if confirmed && has_purged() {
+            let mut applied = machine.applied();
+            tokio::select! {
+                () = async { while has_purged() && applied.changed().await.is_ok() {} } => {}
+                () = quorum.gone_for(NO_QUORUM) => {}
+            }
+            continue;
+        }
+        caught_up.set(true);
+        let missed = async {
+            match confirmed {
+                true => quorum.found_again().await,
+                false => quorum.found().await,
+            }
+        };
+        tokio::select! {
+            paused = pauses.changed() => if paused.is_err() { return },
+            () = missed => {}
+        }
+        caught_up.set(false);
+    }
+}
+
+/// Waits until a quorum confirmed a read, or there certainly is none; whether one did.
+async fn catch_up(quorum: &QuorumWatch, reads: &Reads, planted: Planted) -> bool {
+    let slow_is_no_quorum = planted.is(Variant::H3SlowIsLost);
+    loop {
+        tokio::select! {
+            confirmed = reads.confirm(NO_QUORUM) => {
+                if confirmed.is_ok() || slow_is_no_quorum {
+                    return true;
+                }
+                // Reads of a diverged log fail immediately.
+                tokio::time::sleep(LOOK).await;
+            }
+            () = quorum.gone_for(NO_QUORUM) => {
+                tracing::info!("no quorum, serving requests by digest from local data");
+                return false;
+            }
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! How a leader hands leadership to another voter.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver;
+use trow_raft_types::{MemberState, NodeId};
+
+use super::Silence;
+use crate::Raft;
+use crate::machine::Machine;
+use crate::types::LogId;
+
+/// How long a leader waits until a voter has caught up.
+const SUCCESSOR: Duration = Duration::from_secs(1);
+/// A successor may be this many entries behind.
+const BEHIND: u64 = 16;
+
+pub(super) struct Handover {
+    pub(super) me: NodeId,
+    pub(super) raft: Raft,
+    pub(super) machine: Machine,
+    pub(super) silence: Silence,
+    /// A voter that was heard within this time is taken to be up.
+    pub(super) up: Duration,
+}
+
+/// Whether there is somebody to hand leadership to.
+enum Successor {
+    /// This node does not lead, or is the only voter.
+    NotNeeded,
+    /// Nobody has caught up at the moment.
+    Behind,
+    Ready(u64),
+}
+
+impl Handover {
+    /// See [`Metadata::transfer_leadership`](super::Metadata::transfer_leadership).
+    pub(super) async fn transfer(&self) -> bool {
+        let mut metrics = self.raft.metrics();
+        let term = metrics.borrow_watched().current_term;
+        let found = tokio::time::timeout(SUCCESSOR, async {
+            loop {
+                match self.successor() {
+                    Successor::NotNeeded => return None,
+                    Successor::Ready(target) => return Some(target),
+                    // Under load everybody is a few entries behind at times.
+                    Successor::Behind if metrics.changed().await.is_ok() => {}
+                    Successor::Behind => return None,
+                }
+            }
+        });
+        let target = match found.await {
+            Ok(Some(target)) => target,
+            Ok(None) => return true,
+            Err(_) => return false,
+        };
+        if self.raft.trigger().transfer_leader(target).await.is_err() {
+            return false;
+        }
+        let moved = async {
+            loop {
+                let now = metrics.borrow_watched().clone();
+                if now.current_term > term && now.current_leader.is_some() {
+                    return;
+                }
+                if metrics.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(3), moved).await.is_ok()
+    }
+
+    /// Whether a voter that is not leaving the cluster itself could take over now.
+    pub(super) fn has_lasting_successor(&self) -> bool {
+        let Successor::Ready(next) = self.successor() else { return false };
+        let row = self.machine.view().member(NodeId(next)).ok().flatten();
+        row.is_some_and(|row| row.state != MemberState::Draining)
+    }
+
+    /// The best of the voters that have caught up: rather one that is up, since one that died may have
+    /// everything too; then one that is not leaving, or two that leave would hand leadership to each other
+    /// for ever; then the one furthest ahead.
+    fn successor(&self) -> Successor {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let voters: BTreeSet<u64> = metrics.membership_config.membership().voter_ids().collect();
+        let Some(replication) = metrics.replication.as_ref().filter(|_| voters.len() > 1) else {
+            return Successor::NotNeeded;
+        };
+        let last = metrics.last_log_index.unwrap_or(0);
+        let is_up = |id| (self.silence)(NodeId(id)).is_some_and(|silence| silence < self.up);
+        let members = self.machine.view().members().unwrap_or_default();
+        let leaving = members.iter().filter(|member| member.state == MemberState::Draining);
+        let leaving: BTreeSet<u64> = leaving.map(|member| member.id.0).collect();
+        let rank = |(id, matched): (&u64, &Option<LogId>)| {
+            let matched = matched.as_ref().map(|id| id.index);
+            let caught_up = matched.is_some_and(|matched| matched + BEHIND >= last);
+            (*id != self.me.0 && voters.contains(id) && caught_up)
+                .then(|| (is_up(*id), !leaving.contains(id), matched, *id))
+        };
+        let best = replication.iter().filter_map(rank).max();
+        best.map_or(Successor::Behind, |(.., id)| Successor::Ready(id))
+    }
+}

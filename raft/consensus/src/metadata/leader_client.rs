@@ -1,0 +1,133 @@
+//! Reaches whoever leads at the moment, which is this node or another.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tonic::metadata::MetadataMap;
+use tonic::{Extensions, Request, Response};
+use trow_raft_types::NodeId;
+
+use super::Annotate;
+use super::leader_role::{LeaderRole, Proposed, ReadRefused};
+use super::newcomers::Newcomers;
+use super::raft_status::RaftStatus;
+use crate::log_store::LogStore;
+use crate::machine::Machine;
+use crate::network::{Transports, client};
+use crate::proto::raft as pb;
+use crate::wire;
+
+pub(super) struct LeaderClient {
+    pub(super) me: NodeId,
+    pub(super) status: RaftStatus,
+    /// What this node does when it leads itself.
+    pub(super) here: Arc<LeaderRole>,
+    pub(super) newcomers: Arc<Newcomers>,
+    pub(super) machine: Machine,
+    pub(super) log: LogStore,
+    pub(super) transports: Transports,
+    pub(super) annotate: Annotate,
+}
+
+/// What a proposal is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// To change the state.
+    Change,
+    /// To add the sender's node to the members as well.
+    Join,
+}
+
+/// What a leader answered to a read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ReadAnswer {
+    /// Whoever has applied this entry sees everything that was acknowledged.
+    Confirmed(u64),
+    NoQuorum,
+}
+
+impl LeaderClient {
+    /// Gives an envelope to the leader. Gives up when another node takes over, or when `patience` ends.
+    pub(super) async fn propose(
+        &self,
+        envelope: Bytes,
+        purpose: Purpose,
+        patience: impl Future<Output = ()>,
+    ) -> Proposed {
+        let Some(leader) = self.status.leader() else { return Proposed::Forward };
+        let call = async {
+            match (leader == self.me, purpose) {
+                (true, Purpose::Change) => self.here.write(envelope).await,
+                (true, Purpose::Join) => Box::pin(self.newcomers.admit(envelope)).await,
+                (false, _) => self.forward(leader, envelope, purpose).await,
+            }
+        };
+        tokio::select! {
+            proposed = call => proposed,
+            () = self.status.leader_replaced(leader) => {
+                Proposed::Unknown(format!("the leader {} was replaced", self.name_of(leader)))
+            }
+            () = patience => Proposed::Unknown(format!("the leader {} is unreachable", self.name_of(leader))),
+        }
+    }
+
+    async fn forward(&self, leader: NodeId, envelope: Bytes, purpose: Purpose) -> Proposed {
+        use pb::propose_reply::Result as R;
+        let mut headers = MetadataMap::new();
+        (self.annotate)(&mut headers);
+        // Without a way to the leader nothing is sent.
+        let reply = match purpose {
+            Purpose::Change => {
+                let Ok(transport) = self.transports.to(leader).await else { return Proposed::Forward };
+                transport.propose(pb::ProposeRequest { envelope }, headers).await
+            }
+            Purpose::Join => {
+                let Ok(mut client) = client(&self.transports.connect, leader).await else {
+                    return Proposed::Forward;
+                };
+                let request = Request::from_parts(headers, Extensions::new(), pb::JoinRequest { envelope });
+                Box::pin(client.join(request)).await.map(Response::into_inner)
+            }
+        };
+        match reply.map(|reply| reply.result) {
+            Ok(Some(R::Applied(bytes))) => Proposed::Applied(bytes),
+            Ok(Some(R::Forward(_))) => Proposed::Forward,
+            Ok(Some(R::Unknown(why))) => Proposed::Unknown(why),
+            Ok(Some(R::Refused(why))) => Proposed::Refused(why),
+            Ok(Some(R::Busy(_))) => Proposed::Busy,
+            Ok(None) => Proposed::Unknown("the leader's reply is empty".into()),
+            Err(status) => {
+                Proposed::Unknown(format!("the leader {}: {}", self.name_of(leader), status.message()))
+            }
+        }
+    }
+
+    /// Asks the leader up to which entry a read must see. None without an answer.
+    pub(super) async fn read_index(&self) -> Option<ReadAnswer> {
+        let leader = self.status.leader()?;
+        if leader == self.me {
+            return match self.here.confirm_read().await {
+                Ok(index) => Some(ReadAnswer::Confirmed(index)),
+                Err(ReadRefused::Forward) => None,
+                Err(ReadRefused::NoQuorum(why)) => {
+                    tracing::debug!(why, "no quorum confirmed a read");
+                    None
+                }
+            };
+        }
+        let request = pb::ReadIndexRequest { vote: self.log.vote().as_ref().map(wire::vote_to) };
+        let reply = self.transports.to(leader).await.ok()?.read_index(request).await.ok()?;
+        match reply.result? {
+            pb::read_index_reply::Result::Index(index) => Some(ReadAnswer::Confirmed(index)),
+            pb::read_index_reply::Result::NoQuorum(_) => Some(ReadAnswer::NoQuorum),
+            pb::read_index_reply::Result::Forward(_) => None,
+        }
+    }
+
+    /// The member's name, for messages; its id where the name is not known.
+    fn name_of(&self, node: NodeId) -> String {
+        let members = self.machine.view().members().unwrap_or_default();
+        let member = members.into_iter().find(|member| member.id == node);
+        member.map_or_else(|| node.to_string(), |member| member.name)
+    }
+}

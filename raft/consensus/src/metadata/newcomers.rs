@@ -1,0 +1,111 @@
+//! How the leader takes in a node that joins: its row and its place as a learner come in one entry.
+//!
+//! A newcomer may bear the name of a member that is gone, which is removed first. A member counts as gone
+//! only if the leader itself has not heard it for a while and cannot reach it now; that others do not hear it
+//! proves nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tonic::Code;
+use trow_raft_types::{Command, Member, MemberState, NodeId, Refusal, codec};
+
+use super::Connect;
+use super::leader_role::{LeaderRole, Proposed};
+use super::liveness::MemberWatch;
+use super::raft_status::RaftStatus;
+use crate::machine::Machine;
+use crate::network::client;
+use crate::proto::raft as pb;
+
+/// A member that has been silent for this long does not keep its name from a newcomer.
+pub(super) const GONE: Duration = Duration::from_secs(5);
+/// How long a member that seems gone has to answer before its name is given away.
+const PROBE: Duration = Duration::from_secs(1);
+
+pub(super) struct Newcomers {
+    pub(super) me: NodeId,
+    pub(super) status: RaftStatus,
+    pub(super) leader: Arc<LeaderRole>,
+    pub(super) members: MemberWatch,
+    pub(super) machine: Machine,
+    pub(super) connect: Connect,
+}
+
+impl Newcomers {
+    /// Takes in the member in `envelope`, or updates its row if it is a member already.
+    pub(super) async fn admit(&self, envelope: Bytes) -> Proposed {
+        let member = match codec::decode_envelope(envelope.clone()).map(|envelope| envelope.command) {
+            Ok(Command::ChangeMember { member }) => member,
+            Ok(_) => return Proposed::Refused("not a join request".into()),
+            Err(error) => return Proposed::Refused(error.to_string()),
+        };
+        if let Err(why) = self.is_admissible(&member) {
+            return Proposed::Refused(why);
+        }
+        if let Err(failed) = self.free_name_for(&member).await {
+            return failed;
+        }
+        if self.status.is_member(member.id) {
+            return self.leader.write(envelope).await;
+        }
+        self.leader.add_learner(envelope, member.id).await
+    }
+
+    /// Refuses what apply would refuse. Once in the log, the entry would add the learner all the same.
+    fn is_admissible(&self, member: &Member) -> Result<(), String> {
+        let view = self.machine.view();
+        if member.state != MemberState::Joining {
+            return Err("a new node must be in the joining state".into());
+        }
+        if view.removed(member.id).map_err(|error| error.to_string())? {
+            return Err(Refusal::Removed.to_string());
+        }
+        if member.max_level < view.level().map_err(|error| error.to_string())? {
+            return Err(Refusal::LevelUnsupported.to_string());
+        }
+        Ok(())
+    }
+
+    /// Removes the member whose name the newcomer bears, if it is certainly gone.
+    async fn free_name_for(&self, newcomer: &Member) -> Result<(), Proposed> {
+        let members = self.machine.view().members().map_err(|error| Proposed::Refused(error.to_string()))?;
+        let Some(other) = namesake(&members, newcomer) else { return Ok(()) };
+        if !self.is_gone(other.id).await? {
+            let taken = Refusal::NameTaken { by: other.id };
+            return Err(Proposed::Refused(format!("{taken}: member {} may still be running", other.id)));
+        }
+        tracing::warn!(name = newcomer.name, old = %other.id, new = %newcomer.id, "replacing unreachable node with a new node of the same name");
+        match self.leader.write_own(Command::RemoveMember { node: other.id }).await {
+            Proposed::Applied(_) => Ok(()),
+            failed => Err(failed),
+        }
+    }
+
+    /// Whether this leader neither heard `node` for [`GONE`] nor reaches it now.
+    async fn is_gone(&self, node: NodeId) -> Result<bool, Proposed> {
+        let Some(liveness) = self.members.as_leader() else { return Err(Proposed::Forward) };
+        let silence = liveness.silence.get(&node).copied();
+        let silence = silence.unwrap_or_else(|| self.members.stranger_silence(node));
+        Ok(node != self.me && silence >= GONE && !self.answers(node).await)
+    }
+
+    /// Whether `node` answers a call, even if it refuses it.
+    async fn answers(&self, node: NodeId) -> bool {
+        let call = async {
+            let mut client = client(&self.connect, node).await?;
+            client.wait_applied(pb::WaitAppliedRequest { index: 0, timeout_ms: 0 }).await
+        };
+        match tokio::time::timeout(PROBE, call).await {
+            Ok(Ok(_)) => true,
+            Ok(Err(status)) => matches!(status.code(), Code::PermissionDenied | Code::Internal),
+            Err(_) => false,
+        }
+    }
+}
+
+/// The member that has the newcomer's name under another id.
+pub(super) fn namesake<'a>(members: &'a [Member], newcomer: &Member) -> Option<&'a Member> {
+    members.iter().find(|other| other.name == newcomer.name && other.id != newcomer.id)
+}

@@ -1,0 +1,252 @@
+//! Starting a node: log, state, consensus and the tasks around them, in this order.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::{Config, SnapshotPolicy};
+use trow_raft_disk::reserve::Reserve;
+use trow_raft_types::command::{LEVEL, max_level};
+
+use super::abstention::{self, Abstention};
+use super::caught_up::{self, CaughtUp};
+use super::complaints::Complaints;
+use super::gate::Gate;
+use super::handover::Handover;
+use super::leader_client::LeaderClient;
+use super::leader_role::LeaderRole;
+use super::liveness::MemberWatch;
+use super::metrics::Meter;
+use super::newcomers::Newcomers;
+use super::numbers::Numbers;
+use super::propose::Proposer;
+use super::quorum::{self, QuorumWatch};
+use super::raft_status::RaftStatus;
+use super::reads::{Reads, Rounds};
+use super::snapshot::{Installer, SnapshotReceiver, recover};
+use super::tasks::Tasks;
+use super::upkeep::Upkeep;
+use super::{Metadata, OpenError, Parts, Service, Settings, boot, own_row, repair_log};
+use crate::log_store::LogStore;
+use crate::machine::Machine;
+use crate::metadata::controller;
+use crate::network::{Acknowledged, Network, Transports};
+use crate::prefetch::Prefetcher;
+use crate::{Raft, align};
+
+/// A snapshot transfer is given up after this long without progress.
+const SNAPSHOT_IDLE: Duration = Duration::from_secs(60);
+
+/// What a node has on its disk, once log and state fit together.
+struct Storage {
+    log: LogStore,
+    machine: Machine,
+    reserve: Arc<Reserve>,
+    /// The number of this start.
+    boot: u64,
+}
+
+/// See [`Metadata::open`].
+pub(super) async fn open(settings: Settings) -> Result<Metadata, OpenError> {
+    let config = config(&settings)?;
+    let Storage { log, machine, reserve, boot } = open_storage(&settings).await?;
+    let abstention = Arc::new(Abstention::new(log.loss_at_start()));
+    let config = Arc::new(Config { enable_elect: !abstention.is_abstaining(), ..config });
+    let (me, planted) = (settings.id, settings.planted);
+    let transports = Transports { connect: settings.connect.clone(), direct: settings.direct.clone() };
+    let network = Network {
+        me,
+        transports: transports.clone(),
+        meter: machine.meter().clone(),
+        terms: machine.terms().clone(),
+        acknowledged: Acknowledged::default(),
+    };
+    let raft = Raft::new(me.0, config, network, log.clone(), machine.clone());
+    let raft = raft.await.map_err(|error| OpenError::Consensus(error.to_string()))?;
+    // openraft's metrics have no voters and no vote until its task has started. It updates them before it serves a request.
+    raft.with_raft_state(|_| ()).await.map_err(|error| OpenError::Consensus(error.to_string()))?;
+
+    let tasks = Tasks::new();
+    let meter = Meter::default();
+    let status = RaftStatus::new(raft.clone());
+    let quorum = Arc::new(QuorumWatch::new(settings.election.end * 2));
+    let members = MemberWatch::new(me, raft.clone(), settings.silence.clone());
+    let numbers = Arc::new(Numbers::new(me, boot));
+    let leader = Arc::new(LeaderRole::new(raft.clone(), numbers.clone()));
+    let newcomers = Arc::new(Newcomers {
+        me,
+        status: status.clone(),
+        leader: leader.clone(),
+        members: members.clone(),
+        machine: machine.clone(),
+        connect: settings.connect.clone(),
+    });
+    let leader_client = Arc::new(LeaderClient {
+        me,
+        status: status.clone(),
+        here: leader.clone(),
+        newcomers: newcomers.clone(),
+        machine: machine.clone(),
+        log: log.clone(),
+        transports,
+        annotate: settings.annotate.clone(),
+    });
+    let proposer = Proposer::new(
+        numbers,
+        leader_client.clone(),
+        quorum.clone(),
+        machine.clone(),
+        planted,
+        meter.clone(),
+    );
+    let caught_up = Arc::new(CaughtUp::new(tasks.clone(), quorum.clone()));
+    let (reads, waiters) = Reads::new(machine.clone(), quorum.clone(), caught_up.clone());
+    let reads = Arc::new(reads);
+    let rounds =
+        Rounds { waiters, leader: leader_client, quorum: quorum.clone(), planted, meter: meter.clone() };
+    let handover = Handover {
+        me,
+        raft: raft.clone(),
+        machine: machine.clone(),
+        silence: settings.silence.clone(),
+        up: settings.election.end * 2,
+    };
+    let gate = Arc::new(Gate {
+        me,
+        tasks: tasks.clone(),
+        status: status.clone(),
+        machine: machine.clone(),
+        planted,
+        complaints: Complaints::default(),
+    });
+    let installer = Installer::new(raft.clone(), machine.clone(), status.clone(), gate.clone());
+    let installer = Arc::new(installer);
+    let snapshots = SnapshotReceiver::new(
+        machine.clone(),
+        status.clone(),
+        quorum.clone(),
+        gate.clone(),
+        installer.clone(),
+    );
+    let service = Service {
+        abstention: abstention.clone(),
+        gate,
+        raft: raft.clone(),
+        status: status.clone(),
+        quorum: quorum.clone(),
+        machine: machine.clone(),
+        tasks: tasks.clone(),
+        leader: leader.clone(),
+        newcomers,
+        installer,
+        snapshots: Arc::new(snapshots),
+    };
+
+    let heartbeat = settings.heartbeat;
+    tasks.spawn(quorum::run(quorum.clone(), me, raft.clone(), heartbeat, meter.clone()));
+    tasks.spawn(rounds.run());
+    tasks.spawn(caught_up::run(
+        caught_up.clone(),
+        quorum.clone(),
+        reads.clone(),
+        (me, machine.clone()),
+        planted,
+    ));
+    let upkeep = Upkeep {
+        raft: raft.clone(),
+        log: log.clone(),
+        machine: machine.clone(),
+        reserve,
+        log_limit: settings.log_limit,
+    };
+    tasks.spawn(upkeep.run());
+
+    let row = settings.row.clone();
+    let metadata = Metadata(Arc::new(Parts {
+        settings,
+        abstention,
+        raft,
+        log,
+        machine,
+        tasks: tasks.clone(),
+        status,
+        quorum,
+        members,
+        leader,
+        proposer,
+        reads,
+        caught_up,
+        handover,
+        service,
+        meter,
+    }));
+    tasks.spawn(abstention::run(metadata.clone()));
+    tasks.spawn(own_row::correct(metadata.clone(), row));
+    if max_level() > LEVEL {
+        tasks.spawn(super::level::probe(metadata.clone()));
+    }
+    tasks.spawn(controller::run(metadata.clone()));
+    Ok(metadata)
+}
+
+/// Opens log and state, and gets the state of another member if entries are missing between the two.
+async fn open_storage(settings: &Settings) -> Result<Storage, OpenError> {
+    let dir = settings.dir.clone();
+    let io = |path: PathBuf| move |source| OpenError::Io { path, source };
+    std::fs::create_dir_all(&dir).map_err(io(dir.clone()))?;
+    let reserve = Arc::new(Reserve::open(&dir.join("reserve")).map_err(io(dir.join("reserve")))?);
+    let log = repair_log::open(settings, &reserve)?;
+    // With a low limit, cutting would otherwise leave the log longer than the limit.
+    log.keep_at_most(settings.log_limit / 4);
+    let path = dir.join("state");
+    let machine = Machine::open(&path, log.flushed(), settings.planted, settings.file_options(&reserve))
+        .map_err(|error| OpenError::State { path, why: error.to_string() })?;
+    machine.collected().persist_in(&dir, reserve.clone());
+    machine.terms().persist_in(&dir);
+    if let Some(journal) = &settings.journal {
+        machine.keep_journal(journal.clone());
+    }
+    log.prefetch_with(Prefetcher::start(&machine).map_err(io(dir.clone()))?);
+    if machine.applied_any() && !log.is_used() {
+        return Err(OpenError::LogLost { path: dir.join("log.redb") });
+    }
+    let unaligned = |error: std::io::Error| OpenError::Consensus(error.to_string());
+    if let Some(gap) = align::gap(&mut log.clone(), &mut machine.clone()).await.map_err(unaligned)? {
+        let (path, state, cut) = (dir.join("state"), gap.state, gap.cut);
+        let recovered = recover::from_others(settings, &machine, gap).await;
+        recovered.map_err(|why| OpenError::StateLacks { path, state, cut, why })?;
+    }
+    align::drop_what_was_replaced(&mut log.clone(), &mut machine.clone()).await.map_err(unaligned)?;
+    let boot = boot::count(&dir, machine.boot_of(settings.id)).map_err(io(dir.join("boot")))?;
+    Ok(Storage { log, machine, reserve, boot })
+}
+
+fn config(settings: &Settings) -> Result<Config, OpenError> {
+    let millis = |duration: Duration| duration.as_millis() as u64;
+    let longest = millis(settings.election.end);
+    let config = Config {
+        cluster_name: "trow".into(),
+        heartbeat_interval: millis(settings.heartbeat),
+        election_timeout_min: millis(settings.election.start),
+        election_timeout_max: longest,
+        install_snapshot_timeout: millis(SNAPSHOT_IDLE),
+        // Snapshots are triggered by the bytes of the log, see `upkeep`.
+        snapshot_policy: SnapshotPolicy::Never,
+        // A member is sent the state only when the log does not reach back to it.
+        replication_lag_threshold: u64::MAX,
+        // `upkeep` cuts the log by bytes, not by the number of entries.
+        max_in_snapshot_log_to_keep: u64::MAX,
+        max_payload_entries: 512,
+        backoff: "50ms 100ms 200ms ...500ms".into(),
+        enable_pre_vote: Some(true),
+        // A leader without a quorum must stay silent for the lease and one election, or it would keep the
+        // others from electing a new one.
+        quorum_loss_probe_interval: Some(2 * longest),
+        // A restarted leader must be elected again, because its applied state may have been newer.
+        enable_leader_restore: Some(false),
+        // `Acknowledged` lets consensus see a shortened log only from a member that abstains.
+        allow_log_reversion: Some(true),
+        ..Config::default()
+    };
+    config.validate().map_err(|error| OpenError::Timers(error.to_string()))
+}

@@ -1,0 +1,148 @@
+//! Proposing a command: bounded in size and number, and retried under the same number.
+//!
+//! A retry after an unknown outcome keeps its number and is applied once, whoever leads by then.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+use trow_raft_types::command::ACCESS_LEVEL;
+use trow_raft_types::limits::{ENTRY_MAX, PROPOSALS_IN_FLIGHT};
+use trow_raft_types::{Applied, ClientRequest, Command, Origin, Planted, TagPatterns, Variant, codec};
+
+use super::leader_client::{LeaderClient, Purpose};
+use super::leader_role::Proposed;
+use super::metrics::Meter;
+use super::numbers::Numbers;
+use super::quorum::QuorumWatch;
+use super::{ProposeError, level};
+use crate::machine::Machine;
+
+/// How long a proposal waits for a leader or for room.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// How long a proposal that may have reached a log is retried before its outcome counts as unknown.
+const LIMIT: Duration = Duration::from_secs(15);
+/// How long a committed command may take to be applied here too.
+const HERE: Duration = Duration::from_secs(1);
+
+pub(super) struct Proposer {
+    numbers: Arc<Numbers>,
+    leader: Arc<LeaderClient>,
+    quorum: Arc<QuorumWatch>,
+    machine: Machine,
+    planted: Planted,
+    meter: Meter,
+    /// Bytes that may still be proposed.
+    room: Semaphore,
+}
+
+impl Proposer {
+    pub(super) fn new(
+        numbers: Arc<Numbers>,
+        leader: Arc<LeaderClient>,
+        quorum: Arc<QuorumWatch>,
+        machine: Machine,
+        planted: Planted,
+        meter: Meter,
+    ) -> Proposer {
+        let room = Semaphore::new(PROPOSALS_IN_FLIGHT);
+        Proposer { numbers, leader, quorum, machine, planted, meter, room }
+    }
+
+    /// See [`Metadata::propose`](super::Metadata::propose).
+    pub(super) fn propose<'a>(
+        &'a self,
+        actor: &'a str,
+        command: Command,
+        fixed_tags: TagPatterns,
+        purpose: Purpose,
+    ) -> BoxFuture<'a, Result<Applied, ProposeError>> {
+        // The future is large, and would be part of that of every request.
+        Box::pin(async move {
+            let began = Instant::now();
+            let result = self.try_propose(actor, command, fixed_tags, purpose).await;
+            self.meter.proposed(&result, began.elapsed());
+            result
+        })
+    }
+
+    async fn try_propose(
+        &self,
+        actor: &str,
+        command: Command,
+        fixed_tags: TagPatterns,
+        purpose: Purpose,
+    ) -> Result<Applied, ProposeError> {
+        let command = command.for_level(self.machine.view().level().unwrap_or_default());
+        level::check(&self.machine, self.planted, command.level())?;
+        let mut request = ClientRequest { fixed_tags, ..ClientRequest::default() };
+        if !request.fixed_tags.0.is_empty() {
+            level::check(&self.machine, self.planted, ACCESS_LEVEL)?;
+        }
+        // Programs of lower levels refuse an entry that has an origin.
+        let has_level = |_: &Origin| self.machine.view().level().is_ok_and(|level| level >= ACCESS_LEVEL);
+        request.origin = Origin::current().filter(has_level).unwrap_or_default();
+        let deadline = Instant::now() + PATIENCE;
+        let number = tokio::time::timeout_at(deadline, self.numbers.next());
+        let number = number.await.map_err(|_| ProposeError::Busy)?;
+        let envelope = codec::encode_envelope(&number.envelope(actor, command, request));
+        if envelope.len() > ENTRY_MAX && !self.planted.is(Variant::C7Unbounded) {
+            return Err(ProposeError::TooLarge(envelope.len()));
+        }
+        let bytes = envelope.len().min(PROPOSALS_IN_FLIGHT) as u32;
+        let room = tokio::time::timeout_at(deadline, self.room.acquire_many(bytes)).await;
+        let _room = room.map_err(|_| ProposeError::Busy)?.map_err(|_| ProposeError::NoLeader)?;
+
+        let applied = self.deliver(envelope, purpose).await?;
+        self.machine.applied_within(applied.index, HERE).await;
+        Ok(applied)
+    }
+
+    /// Tries leaders until one gives an outcome.
+    async fn deliver(&self, envelope: Bytes, purpose: Purpose) -> Result<Applied, ProposeError> {
+        let start = Instant::now();
+        // Set once an attempt may have reached a log.
+        let mut unknown: Option<String> = None;
+        let mut busy = false;
+        loop {
+            let limit = if unknown.is_some() && self.quorum.now().quorum { LIMIT } else { PATIENCE };
+            if start.elapsed() >= limit {
+                return Err(match unknown {
+                    Some(why) => ProposeError::Unknown(why),
+                    None if busy => ProposeError::Busy,
+                    None => ProposeError::NoLeader,
+                });
+            }
+            match self.leader.propose(envelope.clone(), purpose, self.patience(start)).await {
+                Proposed::Applied(bytes) => {
+                    return codec::decode_applied(bytes)
+                        .map_err(|error| ProposeError::Unknown(error.to_string()));
+                }
+                Proposed::Refused(why) => return Err(ProposeError::Refused(why)),
+                Proposed::Unknown(why) => unknown = Some(why),
+                Proposed::Busy => busy = true,
+                Proposed::Forward => {}
+            }
+            tokio::time::sleep(Duration::from_millis(40)).await;
+        }
+    }
+
+    /// Ends when a proposal that began at `start` has waited long enough: at [`LIMIT`], or already at
+    /// [`PATIENCE`] while there is no quorum.
+    async fn patience(&self, start: Instant) {
+        let no_quorum = async {
+            tokio::time::sleep_until(start + PATIENCE).await;
+            let mut leadership = self.quorum.watch();
+            if leadership.wait_for(|leadership| !leadership.quorum).await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        };
+        tokio::select! {
+            () = no_quorum => {}
+            () = tokio::time::sleep_until(start + LIMIT) => {}
+        }
+    }
+}

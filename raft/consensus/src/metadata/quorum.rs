@@ -1,0 +1,207 @@
+//! Who leads and whether there is a quorum, as far as this node can tell.
+//!
+//! openraft does not say. A follower goes on naming a leader that died, and follows one that has no quorum any more.
+//! So a leader counts as in office while it speaks to this node and does not answer reads with "no quorum".
+//!
+//! How long the quorum has been gone is measured by the monotonic clock. The measurement starts again when
+//! this process was paused, since it cannot know what happened in the meantime.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
+
+use openraft::Instant as _;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::Fatal;
+use tokio::sync::watch;
+use trow_raft_disk::fatal;
+use trow_raft_types::NodeId;
+
+use super::metrics::Meter;
+use crate::Raft;
+
+/// Who leads, as far as this node knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Leadership {
+    /// The leader, when one is known to be in office.
+    pub leader: Option<NodeId>,
+    /// The current term.
+    pub term: u64,
+    /// Whether this node has reason to believe in a quorum: it leads with a fresh lease, or
+    /// follows a leader that spoke within the lease.
+    pub quorum: bool,
+    /// When `quorum` last changed, by this node's clock.
+    pub since: SystemTime,
+}
+
+pub(super) struct QuorumWatch {
+    now: watch::Sender<Leadership>,
+    /// How often this process was paused.
+    pauses: watch::Sender<u64>,
+    times: Mutex<Times>,
+    /// A leader that is silent for this long is not in office.
+    limit: Duration,
+}
+
+struct Times {
+    /// When the leader last spoke to this node.
+    leader_spoke: Option<Instant>,
+    /// Since when the leader answers reads with "no quorum".
+    leader_alone: Option<Instant>,
+    /// When there was last a quorum again, or none any more.
+    changed: Instant,
+    /// When [`QuorumWatch::tick`] last ran.
+    ticked: Instant,
+}
+
+impl QuorumWatch {
+    /// `limit` is twice the lease, because a busy machine delays a heartbeat more often than a leader dies.
+    pub(super) fn new(limit: Duration) -> QuorumWatch {
+        let none = Leadership { leader: None, term: 0, quorum: false, since: SystemTime::now() };
+        let now = Instant::now();
+        let times = Mutex::new(Times { leader_spoke: None, leader_alone: None, changed: now, ticked: now });
+        QuorumWatch { now: watch::Sender::new(none), pauses: watch::Sender::new(0), times, limit }
+    }
+
+    // Nothing panics halfway through a change.
+    fn times(&self) -> MutexGuard<'_, Times> {
+        self.times.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn now(&self) -> Leadership {
+        *self.now.borrow()
+    }
+
+    pub(super) fn watch(&self) -> watch::Receiver<Leadership> {
+        self.now.subscribe()
+    }
+
+    /// Changes when this process continues after a pause.
+    pub(super) fn pauses(&self) -> watch::Receiver<u64> {
+        self.pauses.subscribe()
+    }
+
+    /// Notes that the leader which this node follows spoke to it.
+    pub(super) fn leader_spoke(&self) {
+        self.times().leader_spoke = Some(Instant::now());
+    }
+
+    /// Notes whether the leader answered the last read with "no quorum".
+    pub(super) fn set_leader_alone(&self, alone: bool) {
+        let mut times = self.times();
+        times.leader_alone = alone.then(|| times.leader_alone.unwrap_or_else(Instant::now));
+    }
+
+    /// Whether the leader answered the last read with "no quorum".
+    pub(super) fn is_leader_alone(&self) -> bool {
+        self.times().leader_alone.is_some()
+    }
+
+    /// Whether the leader that this node follows is in office. A busy one fails to confirm a read now and
+    /// then, so it must have been without a quorum for a while.
+    fn is_leader_in_office(&self) -> bool {
+        let times = self.times();
+        times.leader_spoke.is_some_and(|spoke| spoke.elapsed() < self.limit)
+            && times.leader_alone.is_none_or(|since| since.elapsed() < self.limit)
+    }
+
+    /// Whether this process was paused, and the watch has not noticed yet.
+    pub(super) fn was_just_paused(&self) -> bool {
+        self.times().ticked.elapsed() >= self.limit
+    }
+
+    /// Runs every half heartbeat, so that a long time since the last run means a pause.
+    fn tick(&self) {
+        let mut times = self.times();
+        let now = Instant::now();
+        if now - std::mem::replace(&mut times.ticked, now) >= self.limit {
+            times.changed = now;
+            self.pauses.send_modify(|count| *count += 1);
+        }
+    }
+
+    /// Waits until there is a quorum.
+    pub(super) async fn found(&self) {
+        // The sender lives as long as `self`.
+        let _ = self.watch().wait_for(|now| now.quorum).await;
+    }
+
+    /// Waits until the quorum was gone for longer than an election takes, and is back.
+    pub(super) async fn found_again(&self) {
+        self.gone_for(self.limit).await;
+        self.found().await;
+    }
+
+    /// Waits until there has been no quorum for `patience`.
+    pub(super) async fn gone_for(&self, patience: Duration) {
+        let mut now = self.watch();
+        loop {
+            // The sender lives as long as `self`.
+            let _ = now.wait_for(|now| !now.quorum).await;
+            let left = patience.saturating_sub(self.times().changed.elapsed());
+            let found = tokio::time::timeout(left, now.wait_for(|now| now.quorum)).await;
+            if found.is_err() && self.times().changed.elapsed() >= patience {
+                return;
+            }
+        }
+    }
+
+    fn set(&self, leader: Option<NodeId>, term: u64) {
+        let quorum = leader.is_some();
+        self.now.send_if_modified(|now| {
+            let since = if now.quorum == quorum { now.since } else { SystemTime::now() };
+            if now.quorum != quorum {
+                self.times().changed = Instant::now();
+            }
+            let new = Leadership { leader, term, quorum, since };
+            let old = std::mem::replace(now, new);
+            match (old.quorum, leader) {
+                (true, None) => {
+                    tracing::warn!(term, "no leader, reads may be stale and writes are blocked");
+                }
+                (_, Some(leader)) if old.leader != Some(leader) => {
+                    tracing::info!(%leader, term, "quorum established");
+                }
+                _ => {}
+            }
+            old != new
+        });
+    }
+}
+
+/// Keeps `quorum` up to date for the node `me`, and ends the process when consensus stopped by itself.
+pub(super) async fn run(quorum: Arc<QuorumWatch>, me: NodeId, raft: Raft, heartbeat: Duration, meter: Meter) {
+    let mut metrics = raft.metrics();
+    let mut tick = tokio::time::interval(heartbeat / 2);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut last_term = 0;
+    loop {
+        quorum.tick();
+        let (leader, term) = {
+            let metrics = metrics.borrow_watched();
+            match &metrics.running_state {
+                Ok(()) => {}
+                // The node is shutting down.
+                Err(Fatal::Stopped) => return,
+                Err(error) => fatal("consensus", error),
+            }
+            let only_voter = metrics.membership_config.membership().voter_ids().eq([me.0]);
+            let in_office = match metrics.current_leader {
+                Some(leader) if leader == me.0 => {
+                    only_voter || metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < quorum.limit)
+                }
+                Some(_) => quorum.is_leader_in_office(),
+                None => false,
+            };
+            (metrics.current_leader.filter(|_| in_office).map(NodeId), metrics.current_term)
+        };
+        if leader.is_some() && term != last_term {
+            last_term = term;
+            meter.elected();
+        }
+        quorum.set(leader, term);
+        tokio::select! {
+            changed = metrics.changed() => if changed.is_err() { return },
+            _ = tick.tick() => {}
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! Giving a received state to consensus, which installs it.
+//!
+//! openraft asserts that a snapshot does not contradict what is committed, and a failed assertion ends the
+//! process. So nothing that the snapshot could contradict may be committed between the check of that and the
+//! end of the installation:
+//!
+//! - Consensus accepts the sender's vote first. After that no earlier leader commits anything.
+//! - The sender's own entries and commits are held back meanwhile, see [`Installing`].
+//! - If a later leader appears, consensus turns the snapshot down.
+
+use std::sync::Arc;
+
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::storage::Snapshot;
+use tokio::sync::{RwLock, RwLockReadGuard};
+use tonic::Status;
+use trow_raft_types::NodeId;
+
+use super::new_file::ReceivedFile;
+use super::refuse;
+use crate::machine::Machine;
+use crate::metadata::gate::Gate;
+use crate::metadata::raft_status::RaftStatus;
+use crate::meter::Direction;
+use crate::proto::raft as pb;
+use crate::snapshot::SnapshotData;
+use crate::types::{LogId, SnapshotMeta, TypeConfig, Vote};
+use crate::{Raft, incoming, wire};
+
+/// The vote of the leader whose snapshot is being installed, if one is.
+#[derive(Default)]
+pub(in crate::metadata) struct Installing(RwLock<Option<Vote>>);
+
+impl Installing {
+    /// Makes `rpc` one that consensus may handle while the returned guard lives. Of a request from the leader
+    /// whose snapshot is being installed only the heartbeat is left.
+    pub(in crate::metadata) async fn restrict(
+        &self,
+        rpc: &mut AppendEntriesRequest<TypeConfig>,
+    ) -> Result<RwLockReadGuard<'_, Option<Vote>>, Status> {
+        let installing = self.0.read().await;
+        if *installing == Some(rpc.vote) {
+            // A leader waits for the answer to its snapshot before it sends entries.
+            if !rpc.entries.is_empty() {
+                return Err(Status::unavailable("a snapshot from the leader is being installed"));
+            }
+            rpc.leader_commit = None;
+        }
+        Ok(installing)
+    }
+}
+
+pub(in crate::metadata) struct Installer {
+    pub(in crate::metadata) installing: Installing,
+    raft: Raft,
+    machine: Machine,
+    status: RaftStatus,
+    gate: Arc<Gate>,
+}
+
+impl Installer {
+    pub(in crate::metadata) fn new(
+        raft: Raft,
+        machine: Machine,
+        status: RaftStatus,
+        gate: Arc<Gate>,
+    ) -> Installer {
+        Installer { installing: Installing::default(), raft, machine, status, gate }
+    }
+
+    /// Installs the state in `file`, which `peer` sent as the leader of `vote`. Must not be interrupted.
+    pub(super) async fn install(
+        &self,
+        peer: NodeId,
+        vote: Vote,
+        meta: SnapshotMeta,
+        file: ReceivedFile,
+    ) -> Result<pb::SnapshotReply, Status> {
+        if !self.status.accepts(&vote) {
+            return Ok(self.turned_down());
+        }
+        self.check(peer, vote, &file, &meta).await?;
+        // This waits until the requests are done that consensus is still handling.
+        *self.installing.0.write().await = Some(vote);
+        let reply = self.hand_over(peer, vote, meta, file).await;
+        *self.installing.0.write().await = None;
+        reply
+    }
+
+    async fn hand_over(
+        &self,
+        peer: NodeId,
+        vote: Vote,
+        meta: SnapshotMeta,
+        mut file: ReceivedFile,
+    ) -> Result<pb::SnapshotReply, Status> {
+        let committed = match self.accept(vote).await? {
+            Ok(committed) => committed,
+            Err(later) => {
+                return Ok(pb::SnapshotReply { vote: Some(wire::vote_to(&later)), installed: false });
+            }
+        };
+        let beyond = incoming::snapshot_beyond(committed, meta.last_log_id);
+        beyond.map_err(|error| self.gate.forged(peer, &error))?;
+        tracing::info!(snapshot = %meta, "installing snapshot");
+        let before = self.machine.installs();
+        let snapshot = Snapshot { meta, snapshot: SnapshotData::File(file.path.clone()) };
+        let reply = self.raft.install_full_snapshot(vote, snapshot).await;
+        // With a reply the file was either moved to its place, or consensus turned the snapshot down, because
+        // of a later leader or because it brings nothing new. Then the file is still here and is deleted.
+        // Without a reply consensus may still need the file.
+        file.taken = reply.is_err();
+        let reply = reply.map_err(|error| Status::internal(error.to_string()))?;
+        let installed = self.machine.installs() > before;
+        if installed {
+            self.machine.meter().snapshot(Direction::In);
+        }
+        Ok(pb::SnapshotReply { vote: Some(wire::vote_to(&reply.vote)), installed })
+    }
+
+    /// Checks the file as a whole: consensus would end the process if it failed to install it.
+    async fn check(
+        &self,
+        peer: NodeId,
+        vote: Vote,
+        file: &ReceivedFile,
+        meta: &SnapshotMeta,
+    ) -> Result<(), Status> {
+        let (machine, path, claimed) = (self.machine.clone(), file.path.clone(), meta.clone());
+        let checked = tokio::task::spawn_blocking(move || machine.check(&path, &claimed)).await;
+        let last = meta.last_log_id.map_or(0, |id| id.index);
+        checked
+            .map_err(|error| refuse::panicked(peer, &error))?
+            .map_err(|error| refuse::rows(&self.gate, peer, vote, last, error))
+    }
+
+    /// Makes consensus accept the leader's vote, and returns what is committed then. The inner error is the
+    /// later vote that consensus has.
+    async fn accept(&self, vote: Vote) -> Result<Result<Option<LogId>, Vote>, Status> {
+        let internal = |error: openraft::errors::RaftError<TypeConfig>| Status::internal(error.to_string());
+        let heartbeat =
+            AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+        let reply = self.raft.append_entries(heartbeat).await.map_err(internal)?;
+        if let AppendEntriesResponse::HigherVote(later) = reply {
+            return Ok(Err(later));
+        }
+        let committed = self.raft.with_raft_state(|state| state.local_committed().copied()).await;
+        committed.map(Ok).map_err(|error| Status::internal(error.to_string()))
+    }
+
+    /// The answer to a leader of the past.
+    pub(super) fn turned_down(&self) -> pb::SnapshotReply {
+        pb::SnapshotReply { vote: Some(wire::vote_to(&self.status.vote())), installed: false }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,162 @@
+//! Getting the state of another member when this node cannot start without it.
+//!
+//! Such a node has its vote and its log, but its state on disk ends before the log begins. It asks before
+//! consensus runs, so that it never votes, acknowledges or applies with entries missing. It takes only a
+//! state of its own cluster that reaches its log, and checks each row. A member that lies could still make up
+//! a state, as a leader could that sends one.
+//!
+//! The scrub gets a state in the same way, by [`fetch`].
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use openraft::storage::RaftStateMachine;
+use tokio::time::Instant;
+use tonic::Status;
+use trow_raft_state::FORMAT;
+use trow_raft_types::NodeId;
+
+use super::new_file::{NewFile, NewFileError, ReceivedFile};
+use super::parts::{IDLE, Parts};
+use crate::align::Gap;
+use crate::incoming;
+use crate::machine::Machine;
+use crate::metadata::Settings;
+use crate::network::client;
+use crate::proto::raft as pb;
+use crate::proto::raft::snapshot_part::Part;
+use crate::snapshot::SnapshotData;
+use crate::types::SnapshotMeta;
+
+/// How long the others are asked, and how often.
+const ASK: Duration = Duration::from_secs(30);
+const RETRY: Duration = Duration::from_millis(500);
+/// A member writes its rows to a file before it sends the first of them. That takes at most a second for each
+/// 4 MiB.
+const EXPORT: Duration = Duration::from_secs(3600);
+
+/// Replaces this node's state, which lacks the entries in `gap`, by that of another member.
+///
+/// # Errors
+/// What the last of the members answered.
+pub(in crate::metadata) async fn from_others(
+    settings: &Settings,
+    machine: &Machine,
+    gap: Gap,
+) -> Result<(), String> {
+    tracing::warn!(
+        state = gap.state,
+        cut = gap.cut,
+        "log was compacted beyond the saved metadata, requesting a snapshot"
+    );
+    let until = Instant::now() + ASK;
+    loop {
+        let known = machine.view().members().map_err(|error| error.to_string())?;
+        let name = |node: NodeId| known.iter().find(|member| member.id == node).map(|member| &member.name);
+        let others: BTreeSet<NodeId> = (settings.find)(known.clone()).await.into_iter().collect();
+        let mut why = "there is no other member".to_owned();
+        for node in others.iter().filter(|node| **node != settings.id) {
+            match take(settings, machine, gap, *node).await {
+                Ok(index) => {
+                    tracing::info!(from = %node, index, "recovered metadata from peer snapshot");
+                    return Ok(());
+                }
+                Err(error) => why = name(*node).map_or(error.clone(), |name| format!("{name}: {error}")),
+            }
+        }
+        if others.iter().all(|node| *node == settings.id) || Instant::now() >= until {
+            return Err(why);
+        }
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
+/// Takes the state of `node`, and returns the index of its last entry.
+async fn take(settings: &Settings, machine: &Machine, gap: Gap, node: NodeId) -> Result<u64, String> {
+    let (meta, mut file) = fetch(settings, machine, gap.cut, node, Room::All).await?;
+    file.taken = true;
+    let installed = machine.clone().install_snapshot(&meta, SnapshotData::File(file.path.clone())).await;
+    installed.map_err(|error| error.to_string())?;
+    Ok(meta.last_log_id.map_or(0, |id| id.index))
+}
+
+/// How much of the disk a state that is fetched may take.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::metadata) enum Room {
+    All,
+    /// Consensus runs, and its log must be able to grow.
+    SpareTheLog,
+}
+
+/// Gets the state of `node`, which must have the entry `at_least`, into a file, and checks it.
+pub(in crate::metadata) async fn fetch(
+    settings: &Settings,
+    machine: &Machine,
+    at_least: u64,
+    node: NodeId,
+    room: Room,
+) -> Result<(SnapshotMeta, ReceivedFile), String> {
+    let mut client = client(&settings.connect, node).await.map_err(message)?;
+    let reply = client.state(pb::StateRequest { at_least });
+    let reply = tokio::time::timeout(IDLE, reply).await.map_err(|_| "the peer is unreachable")?;
+    let mut parts = Parts::new(reply.map_err(message)?.into_inner());
+    parts.extend(EXPORT);
+    let (meta, file) = receive(machine, parts, room).await?;
+    let index = meta.last_log_id.map_or(0, |id| id.index);
+    if index < at_least {
+        return Err(format!("its snapshot ends at entry {index}"));
+    }
+    let (checking, path, claimed) = (machine.clone(), file.path.clone(), meta.clone());
+    let checked = tokio::task::spawn_blocking(move || checking.check(&path, &claimed)).await;
+    checked.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+    Ok((meta, file))
+}
+
+/// Receives a state into a new file, and returns where it stands.
+async fn receive(
+    machine: &Machine,
+    mut parts: Parts,
+    room: Room,
+) -> Result<(SnapshotMeta, ReceivedFile), String> {
+    let Some(Part::Header(header)) = parts.next().await.map_err(message)? else {
+        return Err("it sent no header".into());
+    };
+    if header.format != FORMAT {
+        return Err(format!("it uses snapshot format {}: run the same version here", header.format));
+    }
+    let size = header.size;
+    // The pages of a file are not full.
+    if room == Room::SpareTheLog && !machine.has_room(size.saturating_mul(2)) {
+        return Err(format!("no space for its snapshot of {size} bytes"));
+    }
+    let (_, meta) = incoming::state(header).map_err(|error| error.to_string())?;
+    let mut file = NewFile::begin(machine, size);
+    let received = receive_rows(&mut parts, &mut file).await;
+    let file = file.finish(received).await.map_err(|error| match error {
+        NewFileError::Transfer(status) => message(status),
+        NewFileError::Rows(error) => error.to_string(),
+        NewFileError::Panic(error) => error.to_string(),
+    })?;
+    Ok((meta, file))
+}
+
+async fn receive_rows(parts: &mut Parts, file: &mut NewFile) -> Result<(), Status> {
+    loop {
+        match parts.next().await? {
+            Some(Part::Data(data)) => {
+                if !file.count(&data) {
+                    return Err(Status::invalid_argument("its snapshot exceeds the declared size"));
+                }
+                if !file.write(data).await {
+                    return Ok(());
+                }
+            }
+            Some(Part::Digest(digest)) if file.has_digest(&digest) => return Ok(()),
+            _ => return Err(Status::data_loss("its snapshot was corrupted in transit")),
+        }
+    }
+}
+
+fn message(status: Status) -> String {
+    status.message().to_owned()
+}

@@ -1,0 +1,50 @@
+//! Sending this node's state to a member that asked for it, because its own is incomplete or damaged.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
+use trow_raft_types::NodeId;
+
+use super::parts::IDLE;
+use crate::export::LINGER;
+use crate::machine::Machine;
+use crate::metadata::tasks::Tasks;
+use crate::proto::raft as pb;
+
+type Parts = mpsc::Sender<Result<pb::SnapshotPart, Status>>;
+
+/// Streams the state, which must have the entry `at_least`, to `peer`.
+pub(in crate::metadata) fn stream(
+    machine: Machine,
+    tasks: &Tasks,
+    peer: NodeId,
+    at_least: u64,
+) -> ReceiverStream<Result<pb::SnapshotPart, Status>> {
+    let (parts, stream) = mpsc::channel(4);
+    tasks.spawn(async move {
+        if let Err(status) = send(&machine, peer, at_least, &parts).await {
+            // It fails if the receiver went away.
+            let _ = parts.send(Err(status)).await;
+        }
+    });
+    ReceiverStream::new(stream)
+}
+
+async fn send(machine: &Machine, peer: NodeId, at_least: u64, parts: &Parts) -> Result<(), Status> {
+    let failed = |error: std::io::Error| Status::unavailable(error.to_string());
+    if machine.saved().map_err(failed)? < at_least {
+        machine.checkpoint().await;
+    }
+    let export = machine.export(at_least).map_err(failed)?;
+    let export = export.filter(|export| export.index() >= at_least);
+    let export = export.ok_or_else(|| Status::unavailable("the peer has not applied that index yet"))?;
+    let rows = export.written().await.map_err(|why: Arc<str>| Status::unavailable(&*why))?;
+    tracing::info!(to = %peer, index = export.index(), bytes = rows.len, "peer requested a snapshot to repair its metadata");
+    let sent = export.send((&rows, None, Vec::new()), (parts, Ok), IDLE).await;
+    // The receiver has yet to make its state of it, and to start.
+    export.linger(if sent.is_ok() { LINGER } else { Duration::ZERO });
+    sent.map_err(failed)
+}

@@ -1,0 +1,142 @@
+//! Sending a snapshot to a member: it is exported to a file first ([`Export`]), then streamed.
+//!
+//! The time limit is on lack of progress and not on the whole transfer, so that a large state also arrives
+//! over a slow link.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use openraft::errors::{NetworkError, StreamingError, Unreachable};
+use openraft::network::RPCTypes;
+use openraft::raft::SnapshotResponse;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Code;
+use tonic::transport::Channel;
+use trow_raft_state::Exported;
+
+use super::{C, Peer, Snapshot, client, rpc_error};
+use crate::export::Export;
+use crate::incoming;
+use crate::meter::Direction;
+use crate::proto::raft as pb;
+use crate::proto::raft::raft_client::RaftClient;
+use crate::snapshot::SnapshotData;
+use crate::types::Vote;
+
+/// A member that does not answer in this time is not up.
+const ANSWER: Duration = Duration::from_secs(2);
+/// A member that has the state asks for the log that follows within this time.
+const FOLLOW: Duration = Duration::from_secs(3);
+/// The next attempt waits this long after the connection broke.
+const BROKEN: Duration = Duration::from_secs(1);
+/// After a refusal the next attempt waits at least and at most this long. It sends everything again.
+const BACK_OFF: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
+
+impl Peer {
+    /// As `send_snapshot`, but returns an error only after a while. openraft would try again at once.
+    pub(super) async fn send_snapshot_and_back_off(
+        &mut self,
+        vote: Vote,
+        snapshot: Snapshot,
+        idle: Duration,
+    ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
+        let sent = self.send_snapshot(vote, snapshot, idle).await;
+        match &sent {
+            Ok(_) => self.failed = 0,
+            // openraft itself backs off from a member that cannot be reached.
+            Err(StreamingError::Unreachable(_)) => {}
+            Err(error) => {
+                let pause = BACK_OFF.0.saturating_mul(1 << self.failed.min(10)).min(BACK_OFF.1);
+                self.failed = self.failed.saturating_add(1);
+                self.meter.refusals.inc();
+                tracing::warn!(to = %self.target, cause = %error, seconds = pause.as_secs_f32(), "failed to send snapshot, will retry");
+                tokio::time::sleep(pause).await;
+            }
+        }
+        sent
+    }
+
+    async fn send_snapshot(
+        &self,
+        vote: Vote,
+        snapshot: Snapshot,
+        idle: Duration,
+    ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
+        let client =
+            client(&self.transports.connect, self.target).await.map_err(|status| rpc_error(&status))?;
+        // Otherwise the state would be exported again and again for a member that is down.
+        self.answers(client.clone()).await?;
+        let SnapshotData::Rows(export) = snapshot.snapshot else {
+            return Err(NetworkError::from_string("a received snapshot cannot be forwarded").into());
+        };
+        let (began, index) = (Instant::now(), export.index());
+        let rows = export.written().await.map_err(NetworkError::from_string)?;
+        let bytes = rows.len;
+        tracing::info!(to = %self.target, index, bytes, exported_ms = began.elapsed().as_millis() as u64, "peer is behind the compacted log, sending snapshot");
+        let reply = self.stream(client, vote, (&export, rows), idle).await;
+        // So that the next member, or this one again, need not wait for another export.
+        export.linger(if reply.is_ok() { FOLLOW } else { Duration::ZERO });
+        if let Err(StreamingError::Unreachable(_)) = &reply {
+            tracing::info!(to = %self.target, index, "snapshot transfer interrupted");
+            tokio::time::sleep(BROKEN).await;
+        }
+        let reply = reply?;
+        let ms = began.elapsed().as_millis() as u64;
+        match reply.vote > vote {
+            false => tracing::info!(to = %self.target, index, bytes, ms, "snapshot sent"),
+            true => tracing::info!(to = %self.target, index, ms, "peer has a newer leader"),
+        }
+        Ok(reply)
+    }
+
+    /// Checks that the member is up. That there is a channel does not prove it.
+    async fn answers(&self, mut client: RaftClient<Channel>) -> Result<(), Unreachable<C>> {
+        let nothing = pb::WaitAppliedRequest { index: 0, timeout_ms: 0 };
+        match tokio::time::timeout(ANSWER, client.wait_applied(nothing)).await {
+            Ok(Ok(_)) => Ok(()),
+            // It is up. After a long absence it may not know this node as a member.
+            Ok(Err(status)) if status.code() == Code::PermissionDenied => Ok(()),
+            Ok(Err(status)) => Err(Unreachable::from_string(status.message())),
+            Err(_) => Err(Unreachable::from_string("the peer is unreachable")),
+        }
+    }
+
+    async fn stream(
+        &self,
+        mut client: RaftClient<Channel>,
+        vote: Vote,
+        (export, rows): (&Arc<Export>, Exported),
+        idle: Duration,
+    ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
+        let timed_out = || StreamingError::from(self.timed_out(RPCTypes::InstallSnapshot, idle));
+        let (parts, stream) = mpsc::channel(4);
+        // Dropping the set aborts the call, so that no transfer goes on when this one is given up.
+        let mut call = JoinSet::new();
+        call.spawn(async move { client.snapshot(ReceiverStream::new(stream)).await });
+
+        let sent = export.send((&rows, Some(&vote), self.terms.starts()), (&parts, |part| part), idle).await;
+        sent.map_err(|error| match error.kind() {
+            io::ErrorKind::TimedOut => timed_out(),
+            _ => NetworkError::new(&error).into(),
+        })?;
+        drop(parts);
+        let reply = match tokio::time::timeout(idle, call.join_next()).await {
+            Ok(Some(Ok(Ok(reply)))) => reply.into_inner(),
+            // No answer of its own: it may have been killed, and be back soon.
+            Ok(Some(Ok(Err(status)))) if matches!(status.code(), Code::Unknown | Code::Cancelled) => {
+                return Err(Unreachable::from_string(status.message()).into());
+            }
+            Ok(Some(Ok(Err(status)))) => return Err(rpc_error(&status).into()),
+            Ok(Some(Err(error))) => return Err(NetworkError::new(&error).into()),
+            Ok(None) | Err(_) => return Err(timed_out()),
+        };
+        let seen = incoming::seen_vote(reply.vote, &vote).map_err(|error| NetworkError::new(&error))?;
+        if reply.installed {
+            self.meter.snapshot(Direction::Out);
+        }
+        Ok(SnapshotResponse::new(seen))
+    }
+}

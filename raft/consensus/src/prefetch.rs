@@ -1,0 +1,158 @@
+//! Reads the rows that appended entries need before they are applied.
+//!
+//! An entry is applied about a round trip and an fsync after it was appended. Apply works through entries one
+//! after the other, so each page that it has to fetch from the disk holds up all that follow. A thread uses
+//! the time in between to read the same pages: apply then finds them in memory.
+//!
+//! This is an optimisation only. It changes nothing, nobody waits for it, entries are skipped when they come
+//! alone or the thread is behind, and errors are ignored, because apply meets them again.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::{io, thread};
+
+use openraft::entry::RaftEntry as _;
+use trow_raft_state::View;
+use trow_raft_state::prefetch::prefetch;
+use trow_raft_types::codec;
+
+use super::machine::Machine;
+use super::types::{Encoded, Entry};
+
+/// Appends that may wait, and bytes of their entries. One append alone may have `limits::BATCH_MAX`.
+const WAITING: usize = 64;
+const WAITING_BYTES: usize = 4 << 20;
+
+/// Prefetches for one log, on a thread of its own that ends with it.
+#[derive(Debug)]
+pub(crate) struct Prefetcher {
+    queue: SyncSender<Appended>,
+    /// Bytes of the entries that wait.
+    bytes: Arc<AtomicUsize>,
+}
+
+/// The commands of one append.
+#[derive(Debug)]
+struct Appended {
+    /// With the log index of each.
+    envelopes: Vec<(u64, Encoded)>,
+    bytes: usize,
+}
+
+impl Prefetcher {
+    /// For entries that `machine` will apply.
+    pub(crate) fn start(machine: &Machine) -> io::Result<Prefetcher> {
+        Prefetcher::reading(machine.views())
+    }
+
+    /// Reads from the views that `view` gives; ends when it gives none.
+    fn reading(view: impl Fn() -> Option<View> + Send + 'static) -> io::Result<Prefetcher> {
+        let (queue, appended) = sync_channel(WAITING);
+        let bytes = Arc::new(AtomicUsize::new(0));
+        let waiting = bytes.clone();
+        thread::Builder::new().name("raft-prefetch".into()).spawn(move || run(&appended, &waiting, view))?;
+        Ok(Prefetcher { queue, bytes })
+    }
+
+    /// Reads the rows that these entries need on another thread, unless that is too far behind.
+    pub(super) fn prefetch(&self, entries: &[Entry]) {
+        let with_index = |entry: &Entry| Some((entry.log_id().index, entry.payload.envelope.clone()?));
+        let envelopes: Vec<_> = entries.iter().filter_map(with_index).collect();
+        let bytes: usize = envelopes.iter().map(|(_, envelope)| envelope.0.len()).sum();
+        // Only one thread appends, so nobody adds to the sum between this check and the addition.
+        if envelopes.is_empty() || self.bytes.load(Ordering::Relaxed) + bytes > WAITING_BYTES {
+            return;
+        }
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        if self.queue.try_send(Appended { envelopes, bytes }).is_err() {
+            self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        }
+    }
+}
+
+fn run(queue: &Receiver<Appended>, waiting: &AtomicUsize, view: impl Fn() -> Option<View>) {
+    while let Ok(Appended { envelopes, bytes }) = queue.recv() {
+        waiting.fetch_sub(bytes, Ordering::Relaxed);
+        let Some(view) = view() else { return };
+        let applied = view.applied().unwrap_or(0);
+        for (index, envelope) in envelopes {
+            // Apply was faster.
+            if index <= applied {
+                continue;
+            }
+            if let Ok(envelope) = codec::decode_envelope(envelope.0) {
+                let _ = prefetch(&view, &envelope.command);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::{RecvTimeoutError, channel};
+    use std::time::Duration;
+
+    use bytes::Bytes;
+    use trow_raft_state::State;
+
+    use super::*;
+    use crate::proto::raft as pb;
+    use crate::types::Payload;
+    use crate::wire;
+
+    fn entry(index: u64) -> Entry {
+        entry_of(index, Bytes::from_static(b"no envelope"))
+    }
+
+    fn entry_of(index: u64, envelope: Bytes) -> Entry {
+        let id = wire::log_id_from(pb::LogId { term: 1, index, node: 1 });
+        Entry::new(id, Payload { envelope: Some(Encoded(envelope)), membership: None })
+    }
+
+    #[test]
+    fn whoever_appends_never_waits_and_what_cannot_be_read_is_passed_over() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = State::open(&dir.path().join("state.redb"), Default::default()).unwrap();
+        let (asked, asks) = channel();
+        let (go_on, goes_on) = channel::<()>();
+        let prefetcher = Prefetcher::reading(move || {
+            asked.send(()).ok()?;
+            // Ends with the test if nobody says that it may go on.
+            goes_on.recv().ok()?;
+            state.view().ok()
+        });
+        let prefetcher = prefetcher.unwrap();
+        prefetcher.prefetch(&[entry(1)]);
+        let soon = Duration::from_secs(60);
+        asks.recv_timeout(soon).unwrap();
+        // The thread waits now.
+        for index in 0..10 {
+            prefetcher.prefetch(&[entry_of(index, vec![0; WAITING_BYTES / 4].into())]);
+        }
+        let waiting = prefetcher.bytes.load(Ordering::Relaxed);
+        assert!((WAITING_BYTES / 4..=WAITING_BYTES).contains(&waiting), "{waiting} bytes wait");
+        for index in 0..3 * WAITING as u64 {
+            prefetcher.prefetch(&[entry(index)]);
+        }
+        go_on.send(()).unwrap();
+        asks.recv_timeout(soon).unwrap();
+        drop(go_on);
+    }
+
+    #[test]
+    fn it_ends_with_the_machine_and_with_the_log() {
+        let (asked, asks) = channel();
+        let prefetcher = Prefetcher::reading(move || asked.send(()).ok().and(None)).unwrap();
+        prefetcher.prefetch(&[entry(1)]);
+        let soon = Duration::from_secs(60);
+        asks.recv_timeout(soon).unwrap();
+        // The thread has ended. Later entries are ignored.
+        assert_eq!(asks.recv_timeout(soon), Err(RecvTimeoutError::Disconnected));
+        prefetcher.prefetch(&[entry(2)]);
+        let (kept, gone) = channel::<()>();
+        let prefetcher = Prefetcher::reading(move || kept.send(()).ok().and(None)).unwrap();
+        drop(prefetcher);
+        assert_eq!(gone.recv_timeout(soon), Err(RecvTimeoutError::Disconnected));
+    }
+}
