@@ -31,6 +31,7 @@ mod policy_warnings;
 mod reply;
 mod review;
 mod seen;
+pub mod signature;
 mod webhook;
 
 pub use explain::{Explained, ExplainedImage, Explainer, Question};

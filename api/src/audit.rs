@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use crate::policy::{Decision, Mode};
+use trow_api_policy::image_policy::{Decision, Mode};
 
 /// Records requests.
 pub trait Trail: Send + Sync {

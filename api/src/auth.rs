@@ -1,4 +1,4 @@
-//! Who sends a request. What that caller may do is decided in [`crate::access`].
+//! Who sends a request. What that caller may do is decided in [`trow_api_policy::access`].
 //!
 //! [`Auth`] checks passwords, secrets and tokens; it is all that administration needs. `Authenticator` adds scopes and
 //! the ways in which clients of `/v2` are asked to log in.

@@ -3,7 +3,6 @@
 
 pub(crate) mod access_log;
 pub(crate) mod body;
-pub mod error;
 pub(crate) mod etag;
 pub mod headers;
 pub(crate) mod memory_budget;
@@ -13,10 +12,7 @@ pub(crate) mod page;
 pub(crate) mod query;
 pub mod range;
 pub mod request_id;
-pub mod route;
 pub mod task;
-pub mod text;
-pub(crate) mod upload_token;
 
 pub use access_log::ACCESS_LOG;
 pub use body::drain_on_drop;

@@ -18,28 +18,20 @@
 //! This crate does not touch files or talk to other nodes. It gets blobs through the trait [`Blobs`], other
 //! registries through [`proxy::Upstreams`], and the cluster's metadata through [`trow_raft_consensus::Metadata`].
 
-pub mod access;
 pub mod admission;
 pub mod audit;
 pub mod auth;
+pub mod current_rules;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 pub mod http;
-pub mod image;
-pub mod policy;
 pub mod proxy;
 pub mod registry;
-pub mod retention;
 pub mod router;
-pub mod signature;
-pub mod size;
-pub mod upstream_name;
-mod yaml;
 
 pub use admission::{Admission, AdmissionMetrics};
 pub use auth::{AdminToken, Auth, AuthSettings};
 pub use http::drain_on_drop;
-pub use http::error::{Error, Problem};
 pub use http::metrics::HttpMetrics;
 pub use registry::manifest::cache::ManifestCache;
 pub use registry::metadata_reader::WithoutQuorum;

@@ -6,20 +6,13 @@
 //! A name is only ever a key: the node looks up which address belongs to it, and never connects to the name itself.
 
 pub mod fake;
-pub mod image;
-pub mod pattern;
-pub mod prefixes;
 pub mod upstreams;
 
 mod blob;
 pub(crate) mod endpoints;
 mod lists;
 mod manifest;
-pub(crate) mod repository_resolver;
 mod request;
 
-pub use crate::upstream_name::{Host, InvalidHost, Repository, UpstreamName};
-pub use image::{Image, ImageName, InvalidImage};
-pub use prefixes::Prefixes;
 pub(crate) use request::UpstreamRequest;
 pub use upstreams::{Content, PullError, Pulled, Relayed, Upstreams};

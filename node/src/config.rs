@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
-use trow_api::proxy::Prefixes;
+use trow_api_spec::Prefixes;
 
 pub use pod_name::ordinal;
 pub use reader::{FlagValue, Problem};

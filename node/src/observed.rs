@@ -13,7 +13,7 @@ use http::Request;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use trow_api::admission::{SeenImages, SeenList};
-use trow_api::proxy::UpstreamName;
+use trow_api_spec::UpstreamName;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
 use trow_raft_types::NodeId;

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use futures::{StreamExt, stream};
+use trow_api_policy::image_policy::Copies;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, NodeId, Reference, RepoName};
 
-use crate::policy::Copies;
 use crate::registry::storage::{Blobs, Held};
 
 /// How many blobs are looked for at the same time.
@@ -126,7 +126,7 @@ fn blobs_of(
     while let Some(digest) = ahead.pop() {
         // A child manifest that is not here cannot be pulled, so it needs no copies.
         let Some(row) = view.manifest(repo, &digest)? else { continue };
-        blobs.extend(crate::image::blobs(view, repo, &digest, &row)?);
+        blobs.extend(trow_api_spec::image::blobs(view, repo, &digest, &row)?);
         if blobs.len() > BLOBS_MAX {
             return Err(BlobsUnknown::Blobs);
         }

@@ -15,11 +15,11 @@ mod tests;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
+use trow_api_policy::image_policy::Policy;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
 
 use super::pause::{Moment, PauseDetector};
-use crate::policy::Policy;
 
 /// How long a review waits for a quorum.
 const CONFIRM_WAIT: Duration = Duration::from_millis(200);

@@ -7,6 +7,9 @@ use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
 use tokio::time::Instant;
+use trow_api_policy::access::{Rights, Verb};
+use trow_api_policy::image_policy::{DecidedBy, Decision, Fact, Labels, Policy, Scope, Verdict};
+use trow_api_spec::{ImageName, Prefixes, Repository};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
 use trow_raft_types::Digest;
@@ -19,11 +22,9 @@ use super::judge_image::{
 };
 use super::namespaces::Namespaces;
 use super::policy_warnings;
-use crate::access::{Rights, Verb};
-use crate::policy::{DecidedBy, Decision, Fact, Labels, Policy, Scope, Verdict};
-use crate::proxy::{ImageName, Prefixes, Repository, Upstreams};
+use crate::admission::signature::{Purpose, Verifier};
+use crate::proxy::Upstreams;
 use crate::registry::storage::Blobs;
-use crate::signature::{Purpose, Verifier};
 
 /// Images to decide about.
 #[derive(Clone, Copy)]

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
+use trow_api_policy::image_policy::{Copies, Fact, Facts, Labels, Needs, Policy};
+use trow_api_spec::{ImageName, Repository, UpstreamName};
 use trow_raft_consensus::Metadata;
 use trow_raft_types::{Digest, Reference};
 
@@ -14,10 +16,9 @@ use super::copies;
 use super::current_policy::PolicyInForce;
 use super::image_names::ResolvedImage;
 use super::namespaces::Namespaces;
-use crate::policy::{Copies, Fact, Facts, Labels, Needs, Policy};
-use crate::proxy::{ImageName, PullError, Repository, UpstreamName, Upstreams};
+use crate::admission::signature::{Purpose, Verifier};
+use crate::proxy::{PullError, Upstreams};
 use crate::registry::storage::Blobs;
-use crate::signature::{Purpose, Verifier};
 
 /// How long the labels of a namespace are looked up. Facts about images come after them.
 const LABELS_TIME: Duration = Duration::from_secs(2);

@@ -12,9 +12,8 @@ mod local;
 
 pub(super) use local::LocalName;
 
-use crate::http::error::Error;
-use crate::proxy::repository_resolver::{Namespace, RepositoryResolver};
-use crate::proxy::{Host, ImageName, InvalidImage, Prefixes, Repository, UpstreamName};
+use trow_api_spec::repository_resolver::{Namespace, RepositoryResolver};
+use trow_api_spec::{Error, Host, ImageName, InvalidImage, Prefixes, Repository, UpstreamName};
 
 /// How many names of this registry may be nested in one image name.
 const NESTED_MAX: usize = 8;

@@ -7,9 +7,9 @@
 use std::collections::HashSet;
 
 use serde_json::Value;
+use trow_api_spec::text::excerpt;
 
 use super::review::{AdmissionRequest, Operation};
-use crate::http::text::excerpt;
 
 /// The most images in an object. Anybody who may create a Pod can cause a review, so its work is limited.
 pub(super) const IMAGES_MAX: usize = 1000;

@@ -8,15 +8,15 @@ use std::collections::BTreeSet;
 
 use futures::{StreamExt, stream};
 use tokio::time::Instant;
+use trow_api_policy::image_policy::{DecidedBy, Decision, Facts, InNamespace, Needs, Policy, Scope, Verdict};
+use trow_api_spec::{ImageName, Repository};
 use trow_raft_state::StateError;
 
 use super::current_policy::PolicyInForce;
 use super::facts::Sources;
 use super::image_names::{ImageNames, ResolvedImage};
 use super::images::PodImage;
-use crate::policy::{DecidedBy, Decision, Facts, InNamespace, Needs, Policy, Scope, Verdict};
-use crate::proxy::{ImageName, Repository};
-use crate::signature::Purpose;
+use crate::admission::signature::Purpose;
 
 /// Images of a review whose facts are looked up at the same time.
 pub(super) const IMAGES_AT_ONCE: usize = 8;

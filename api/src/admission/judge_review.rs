@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use trow_api_policy::image_policy::{Decision, Mode, Verdict};
+
 use super::current_policy::PolicyInForce;
 use super::images::PodImage;
 use super::metrics::{self, AdmissionMetrics};
 use super::reply::{self, Answer};
 use super::review::AdmissionRequest;
 use crate::audit::{Judged, RequestEvent, RequestKind, Reviewed, Trail};
-use crate::policy::{Decision, Mode, Verdict};
 
 /// How many characters of a text in a review are logged.
 const LOGGED_MAX: usize = 256;

@@ -9,8 +9,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
-
-use crate::policy::DecidedBy;
+use trow_api_policy::image_policy::DecidedBy;
 
 /// The metrics of one node. Cheap to clone; clones count together.
 #[derive(Clone)]

@@ -12,12 +12,12 @@ use std::collections::{BTreeMap, HashMap};
 
 use futures::{StreamExt, stream};
 use serde_json::{Value, json};
+use trow_api_policy::image_policy::{Fact, Mutate};
+use trow_api_spec::{Host, ImageName, Repository, UpstreamName};
 
 use super::image_names::ResolvedImage;
 use super::images::{self, PodImage};
 use super::judge_image::{IMAGES_AT_ONCE, ImageJudge, ReviewContext};
-use crate::policy::{Fact, Mutate};
-use crate::proxy::{Host, ImageName, Repository, UpstreamName};
 
 /// The annotation with the images as they were written: a JSON object by container.
 pub const ORIGINAL_IMAGES: &str = "trow.io/original-images";

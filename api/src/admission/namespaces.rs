@@ -1,8 +1,7 @@
 //! The trait through which admission looks up Kubernetes namespaces.
 
 use async_trait::async_trait;
-
-use crate::policy::Labels;
+use trow_api_policy::image_policy::Labels;
 
 /// Looks up the labels of a namespace, since a review has only its name.
 #[async_trait]

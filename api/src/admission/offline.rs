@@ -3,12 +3,12 @@
 //! Names are understood as in a review. Facts are those that the user states; without any, the result lists what would
 //! have to be checked.
 
+use trow_api_policy::image_policy::{Copies, Decision, Fact, Facts, Labels, Policy, Verdict};
+use trow_api_spec::{ImageName, Prefixes};
 use trow_raft_types::Digest;
 
 use super::image_names::ImageNames;
 use super::judge_image::{decide_by_names, in_words, with_written_name};
-use crate::policy::{Copies, Decision, Fact, Facts, Labels, Policy, Verdict};
-use crate::proxy::{ImageName, Prefixes};
 
 /// What is assumed about every image. What is not stated is false.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -3,9 +3,10 @@
 //! An image that is pulled through this registry is judged by its own name, so such a rule never applies. The policy
 //! alone cannot tell, since it does not know our names. Rules with a star in the registry's name are not checked.
 
+use trow_api_policy::image_policy::Policy;
+use trow_api_spec::{ImageName, Repository};
+
 use super::image_names::ImageNames;
-use crate::policy::Policy;
-use crate::proxy::{ImageName, Repository};
 
 /// Most warnings.
 const WARNINGS_MAX: usize = 100;
@@ -42,8 +43,9 @@ fn sample(pattern: &str) -> Option<ImageName> {
 
 #[cfg(test)]
 mod tests {
+    use trow_api_spec::Prefixes;
+
     use super::*;
-    use crate::proxy::Prefixes;
 
     #[test]
     fn a_rule_that_allows_what_passes_through_us_by_our_name_is_told() {

@@ -8,9 +8,8 @@ use std::iter;
 
 use serde::Deserialize;
 use serde_json::Value;
-
-use crate::http::error::{Error, Problem};
-use crate::http::text::excerpt;
+use trow_api_spec::text::excerpt;
+use trow_api_spec::{Error, Problem};
 
 /// The only version that is supported.
 pub(super) const API_VERSION: &str = "admission.k8s.io/v1";

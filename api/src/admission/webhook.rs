@@ -11,6 +11,7 @@ use bytes::Bytes;
 use http::{HeaderMap, header};
 use serde_json::Value;
 use tracing::Span;
+use trow_api_spec::{Error, Prefixes, Problem};
 use trow_raft_consensus::Metadata;
 
 use super::current_policy::{CurrentPolicy, NoPolicy};
@@ -25,16 +26,15 @@ use super::namespaces::Namespaces;
 use super::reply::Answer;
 use super::review::{self, AdmissionRequest};
 use super::seen::SeenImages;
+use crate::admission::signature::{Purpose, Verifier};
 use crate::audit::{RequestEvent, RequestKind, Trail};
 use crate::http::body::RequestBody;
-use crate::http::error::{Error, Problem};
 use crate::http::memory_budget::MemoryBudget;
 use crate::http::metrics::HttpMetrics;
 use crate::http::middleware::{Common, RouteLabel};
 use crate::http::query::Query;
-use crate::proxy::{Prefixes, Upstreams};
+use crate::proxy::Upstreams;
 use crate::registry::storage::Blobs;
-use crate::signature::{Purpose, Verifier};
 
 /// Largest review, in bytes. A request to an API server has at most 3 MiB, and a stored object 1.5 MiB, of which the
 /// review of an update has two.

@@ -9,6 +9,8 @@ use axum::response::Response;
 use http::header::WWW_AUTHENTICATE;
 use http::request::Parts;
 use http::{HeaderValue, StatusCode};
+use trow_api_policy::access::{Caller, Rights, Verb};
+use trow_api_spec::{Error, Problem};
 use trow_raft_state::backup::STAGING_REPO;
 use trow_raft_types::RepoName;
 
@@ -20,9 +22,7 @@ use super::robot;
 use super::scope::{Resource, Scope};
 use super::sender::{Proof, Sender};
 use super::token_endpoint::admit_login;
-use crate::access::{Caller, Rights, Verb};
 use crate::audit::{RequestEvent, RequestKind};
-use crate::http::error::{Error, Problem};
 use crate::http::headers;
 
 /// The path where clients get tokens.

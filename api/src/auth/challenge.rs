@@ -5,9 +5,9 @@
 use std::borrow::Cow;
 
 use http::HeaderValue;
+use trow_api_spec::{Error, Problem};
 
 use super::scope::Scope;
-use crate::http::error::{Error, Problem};
 
 /// Asks for a name and a password with each request.
 pub(super) const BASIC: HeaderValue = HeaderValue::from_static("Basic realm=\"trow\", charset=\"UTF-8\"");

@@ -6,8 +6,7 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-
-use crate::access::Issuer;
+use trow_api_policy::access::Issuer;
 
 /// How many removed lines are remembered.
 const REMOVED_MAX: usize = 1 << 16;

@@ -8,9 +8,9 @@ use std::fmt;
 use std::str::FromStr;
 
 use bcrypt::HashParts;
+use trow_api_policy::access::Caller;
 
 use super::fingerprint::Fingerprint;
-use crate::access::Caller;
 
 /// Longest name, in bytes; the limit of `htpasswd`.
 const NAME_MAX: usize = 255;

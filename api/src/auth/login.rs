@@ -8,6 +8,12 @@ use std::time::SystemTime;
 
 use http::request::Parts;
 use subtle::ConstantTimeEq as _;
+use trow_api_policy::access::check::Accounts;
+use trow_api_policy::access::issuer::{TokenRefusal, TokenVerifier};
+use trow_api_policy::access::{
+    AccessRules, Caller, ClusterRight, IssuedCaller, ROBOT_PREFIX, Rights, RobotCaller,
+};
+use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{AccessVersions, StateError};
 use trow_raft_types::{Origin, Robot, RobotSecret};
@@ -21,13 +27,8 @@ use super::robot;
 use super::scope::Scope;
 use super::settings::AuthSettings;
 use super::tokens::{Holder, LOGIN_PREFIX, Signer, Token, TokenKey, Tokens};
-use crate::access::check::Accounts;
-use crate::access::issuer::{TokenRefusal, TokenVerifier};
-use crate::access::{
-    AccessRules, Caller, ClusterRight, CurrentRules, IssuedCaller, ROBOT_PREFIX, Rights, RobotCaller,
-};
 use crate::audit::{RequestEvent, RequestKind, Trail};
-use crate::http::error::{Error, Problem};
+use crate::current_rules::CurrentRules;
 
 /// bcrypt looks at no more bytes of a password, and every signed token has more.
 const PASSWORD_MAX: usize = 72;

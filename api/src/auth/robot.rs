@@ -4,8 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use http::HeaderValue;
 use sha2::{Digest, Sha256};
-
-use crate::access::Caller;
+use trow_api_policy::access::Caller;
 
 /// What secrets begin with, so that scanners can find them.
 pub const SECRET_PREFIX: &str = "trow_robot_";

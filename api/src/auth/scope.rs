@@ -7,10 +7,9 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
+use trow_api_policy::access::Verb;
+use trow_api_spec::upstream_name::normalized;
 use trow_raft_types::RepoName;
-
-use crate::access::Verb;
-use crate::upstream_name::normalized;
 
 /// What a scope is for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,10 +1,10 @@
 //! The sender of a request to `/v2`: its rights, and the scopes that limit its token.
 
+use trow_api_policy::access::{Rights, Verb};
 use trow_raft_types::RepoName;
 
 use super::challenge::TokenError;
 use super::scope::{Resource, Scope};
-use crate::access::{Rights, Verb};
 
 /// Who sends a request.
 pub(crate) struct Sender {

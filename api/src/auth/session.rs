@@ -6,14 +6,14 @@
 use std::time::SystemTime;
 
 use subtle::ConstantTimeEq as _;
+use trow_api_policy::access::{Caller, Rights};
+use trow_api_spec::{Error, Problem};
 
 use super::client::Client;
 use super::credentials::Credentials;
 use super::login::{Auth, Ends, Login, wrong};
 use super::token_endpoint::admit_login;
 use super::tokens::{Holder, Signer, seconds};
-use crate::access::{Caller, Rights};
-use crate::http::error::{Error, Problem};
 
 /// Browsers drop a cookie of more than 4096 bytes with its name, without a word.
 const TOKEN_MAX: usize = 4000;

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use trow_api_policy::access::AnonymousLimits;
 use trow_raft_consensus::Metadata;
 
 use super::client::Network;
 use super::users::Users;
-use crate::access::{AnonymousLimits, CurrentRules};
+use crate::current_rules::CurrentRules;
 
 /// The settings in `[auth]`, and those in `[server]` that say how clients reach this node.
 #[derive(Clone, Debug)]

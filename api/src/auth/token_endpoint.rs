@@ -11,6 +11,9 @@ use http::header::CACHE_CONTROL;
 use http::request::Parts;
 use http::{HeaderValue, Method};
 use serde_json::json;
+use trow_api_policy::access::{Caller, Rights, Verb};
+use trow_api_spec::repository_resolver::{Namespace, RepositoryResolver};
+use trow_api_spec::{Error, Problem, Repository};
 
 use super::challenge::unauthorized;
 use super::client::Client;
@@ -19,15 +22,11 @@ use super::login::{Auth, Ends, Login};
 use super::robot;
 use super::scope::{Resource, Scope};
 use super::tokens::seconds;
-use crate::access::{Caller, Rights, Verb};
 use crate::audit::{RequestEvent, RequestKind};
 use crate::http::body::RequestBody;
-use crate::http::error::{Error, Problem};
 use crate::http::headers;
 use crate::http::memory_budget::MemoryBudget;
 use crate::http::query::Query;
-use crate::proxy::Repository;
-use crate::proxy::repository_resolver::{Namespace, RepositoryResolver};
 
 /// Largest form, in bytes. Clients that use GET send the same in the head of the request, which may be as large.
 const FORM_MAX: usize = 64 << 10;

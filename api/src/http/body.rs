@@ -12,10 +12,10 @@ use std::time::Duration;
 use axum::body::{Body, BodyDataStream};
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt};
-use http::header::EXPECT;
-use http::{HeaderMap, header};
+use http::HeaderMap;
+use http::header::{self, EXPECT};
+use trow_api_spec::Error;
 
-use crate::http::error::Error;
 use crate::http::memory_budget::{MemoryBudget, Reservation};
 use crate::http::metrics::HttpMetrics;
 
@@ -130,8 +130,9 @@ async fn drain(mut body: BodyDataStream) {
 mod tests {
     use std::sync::Arc;
 
+    use trow_api_spec::Problem;
+
     use super::*;
-    use crate::http::error::Problem;
 
     fn body(bytes: usize) -> RequestBody {
         RequestBody::new(&HeaderMap::new(), Body::from(vec![0; bytes]))

@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-
-use crate::http::error::{Error, Problem};
+use trow_api_spec::{Error, Problem};
 
 /// Memory for bodies of one kind. It is reserved as bytes arrive, so a client that sends slowly holds no more than it
 /// has sent.

@@ -11,9 +11,9 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use tracing::{Instrument, Span};
+use trow_api_spec::{Error, Problem};
 
 use crate::http::access_log::{AccessLine, LoggedBody, printable};
-use crate::http::error::{Error, Problem};
 use crate::http::metrics::HttpMetrics;
 use crate::http::request_id::{self, RequestId};
 

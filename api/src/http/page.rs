@@ -1,8 +1,8 @@
 //! Pages of lists by `n` and `last`, as in the distribution-spec's "Listing Tags".
 
 use serde_json::json;
+use trow_api_spec::{Error, Problem};
 
-use crate::http::error::{Error, Problem};
 use crate::http::query::Query;
 
 /// Most entries in one reply.
@@ -29,7 +29,7 @@ impl<'a> Page<'a> {
             }
             Some(text) => {
                 let why = "n must be a non-negative integer";
-                let shown = crate::http::text::excerpt(text);
+                let shown = trow_api_spec::text::excerpt(text);
                 return Err(Error::new(Problem::PaginationInvalid, why).detail(json!({ "n": shown })));
             }
         };

@@ -1,9 +1,8 @@
 //! The query of a URL.
 
 use serde_json::json;
-
-use crate::http::error::{Error, Problem};
-use crate::http::text::{decode, excerpt};
+use trow_api_spec::text::{decode, excerpt};
+use trow_api_spec::{Error, Problem};
 
 /// Names and values, decoded, in the order in which they came. `+` is not decoded as a space: media types contain it.
 #[derive(Clone, Debug, Default)]

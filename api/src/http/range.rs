@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use crate::http::error::{Error, Problem};
+use trow_api_spec::{Error, Problem};
 
 /// Most ranges in one request that are answered: podman asks for this many.
 pub const RANGES_MAX: usize = 1024;

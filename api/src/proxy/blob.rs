@@ -13,13 +13,12 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures::{FutureExt, Stream, StreamExt, stream};
 use http::StatusCode;
+use trow_api_spec::{Error, Problem, UpstreamName};
 use trow_raft_types::Digest;
 
-use super::UpstreamName;
 use super::request::UpstreamRequest;
 use super::upstreams::{Content, PullError, Upstreams};
 use crate::http::body::ByteStream;
-use crate::http::error::{Error, Problem};
 use crate::http::etag;
 use crate::http::range::ByteRanges;
 use crate::registry::blob::multipart::{Multipart, OpeningPart};

@@ -6,11 +6,11 @@ use axum::response::Response;
 use http::header::ALLOW;
 use http::{HeaderValue, Method};
 use serde_json::json;
+use trow_api_spec::route::Route;
+use trow_api_spec::{Error, Problem};
 
 use super::request::UpstreamRequest;
 use super::{blob, lists, manifest};
-use crate::http::error::{Error, Problem};
-use crate::http::route::Route;
 
 /// Answers a request whose path names `route`.
 pub(crate) async fn answer(

@@ -11,9 +11,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
+use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, Evidence, Reference, Tag};
 
-use super::UpstreamName;
 use super::upstreams::{Content, PullError, Pulled, Relayed, Upstreams};
 use crate::registry::storage::ByteStream;
 

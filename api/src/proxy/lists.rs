@@ -4,14 +4,14 @@
 use axum::response::{IntoResponse, Response};
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
+use trow_api_spec::manifest::media_type::INDEX;
+use trow_api_spec::{Error, Problem};
 use trow_raft_types::Digest;
 
 use super::request::UpstreamRequest;
 use super::upstreams::Relayed;
-use crate::http::error::{Error, Problem};
 use crate::http::headers;
 use crate::http::page::Page;
-use crate::registry::manifest::media_type::INDEX;
 
 /// GET of the tags.
 pub(super) async fn tags(request: &UpstreamRequest<'_>) -> Result<Response, Error> {

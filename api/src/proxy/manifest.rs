@@ -7,11 +7,11 @@ use axum::body::Body;
 use axum::response::Response;
 use http::HeaderValue;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use trow_api_spec::{Error, Problem};
 use trow_raft_types::Reference;
 
 use super::request::UpstreamRequest;
 use super::upstreams::{PullError, Pulled};
-use crate::http::error::{Error, Problem};
 use crate::http::{etag, headers};
 
 /// GET and HEAD.

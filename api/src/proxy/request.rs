@@ -7,16 +7,15 @@ use std::sync::Arc;
 
 use http::{HeaderMap, HeaderValue};
 use serde_json::json;
+use trow_api_spec::{Error, Problem, UpstreamName};
 
 use super::upstreams::{PullError, Upstreams};
 use crate::auth;
-use crate::http::error::{Error, Problem};
 use crate::http::headers;
 use crate::http::metrics::HttpMetrics;
 use crate::http::query::Query;
 use crate::registry::blob::reply::range_not_satisfiable;
 use crate::registry::metadata_reader::MetadataReader;
-use crate::upstream_name::UpstreamName;
 
 /// A read of an upstream's content, with what is needed to answer it.
 pub(crate) struct UpstreamRequest<'a> {

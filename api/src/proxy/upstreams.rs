@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, Evidence, Reference};
 
-use super::UpstreamName;
 use crate::registry::storage::ByteStream;
 
 /// The content of upstream registries, from the cluster's cache if it is there.

@@ -8,18 +8,18 @@ use std::time::{Duration, Instant};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
+use trow_api_policy::access::{Rights, Verb};
+use trow_api_spec::image::attachment::{Detached, detached};
+use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Reference, RepoName};
 
 use super::metadata_reader::MetadataReader;
 use super::tags::pullable;
-use crate::access::{Rights, Verb};
-use crate::http::error::{Error, Problem};
 use crate::http::headers;
 use crate::http::page::{PAGE_MAX, Page};
 use crate::http::query::Query;
-use crate::image::attachment::{Detached, detached};
 
 /// The path of the list.
 const PATH: &str = "/v2/_trow/ext/attachments";

@@ -6,6 +6,8 @@ use std::time::Duration;
 use axum::response::Response;
 use http::Method;
 use http::request::Parts;
+use trow_api_spec::route::Route;
+use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::Metadata;
 use trow_raft_types::RepoName;
 
@@ -19,13 +21,11 @@ use super::upload::{self, UploadRequest};
 use super::{blob, manifest, referrers, tags};
 use crate::auth::Sender;
 use crate::http::body::RequestBody;
-use crate::http::error::{Error, Problem};
 use crate::http::memory_budget::MemoryBudget;
 use crate::http::metrics::HttpMetrics;
 use crate::http::query::Query;
-use crate::http::route::Route;
-use crate::retention::pulls::Pulls;
-use crate::retention::quota::Quotas;
+use crate::registry::pulls::Pulls;
+use crate::registry::quota::Quotas;
 
 /// Memory for the manifests that are being pushed, in bytes: as much as the log accepts at the same time.
 const MANIFEST_MEMORY: usize = trow_raft_types::limits::PROPOSALS_IN_FLIGHT;

@@ -2,11 +2,10 @@
 
 use http::HeaderValue;
 use serde_json::json;
+use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::ProposeError;
-use trow_raft_state::StateError;
 use trow_raft_types::{Applied, Digest, Outcome, Refusal};
 
-use crate::http::error::{Error, Problem};
 use crate::http::headers::LOG_ID;
 use crate::registry::storage::{ReadBlobError, UploadError};
 
@@ -19,7 +18,7 @@ pub(super) fn outcome(applied: Applied) -> Result<u64, Error> {
     match applied.outcome {
         Outcome::Done => Ok(applied.index),
         Outcome::Refused(refusal) => {
-            Err(Error::from(refusal).header(LOG_ID, HeaderValue::from(applied.index)))
+            Err(from_rejection(refusal).header(LOG_ID, HeaderValue::from(applied.index)))
         }
     }
 }
@@ -35,67 +34,56 @@ pub(super) fn missing(digests: &[Digest]) -> Error {
     .detail(json!({ "missing": shown, "count": digests.len() }))
 }
 
-impl From<StateError> for Error {
-    fn from(error: StateError) -> Self {
-        Error::internal(&error)
-    }
-}
-
-impl From<ProposeError> for Error {
-    fn from(error: ProposeError) -> Self {
-        match error {
-            ProposeError::NoLeader => Error::new(
-                Problem::Unavailable,
-                "the cluster has no leader and nothing was changed; try again",
-            ),
-            ProposeError::Unknown(why) => {
-                tracing::warn!(%why, "write outcome unknown, client asked to retry");
-                Error::new(Problem::Unavailable, OUTCOME_UNKNOWN)
-            }
-            ProposeError::TooLarge(bytes) => {
-                Error::new(Problem::ManifestTooLarge, "the manifest and its references are too large")
-                    .detail(json!({ "bytes": bytes }))
-            }
-            ProposeError::Busy => Error::new(
-                Problem::Unavailable,
-                "too many concurrent writes and nothing was changed; try again",
-            ),
-            error @ ProposeError::Level { .. } => Error::new(
-                Problem::Unavailable,
-                format!("the cluster does not support this change yet: {error}"),
-            ),
-            error @ ProposeError::Refused(_) => {
-                let why = error.to_string();
-                tracing::warn!(%why, "write rejected, client asked to retry");
-                Error::new(Problem::Unavailable, "the cluster cannot accept this change now; try again")
-            }
+/// Converts a failed proposal into an error response.
+pub(super) fn from_propose_error(error: ProposeError) -> Error {
+    match error {
+        ProposeError::NoLeader => {
+            Error::new(Problem::Unavailable, "the cluster has no leader and nothing was changed; try again")
+        }
+        ProposeError::Unknown(why) => {
+            tracing::warn!(%why, "write outcome unknown, client asked to retry");
+            Error::new(Problem::Unavailable, OUTCOME_UNKNOWN)
+        }
+        ProposeError::TooLarge(bytes) => {
+            Error::new(Problem::ManifestTooLarge, "the manifest and its references are too large")
+                .detail(json!({ "bytes": bytes }))
+        }
+        ProposeError::Busy => {
+            Error::new(Problem::Unavailable, "too many concurrent writes and nothing was changed; try again")
+        }
+        error @ ProposeError::Level { .. } => {
+            Error::new(Problem::Unavailable, format!("the cluster does not support this change yet: {error}"))
+        }
+        error @ ProposeError::Refused(_) => {
+            let why = error.to_string();
+            tracing::warn!(%why, "write rejected, client asked to retry");
+            Error::new(Problem::Unavailable, "the cluster cannot accept this change now; try again")
         }
     }
 }
 
-impl From<Refusal> for Error {
-    fn from(refusal: Refusal) -> Self {
-        match refusal {
-            Refusal::BlobsUnknown { digests } | Refusal::ManifestsUnknown { digests } => missing(&digests),
-            Refusal::NotFound => Error::new(Problem::ManifestUnknown, "not found in the repository"),
-            Refusal::InUse => Error::new(
-                Problem::InUse,
-                "the blob is referenced by a manifest in the repository; delete the manifest first",
-            ),
-            Refusal::ConditionFailed { current } => {
-                Error::new(Problem::ConditionFailed, "the tag does not match the precondition")
-                    .detail(json!({ "current": current }))
-            }
-            Refusal::SizeDiffers { known } => {
-                Error::new(Problem::SizeInvalid, "the blob already exists with a different size")
-                    .detail(json!({ "known": known }))
-            }
-            Refusal::Restoring => Error::new(Problem::Unavailable, refusal.to_string()),
-            // The other refusals are about the cluster, and a client can only try again.
-            other => {
-                tracing::warn!(refusal = %other, "write rejected by the metadata store, client asked to retry");
-                Error::new(Problem::Unavailable, "the change was rejected; try again")
-            }
+/// Converts the state machine's rejection of a command into an error response.
+fn from_rejection(refusal: Refusal) -> Error {
+    match refusal {
+        Refusal::BlobsUnknown { digests } | Refusal::ManifestsUnknown { digests } => missing(&digests),
+        Refusal::NotFound => Error::new(Problem::ManifestUnknown, "not found in the repository"),
+        Refusal::InUse => Error::new(
+            Problem::InUse,
+            "the blob is referenced by a manifest in the repository; delete the manifest first",
+        ),
+        Refusal::ConditionFailed { current } => {
+            Error::new(Problem::ConditionFailed, "the tag does not match the precondition")
+                .detail(json!({ "current": current }))
+        }
+        Refusal::SizeDiffers { known } => {
+            Error::new(Problem::SizeInvalid, "the blob already exists with a different size")
+                .detail(json!({ "known": known }))
+        }
+        Refusal::Restoring => Error::new(Problem::Unavailable, refusal.to_string()),
+        // The other refusals are about the cluster, and a client can only try again.
+        other => {
+            tracing::warn!(refusal = %other, "write rejected by the metadata store, client asked to retry");
+            Error::new(Problem::Unavailable, "the change was rejected; try again")
         }
     }
 }
@@ -103,7 +91,7 @@ impl From<Refusal> for Error {
 impl From<UploadError> for Error {
     fn from(error: UploadError) -> Self {
         match error {
-            UploadError::Unknown => crate::http::upload_token::unknown(),
+            UploadError::Unknown => trow_api_spec::upload_token::unknown(),
             UploadError::OutOfOrder { have, .. } => {
                 Error::new(Problem::UploadOutOfOrder, "the chunk does not start at the current upload offset")
                     .detail(json!({ "have": have }))

@@ -2,27 +2,23 @@
 
 pub(crate) mod cache;
 mod condition;
-pub mod kind;
-pub(crate) mod media_type;
-pub mod parse;
 pub(crate) mod push;
-pub(crate) mod strict_json;
 
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use serde_json::json;
+use trow_api_policy::access::Rights;
+use trow_api_policy::retention::running;
+use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::View;
 use trow_raft_types::{Command, Reference, RepoName};
 
-use crate::access::Rights;
-use crate::http::error::{Error, Problem};
 use crate::http::{etag, headers};
 use crate::registry::metadata_reader::{Lookup, MetadataReader};
 use crate::registry::propose::{propose_keeping, spread};
-use crate::retention::pulls::Pulls;
-use crate::retention::running;
+use crate::registry::pulls::Pulls;
 use cache::{ManifestCache, ManifestKey};
 
 /// GET and HEAD.

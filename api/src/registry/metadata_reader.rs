@@ -15,10 +15,9 @@ use std::time::{Duration, Instant, SystemTime};
 use http::HeaderValue;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::{Metadata, Unconfirmed};
 use trow_raft_state::{StateError, View};
-
-use crate::http::error::{Error, Problem};
 
 /// How long a read by name waits for a quorum, before it is answered with a warning.
 const NAME_WAIT: Duration = Duration::from_secs(2);

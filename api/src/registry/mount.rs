@@ -5,6 +5,10 @@
 use std::sync::Arc;
 
 use axum::response::Response;
+use trow_api_spec::repository_resolver::{Namespace, RepositoryResolver};
+use trow_api_spec::text::parse_digest;
+use trow_api_spec::upstream_name::normalized;
+use trow_api_spec::{Error, Problem, Repository, UpstreamName};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::View;
 use trow_raft_types::{Command, Digest, RepoName};
@@ -13,13 +17,9 @@ use super::blob::visible;
 use super::metadata_reader::MetadataReader;
 use super::propose::propose;
 use crate::auth::Sender;
-use crate::http::error::{Error, Problem};
 use crate::http::headers;
 use crate::http::query::Query;
-use crate::http::text::parse_digest;
-use crate::proxy::repository_resolver::{Namespace, RepositoryResolver};
-use crate::proxy::{Repository, UpstreamName, Upstreams};
-use crate::upstream_name::normalized;
+use crate::proxy::Upstreams;
 
 /// Where blobs can be mounted from: our own repositories, and what is cached of upstreams.
 pub(crate) struct MountSources {

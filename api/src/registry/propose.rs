@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
+use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::Metadata;
 use trow_raft_types::{Command, Outcome, Refusal, RepoName, TagPatterns};
 
 use super::errors;
-use crate::http::error::{Error, Problem};
 
 /// How long a delete waits until the other nodes have applied it.
 const EVERYWHERE_WAIT: Duration = Duration::from_secs(1);
 
 /// Makes a change in the name of `actor`, and returns the index of the log entry.
 pub(super) async fn propose(metadata: &Metadata, actor: &str, command: Command) -> Result<u64, Error> {
-    errors::outcome(metadata.propose(actor, command).await?)
+    errors::outcome(metadata.propose(actor, command).await.map_err(errors::from_propose_error)?)
 }
 
 /// As [`propose`], but returns only when every member that can be reached has applied the change.
@@ -36,7 +36,8 @@ pub(super) async fn propose_keeping(
     (repo, fixed): (&RepoName, TagPatterns),
     remedy: &str,
 ) -> Result<u64, Error> {
-    let applied = metadata.propose_keeping(actor, command, fixed).await?;
+    let applied =
+        metadata.propose_keeping(actor, command, fixed).await.map_err(errors::from_propose_error)?;
     if let Outcome::Refused(Refusal::TagStays { tag, digest }) = &applied.outcome {
         return Err(Error::new(
             Problem::Denied,

@@ -12,14 +12,14 @@ use bytes::Bytes;
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
 use serde::Deserialize;
+use trow_api_spec::Error;
+use trow_api_spec::manifest::media_type::INDEX;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Algorithm, Digest, RepoName};
 
-use crate::http::error::Error;
 use crate::http::headers;
 use crate::http::page::Page;
 use crate::http::query::Query;
-use crate::registry::manifest::media_type::INDEX;
 use crate::registry::metadata_reader::MetadataReader;
 
 /// Bytes of descriptors in one reply; clients accept an index of 4 MiB.

@@ -13,7 +13,7 @@ use trow_raft_state::StateError;
 use trow_raft_types::{Algorithm, Applied, Digest, NodeId, RepoName};
 
 pub use crate::http::body::ByteStream;
-pub use crate::http::upload_token::UploadToken;
+pub use trow_api_spec::upload_token::UploadToken;
 
 /// Who holds a blob. Members in neither list answered that they do not hold it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -6,11 +6,11 @@ use axum::Json;
 use axum::response::{IntoResponse, Response};
 use http::HeaderValue;
 use serde_json::json;
+use trow_api_policy::access::{Rights, Verb};
+use trow_api_spec::{Error, Problem};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{RepoName, Tag};
 
-use crate::access::{Rights, Verb};
-use crate::http::error::{Error, Problem};
 use crate::http::headers;
 use crate::http::page::Page;
 use crate::http::query::Query;

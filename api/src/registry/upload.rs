@@ -9,15 +9,15 @@ use futures::stream;
 use http::header::{CONTENT_RANGE, LOCATION, RANGE};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use serde_json::json;
+use trow_api_spec::text::{excerpt, parse_digest};
+use trow_api_spec::{Error, Problem};
 use trow_raft_types::{Algorithm, Applied, Digest, RepoName};
 
 use super::errors;
 use super::storage::{Blobs, UploadError, UploadToken};
 use crate::http::body::{ByteStream, RequestBody};
-use crate::http::error::{Error, Problem};
 use crate::http::metrics::HttpMetrics;
 use crate::http::query::Query;
-use crate::http::text::{excerpt, parse_digest};
 use crate::http::{headers, range};
 
 /// A request about an upload into `repo`.

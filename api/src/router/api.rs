@@ -6,11 +6,12 @@ use std::time::Duration;
 use axum::Router;
 use http::HeaderMap;
 use tracing::Span;
+use trow_api_spec::Prefixes;
 use trow_raft_consensus::Metadata;
 
 use crate::auth::{Auth, AuthSettings};
 use crate::http::metrics::HttpMetrics;
-use crate::proxy::{Prefixes, Upstreams};
+use crate::proxy::Upstreams;
 use crate::registry::manifest::cache::ManifestCache;
 use crate::registry::metadata_reader::WithoutQuorum;
 use crate::registry::storage::Blobs;

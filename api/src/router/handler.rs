@@ -10,27 +10,27 @@ use axum::response::{IntoResponse, Response};
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use serde_json::json;
+use trow_api_policy::access::Caller;
+use trow_api_spec::repository_resolver::RepositoryResolver;
+use trow_api_spec::route::{self, Route};
+use trow_api_spec::{Error, Problem, UpstreamName};
 use trow_raft_types::{Reference, RepoName};
 
 use super::api::{Api, LoopCheck};
 use super::target::{ParsedRequest, Target, WrittenPath, required_right, required_scope};
-use crate::access::Caller;
 use crate::audit::{RequestEvent, RequestKind};
 use crate::auth::{self, AccessRequest, Authenticator, Sender, token_endpoint};
 use crate::http::body::RequestBody;
-use crate::http::error::{Error, Problem};
 use crate::http::memory_budget::MemoryBudget;
 use crate::http::middleware::RouteLabel;
-use crate::http::route::{self, Route};
 use crate::http::{headers, task};
-use crate::proxy::repository_resolver::RepositoryResolver;
-use crate::proxy::{self, UpstreamName, UpstreamRequest, Upstreams};
+use crate::proxy::{self, UpstreamRequest, Upstreams};
 use crate::registry::endpoints::{self, Endpoints};
 use crate::registry::link_grace::LinkGrace;
 use crate::registry::metadata_reader::MetadataReader;
 use crate::registry::mount::MountSources;
-use crate::retention::pulls::Pulls;
-use crate::retention::quota::Quotas;
+use crate::registry::pulls::Pulls;
+use crate::registry::quota::Quotas;
 
 const API_VERSION: HeaderName = HeaderName::from_static("docker-distribution-api-version");
 

@@ -1,15 +1,14 @@
 //! Which registry a request is for, and which right and token scope it needs.
 
 use http::Method;
+use trow_api_policy::access::Verb;
+use trow_api_spec::repository_resolver::{Namespace, RepositoryResolver};
+use trow_api_spec::route::Route;
+use trow_api_spec::{Error, Host, Problem, Repository, UpstreamName};
 use trow_raft_types::RepoName;
 
-use crate::access::Verb;
 use crate::auth::{Need, RequiredScope, Resource};
-use crate::http::error::{Error, Problem};
 use crate::http::query::Query;
-use crate::http::route::Route;
-use crate::proxy::repository_resolver::{Namespace, RepositoryResolver};
-use crate::proxy::{Host, Repository, UpstreamName};
 
 /// Whose content a request is about.
 pub(super) enum Target {

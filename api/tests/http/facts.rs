@@ -7,8 +7,9 @@ use std::time::Duration;
 use reqwest::Method;
 use serde_json::{Value, json};
 use trow_api::Settings;
+use trow_api::proxy::PullError;
 use trow_api::proxy::fake::Repo;
-use trow_api::proxy::{PullError, UpstreamName};
+use trow_api_spec::UpstreamName;
 use trow_raft_types::Digest;
 
 use crate::reviews;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use trow_api::policy::Labels;
+use trow_api_policy::image_policy::Labels;
 
 use crate::reviews;
 use crate::support::Registry;

@@ -6,7 +6,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use serde_json::json;
 use tokio::sync::{Semaphore, mpsc};
-use trow_api::proxy::{Content, PullError, Pulled, Relayed, UpstreamName, Upstreams};
+use trow_api::proxy::{Content, PullError, Pulled, Relayed, Upstreams};
+use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, Evidence, Reference};
 
 use crate::reviews;

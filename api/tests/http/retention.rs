@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
-use trow_api::retention::Rules;
-use trow_api::retention::plan::{Clock, Due, plan};
+use trow_api_policy::retention::Rules;
+use trow_api_policy::retention::plan::{Clock, Due, plan};
 use trow_raft_types::command::Running;
 use trow_raft_types::{Command, Digest};
 

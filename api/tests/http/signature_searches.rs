@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::FutureExt;
-use trow_api::policy::Fact;
-use trow_api::proxy::{Content, PullError, Pulled, Relayed, Repository, UpstreamName, Upstreams};
-use trow_api::signature::{PublicKey, Purpose, Verifier};
+use trow_api::admission::signature::{Purpose, Verifier};
+use trow_api::proxy::{Content, PullError, Pulled, Relayed, Upstreams};
+use trow_api_policy::image_policy::Fact;
+use trow_api_policy::signature::PublicKey;
+use trow_api_spec::{Repository, UpstreamName};
 use trow_raft_types::{Digest, Evidence, Reference};
 
 use crate::support::{BOUND, Registry};
@@ -79,7 +81,8 @@ async fn a_registry_that_does_not_answer_takes_only_so_many_looks() {
     let registry = Registry::start().await;
     let silent = Arc::new(Silent::default());
     let verifier = Verifier::new(registry.metadata.clone(), registry.blobs.clone(), silent.clone());
-    let key = PublicKey::from_pem(include_str!("../../src/signature/fixtures/keys/ed25519.pem")).unwrap();
+    let key =
+        PublicKey::from_pem(include_str!("../../policy/src/signature/fixtures/keys/ed25519.pem")).unwrap();
     let name = UpstreamName::new("slow.test".parse().unwrap(), &"app".parse().unwrap()).unwrap();
     let at = Repository::Upstream(name);
     let keys = [("release", &key)];

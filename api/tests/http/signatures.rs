@@ -5,10 +5,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use trow_api::Settings;
-use trow_api::policy::Fact;
+use trow_api::admission::signature::{Purpose, Verifier};
 use trow_api::proxy::fake::Repo;
-use trow_api::proxy::{PullError, Relayed, Repository, UpstreamName};
-use trow_api::signature::{PublicKey, Purpose, Verifier};
+use trow_api::proxy::{PullError, Relayed};
+use trow_api_policy::image_policy::Fact;
+use trow_api_policy::signature::PublicKey;
+use trow_api_spec::{Repository, UpstreamName};
 use trow_raft_types::{Command, Digest, Outcome, command};
 
 use crate::reviews;
@@ -17,7 +19,7 @@ use crate::webhook::{self, Webhook};
 
 macro_rules! cosign {
     ($name:literal) => {
-        include_str!(concat!("../../src/signature/fixtures/cosign/", $name))
+        include_str!(concat!("../../policy/src/signature/fixtures/cosign/", $name))
     };
 }
 
@@ -380,7 +382,7 @@ async fn a_rule_lets_in_what_its_key_signed() {
     // Another key of the same name made no signature.
     webhook::set_policy(
         &registry,
-        &signed_by(include_str!("../../src/signature/fixtures/keys/rsa-4096.pem")),
+        &signed_by(include_str!("../../policy/src/signature/fixtures/keys/rsa-4096.pem")),
     )
     .await;
     for image in [&format!("trow.test/acme/app@{APP}"), "registry.example.com/acme/app:v1"] {

@@ -10,12 +10,12 @@ use reqwest::{Client, Method, RequestBuilder, Response};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use trow_api::access::issuer::NoVerifier;
 use trow_api::audit::NoTrail;
 use trow_api::auth::{Auth, AuthParts};
 use trow_api::proxy::fake::FakeUpstreams;
 use trow_api::registry::storage::fake::FakeBlobs;
 use trow_api::{AdminToken, Api, HttpMetrics, ManifestCache, Settings};
+use trow_api_policy::access::issuer::NoVerifier;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::{Algorithm, Digest, Evidence, Generation, Member, MemberState, NodeId};
 

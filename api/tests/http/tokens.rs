@@ -10,9 +10,9 @@ use reqwest::{Method, RequestBuilder, Response};
 use serde_json::Value;
 use trow_api::Settings;
 use trow_api::auth::{AuthSettings, Htpasswd, Users};
-use trow_api::proxy::UpstreamName;
 use trow_api::proxy::fake::Repo;
 use trow_api::registry::storage::fake::FakeBlobs;
+use trow_api_spec::UpstreamName;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::{Command, Digest, NodeId};
 

@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 use trow_api::Settings;
 use trow_api::auth::{AuthSettings, Htpasswd, Users};
 use trow_api::proxy::fake::Repo;
-use trow_api::proxy::{PullError, Relayed, UpstreamName};
+use trow_api::proxy::{PullError, Relayed};
+use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, NodeId};
 
 use crate::ranges;

@@ -11,9 +11,10 @@ use reqwest::{Client, RequestBuilder, Response};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use trow_api::admission::Namespaces;
-use trow_api::policy::Labels;
-use trow_api::proxy::{Prefixes, Upstreams};
+use trow_api::proxy::Upstreams;
 use trow_api::{Admission, AdmissionMetrics, HttpMetrics};
+use trow_api_policy::image_policy::Labels;
+use trow_api_spec::Prefixes;
 use trow_raft_types::Command;
 
 use crate::support::{BOUND, Registry};

@@ -1,6 +1,6 @@
-//! See `trow_api::fuzzing::policies`.
+//! See `trow_api_policy::fuzzing::policies`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    trow_api::fuzzing::policies(bytes);
+    trow_api_policy::fuzzing::policies(bytes);
 });

@@ -1,6 +1,6 @@
-//! See `trow_api::fuzzing::signatures`.
+//! See `trow_api_policy::fuzzing::signatures`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    trow_api::fuzzing::signatures(bytes);
+    trow_api_policy::fuzzing::signatures(bytes);
 });

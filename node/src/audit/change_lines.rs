@@ -1,6 +1,6 @@
 //! The lines of a log entry. They depend on its record alone, so that all nodes write the same.
 
-use trow_api::access::ROBOT_PREFIX;
+use trow_api_policy::access::ROBOT_PREFIX;
 use trow_raft_state::journal::{Change, Document, Image, ImageAction, MemberAction, Record, RobotAction};
 use trow_raft_types::{ClusterId, Reference, RepoName};
 

@@ -1,7 +1,7 @@
 //! Which lines somebody wants.
 
 use serde::{Deserialize, Serialize};
-use trow_api::proxy::pattern::{InvalidPattern, Pattern};
+use trow_api_spec::pattern::{InvalidPattern, Pattern};
 use trow_raft_types::request::within;
 
 use super::line::{Line, PREFIX, kind};

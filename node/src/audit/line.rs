@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
-use trow_api::policy::Denial;
+use trow_api_policy::image_policy::Denial;
 use trow_raft_types::ClusterId;
 
 /// What the `type` of every line begins with.

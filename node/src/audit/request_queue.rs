@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use trow_api::audit::{RequestEvent, RequestKind, Reviewed};
 use trow_api::http::request_id;
-use trow_api::policy::Mode;
+use trow_api_policy::image_policy::Mode;
 use trow_raft_types::ClusterId;
 
 use super::line::{self, Data, Line, cut, kind};

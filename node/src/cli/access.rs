@@ -8,7 +8,7 @@ use std::sync::Arc;
 use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
-use trow_api::access::{AccessDocument, AccessRules, AnonymousLimits, Verb, explain};
+use trow_api_policy::access::{AccessDocument, AccessRules, AnonymousLimits, Verb, explain};
 
 use super::client::block_on;
 use super::common::Common;

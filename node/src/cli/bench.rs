@@ -148,7 +148,7 @@ impl Bench {
 
 /// The size of the big blob. It has an upper limit since the blob is kept in memory.
 fn big_size(text: &str) -> Result<usize, String> {
-    let size = trow_api::size::bytes(text).filter(|size| (1 << 20..=4 << 30).contains(size));
+    let size = trow_api_policy::size::bytes(text).filter(|size| (1 << 20..=4 << 30).contains(size));
     size.and_then(|size| usize::try_from(size).ok())
         .ok_or_else(|| "expected a size from 1MiB to 4GiB".to_owned())
 }

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use reqwest::{Method, Url};
-use trow_api::proxy::{Host, Image};
+use trow_api_spec::{Host, Image};
 
 use super::client::{Client, Server, block_on};
 use super::failure::Failure;

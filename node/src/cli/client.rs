@@ -14,7 +14,7 @@ use rustls::pki_types::ServerName;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
-use trow_api::policy::Invalid;
+use trow_api_policy::image_policy::Invalid;
 
 use super::connect_error;
 use super::failure::Failure;

@@ -16,17 +16,16 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use clap::{Args, ValueEnum};
 use serde::Serialize;
-use trow_api::proxy::Host;
+use trow_api_spec::Host;
 
 use super::client::block_on;
 use super::failure::Failure;
 use super::output::{Output, note, print, print_json, print_line};
+use crate::kubernetes::{DaemonSet, OwnDaemonSet};
 use arguments::{Mirror, Upstream};
 use config_file::{ConfigFile, Settings};
 use follow::Follow;
 use write::{Foreign, WrittenFile};
-
-use crate::kubernetes::{DaemonSet, OwnDaemonSet};
 
 /// The upstreams by default: those that most clusters pull from.
 const UPSTREAMS: [&str; 7] =

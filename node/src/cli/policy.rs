@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use reqwest::Method;
-use trow_api::policy::{self as language, Invalid, Label, Labels, Policy as Rules};
+use trow_api_policy::image_policy::{self as language, Invalid, Label, Labels, Policy as Rules};
 
 use super::client::{Client, block_on};
 use super::common::Common;

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use reqwest::Method;
-use trow_api::retention::Rules;
+use trow_api_policy::retention::Rules;
 
 use super::client::block_on;
 use super::common::Common;

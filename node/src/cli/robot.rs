@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use reqwest::Method;
-use trow_api::access::{ROBOT_PREFIX, is_plain_name};
+use trow_api_policy::access::{ROBOT_PREFIX, is_plain_name};
 
 use super::common::Common;
 use super::failure::Failure;

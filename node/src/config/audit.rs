@@ -45,7 +45,7 @@ fn path(name: &str, key: &str) -> [String; 3] {
 
 fn receiver(r: &mut Reader, name: String) -> Option<ReceiverSettings> {
     let at = |key| path(&name, key);
-    if !trow_api::access::is_plain_name(&name) {
+    if !trow_api_policy::access::is_plain_name(&name) {
         let why = "an event sink name must be at most 64 lower-case letters, digits, '.', '_' and '-'";
         r.problem(shown(&at("")[..2]), why);
     }

@@ -4,7 +4,7 @@
 
 use std::path::PathBuf;
 
-use trow_api::proxy::Host;
+use trow_api_spec::Host;
 use trow_raft_types::RepoName;
 
 use super::address::{is_host, is_host_port};
@@ -13,7 +13,7 @@ use crate::proxy::upstream::{HostSettings, Repositories, UpstreamSettings, crede
 use crate::tls::trusted_certificates;
 
 /// The first component of the names of upstreams' repositories. No prefix can have this name.
-const ROOT: &str = trow_api::upstream_name::ROOT;
+const ROOT: &str = trow_api_spec::upstream_name::ROOT;
 /// The highest limit of requests at once.
 const CONCURRENCY_MAX: u64 = 10_000;
 

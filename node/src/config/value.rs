@@ -13,9 +13,9 @@ use reqwest::Url;
 use toml::Value;
 use trow_api::WithoutQuorum;
 use trow_api::auth::Network;
-use trow_api::proxy::pattern::Pattern;
-use trow_api::proxy::{Host, InvalidHost};
-use trow_api::size::bytes;
+use trow_api_policy::size::bytes;
+use trow_api_spec::pattern::Pattern;
+use trow_api_spec::{Host, InvalidHost};
 
 /// A setting's type. Variables and flags arrive as strings, so every type reads strings.
 pub(super) trait Setting: Sized {

@@ -8,7 +8,7 @@ pub(super) mod picture;
 
 use http::StatusCode;
 use maud::{Markup, html};
-use trow_api::access::ClusterRight;
+use trow_api_policy::access::ClusterRight;
 use trow_raft_types::member::write_quorum;
 
 use super::{Failure, Page, Reply, Visit, markup};

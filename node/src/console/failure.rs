@@ -2,7 +2,7 @@
 
 use http::StatusCode;
 use maud::html;
-use trow_api::access::ClusterRight;
+use trow_api_policy::access::ClusterRight;
 
 use super::api::ApiError;
 use super::{Page, Visit, login, markup};
@@ -69,8 +69,8 @@ impl From<ApiError> for Failure {
     }
 }
 
-impl From<trow_api::Error> for Failure {
-    fn from(error: trow_api::Error) -> Failure {
+impl From<trow_api_spec::Error> for Failure {
+    fn from(error: trow_api_spec::Error) -> Failure {
         Failure::Other(error.problem().status(), error.message().to_owned())
     }
 }

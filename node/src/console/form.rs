@@ -12,7 +12,7 @@ use http::StatusCode;
 use http::request::Parts;
 use maud::{Markup, html};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use trow_api::policy::LENGTH_MAX;
+use trow_api_policy::image_policy::LENGTH_MAX;
 
 use super::{Failure, Visit, markup};
 

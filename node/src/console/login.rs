@@ -7,7 +7,7 @@ use axum::response::Response;
 use http::request::Parts;
 use http::{StatusCode, header};
 use maud::{Markup, html};
-use trow_api::Problem;
+use trow_api_spec::Problem;
 use trow_raft_types::ClusterId;
 
 use super::page::see_other;

@@ -13,8 +13,8 @@ use http::Method;
 use maud::{Markup, html};
 use serde_json::Value;
 use tokio::time::timeout;
-use trow_api::access::ClusterRight;
-use trow_api::policy::Policy;
+use trow_api_policy::access::ClusterRight;
+use trow_api_policy::image_policy::Policy;
 
 use super::markup::{self, State};
 use super::{ApiError, Failure, Page, Reply, Visit, route};

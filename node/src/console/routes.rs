@@ -1,7 +1,7 @@
 //! Which page answers a path, and who may see it.
 
 use futures::FutureExt as _;
-use trow_api::access::{ClusterRight, Verb};
+use trow_api_policy::access::{ClusterRight, Verb};
 
 use super::{Failure, Reply, Visit, login};
 

@@ -7,7 +7,7 @@ use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
 use http::{HeaderValue, Method, StatusCode, header};
 use tower::ServiceExt as _;
-use trow_api::access::ClusterRight;
+use trow_api_policy::access::ClusterRight;
 
 use super::form::{self, Fields};
 use super::links::BASE;

@@ -8,7 +8,7 @@ use futures::{StreamExt as _, stream};
 use http::header;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use tracing::Instrument as _;
-use trow_api::access::ClusterRight;
+use trow_api_policy::access::ClusterRight;
 use trow_raft_types::Member;
 
 use super::cluster::picture;

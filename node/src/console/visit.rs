@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use http::Method;
 use http::request::Parts;
-use trow_api::Error;
-use trow_api::access::{ClusterRight, Rights};
 use trow_api::auth::{Client, Session};
-use trow_api::http::text::decode;
+use trow_api_policy::access::{ClusterRight, Rights};
+use trow_api_spec::Error;
+use trow_api_spec::text::decode;
 use trow_raft_types::ClusterId;
 
 use super::form::Fields;

@@ -1,7 +1,7 @@
 //! You: until when the login lasts, and what the visitor may do.
 
 use maud::{Markup, html};
-use trow_api::access::{Caller, ClusterRight, OwnRule};
+use trow_api_policy::access::{Caller, ClusterRight, OwnRule};
 
 use super::{Failure, Page, Reply, Visit, markup};
 

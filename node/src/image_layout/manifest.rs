@@ -1,8 +1,8 @@
 //! What a manifest refers to, read by the same rules as a push.
 
 use bytes::Bytes;
-use trow_api::registry::manifest::kind;
-use trow_api::registry::manifest::parse::{Parsed, parse};
+use trow_api_spec::manifest::kind;
+use trow_api_spec::manifest::parse::{Parsed, parse};
 use trow_raft_types::Digest;
 
 /// A file of a layout as a descriptor names it. It may be a manifest.

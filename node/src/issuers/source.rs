@@ -5,7 +5,7 @@ use std::fmt;
 use rustls::RootCertStore;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
-use trow_api::access::issuer::Issuer;
+use trow_api_policy::access::issuer::Issuer;
 
 use super::key_set::KeySet;
 use super::token::{Flaw, Token};

@@ -6,7 +6,7 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use serde_json::{Map, Value};
-use trow_api::access::issuer::Issuer;
+use trow_api_policy::access::issuer::Issuer;
 
 use super::key_set::Algorithm;
 use crate::text::human_duration;

@@ -1,6 +1,6 @@
 //! What the present policy asks of Kubernetes.
 
-use trow_api::policy::Policy;
+use trow_api_policy::image_policy::Policy;
 use trow_raft_state::View;
 
 /// What a policy does.

@@ -15,7 +15,7 @@ use k8s_openapi::api::core::v1::Namespace;
 use kube::api::{ListParams, PartialObjectMeta, WatchEvent, WatchParams};
 use tokio::time::sleep;
 use trow_api::admission::Namespaces;
-use trow_api::policy::Labels;
+use trow_api_policy::image_policy::Labels;
 use trow_raft_consensus::Metadata;
 
 use super::in_force::InForce;

@@ -45,7 +45,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use http::HeaderMap;
 use tokio_util::sync::CancellationToken;
-use trow_api::proxy::{Prefixes, UpstreamName};
+use trow_api_spec::{Prefixes, UpstreamName};
 use trow_raft_types::{Digest, Reference};
 
 pub use blobs::BlobStream;

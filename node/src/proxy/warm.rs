@@ -16,9 +16,10 @@ use futures::{Stream, StreamExt as _, stream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
-pub use trow_api::proxy::Image;
-use trow_api::proxy::{PullError, Pulled, UpstreamName, Upstreams};
-use trow_api::registry::manifest::parse::parse;
+use trow_api::proxy::{PullError, Pulled, Upstreams};
+pub use trow_api_spec::Image;
+use trow_api_spec::UpstreamName;
+use trow_api_spec::manifest::parse::parse;
 use trow_raft_types::{Digest, Reference};
 
 pub use event::Event;

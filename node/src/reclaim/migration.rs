@@ -2,7 +2,7 @@
 //!
 //! Until that is done, a layer that an image uses may look unused, so garbage collection is paused.
 
-use trow_api::image::unreferenced_layers;
+use trow_api_spec::image::unreferenced_layers;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::Command;
 use trow_raft_types::command::{DATA_SAFETY_LEVEL, ForeignLayers, ScanProgress};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use trow_api::retention::Rules;
-use trow_api::retention::plan::{Clock, Due, Plan, plan};
+use trow_api_policy::retention::Rules;
+use trow_api_policy::retention::plan::{Clock, Due, Plan, plan};
 use trow_raft_types::limits::STEP;
 use trow_raft_types::{Command, Reference, RepoName};
 

@@ -3,8 +3,8 @@
 use std::collections::{HashMap, HashSet};
 
 use serde::{Deserialize, Serialize};
-use trow_api::image;
-use trow_api::image::contents::Contents;
+use trow_api_spec::image;
+use trow_api_spec::image::contents::Contents;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::Digest;
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use serde::Serialize;
-use trow_api::image::attachment::Subject;
+use trow_api_spec::image::attachment::Subject;
 use trow_raft_disk::atomic_file;
 use trow_raft_state::{Page, View};
 use trow_raft_types::{Digest, RepoName, Tag};

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use trow_api::access::issuer::TokenVerifier;
 use trow_api::auth::AuthParts;
 use trow_api::{AdminToken, Auth, AuthSettings};
+use trow_api_policy::access::issuer::TokenVerifier;
 
 use super::cluster::Cluster;
 use super::disk::OnDisk;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::task::JoinHandle;
 use trow_api::AuthSettings;
-use trow_api::access::CurrentRules;
+use trow_api::current_rules::CurrentRules;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::{ClusterId, Member, Planted};
 

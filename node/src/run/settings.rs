@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 use trow_api::AuthSettings;
-use trow_api::proxy::Prefixes;
+use trow_api_spec::Prefixes;
 use trow_raft_types::command::max_level;
 use trow_raft_types::{Member, MemberState, NodeId};
 

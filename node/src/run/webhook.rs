@@ -12,7 +12,7 @@ use tokio::net::TcpSocket;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use trow_api::admission::{self, Admission, Namespaces};
-use trow_api::proxy::Prefixes;
+use trow_api_spec::Prefixes;
 use trow_raft_consensus::Metadata;
 
 use super::clients::BACKLOG;

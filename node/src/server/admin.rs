@@ -42,9 +42,9 @@ use axum::{Json, Router};
 use http::request::Parts;
 use http::{Method, header};
 use trow_api::Auth;
-use trow_api::access::{ClusterRight, Rights};
 use trow_api::admission::Explainer;
 use trow_api::auth::{Client, robot};
+use trow_api_policy::access::{ClusterRight, Rights};
 use trow_raft_consensus::Metadata;
 
 use crate::blobs::ClusterBlobs;
@@ -96,7 +96,7 @@ pub struct Admin {
     /// Tells who a caller is, and what it may do.
     pub auth: Auth,
     /// The names below which other registries are read.
-    pub prefixes: trow_api::proxy::Prefixes,
+    pub prefixes: trow_api_spec::Prefixes,
     /// Reads the audit trail.
     pub audit: audit::AuditQueries,
     /// The certificates that callers of the webhook must trust.
@@ -155,7 +155,12 @@ async fn serve(
 }
 
 /// The caller's rights, if they are enough for the route. Everybody with a name may ask whether an image would run.
-async fn let_in(auth: &Auth, path: &str, head: &Parts, client: &Client) -> Result<Rights, trow_api::Error> {
+async fn let_in(
+    auth: &Auth,
+    path: &str,
+    head: &Parts,
+    client: &Client,
+) -> Result<Rights, trow_api_spec::Error> {
     if head.method == Method::POST && path == "policy/explain" {
         let rights = auth.identify(head, client).await?;
         if rights.has_name() {

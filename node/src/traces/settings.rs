@@ -13,7 +13,7 @@ use opentelemetry::KeyValue;
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::Sampler;
 use rustls::ClientConfig;
-use trow_api::http::text::decode;
+use trow_api_spec::text::decode;
 use url::Url;
 
 use super::tls;

@@ -3,10 +3,9 @@
 //! They all lead to the same content: `f/<registry>/…` and every prefix that stands for the registry, each with all our
 //! host names.
 
+use trow_api_spec::repository_resolver::RepositoryResolver;
+use trow_api_spec::{Host, ImageName};
 use trow_raft_types::RepoName;
-
-use crate::proxy::repository_resolver::RepositoryResolver;
-use crate::proxy::{Host, ImageName};
 
 /// A name of an upstream's image in this registry.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,8 +1,9 @@
 //! What the names of an image decide, whichever of them is written.
 
+use trow_api_policy::image_policy::Labels;
+use trow_api_spec::Prefixes;
+
 use super::*;
-use crate::policy::Labels;
-use crate::proxy::Prefixes;
 
 /// Whether the policy lets the image run by its name, and how often something is required of it.
 fn judged(policy: &str, image: &str) -> (bool, Vec<String>) {

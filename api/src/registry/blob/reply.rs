@@ -9,10 +9,10 @@ use futures::StreamExt;
 use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, IF_RANGE, RANGE};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use serde_json::json;
+use trow_api_spec::{Error, Problem};
 use trow_raft_types::Digest;
 
 use crate::http::body::ByteStream;
-use crate::http::error::{Error, Problem};
 use crate::http::metrics::HttpMetrics;
 use crate::http::{etag, headers};
 

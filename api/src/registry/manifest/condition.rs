@@ -4,9 +4,8 @@
 use http::HeaderMap;
 use http::header::{IF_MATCH, IF_NONE_MATCH};
 use serde_json::json;
+use trow_api_spec::{Error, Problem};
 use trow_raft_types::command::TagCondition;
-
-use crate::http::error::{Error, Problem};
 
 /// The condition of a request, if it has one.
 ///

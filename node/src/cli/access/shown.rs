@@ -1,6 +1,6 @@
 //! The answers of `trow access explain` and `who`, for people.
 
-use trow_api::access::explain::{Explanation, RightHolder};
+use trow_api_policy::access::explain::{Explanation, RightHolder};
 
 use crate::cli::table::Table;
 use crate::server::admin::document::access::AccessAnswer;

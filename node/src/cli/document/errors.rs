@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use serde::Serialize;
-use trow_api::policy::Invalid;
+use trow_api_policy::image_policy::Invalid;
 
 use super::file;
 use crate::cli::client::ClientError;

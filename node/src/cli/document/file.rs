@@ -3,7 +3,7 @@
 use std::io::Read as _;
 use std::path::Path;
 
-use trow_api::policy::LENGTH_MAX;
+use trow_api_policy::image_policy::LENGTH_MAX;
 
 use crate::cli::failure::Failure;
 

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trow_api::image::attachment::{Detached, Subject, cosign_tags};
+use trow_api_spec::image::attachment::{Detached, Subject, cosign_tags};
 use trow_raft_types::{Digest, Reference, RepoName, SourceOrder, Tag};
 
 use super::selection::{Selection, Selector};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use trow_api::image::attachment::Subject;
+use trow_api_spec::image::attachment::Subject;
 use trow_raft_types::{Digest, Reference, RepoName};
 
 use super::selection::Selection;

@@ -6,7 +6,7 @@ mod tests;
 use std::collections::BTreeSet;
 
 use clap::Args;
-use trow_api::image::attachment::Subject;
+use trow_api_spec::image::attachment::Subject;
 use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
 use crate::cli::failure::Failure;

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use serde::Serialize;
-use trow_api::image::attachment::Subject;
+use trow_api_spec::image::attachment::Subject;
 use trow_raft_types::{Digest, Reference, RepoName, SourceOrder, Tag};
 
 use crate::cli::client::registry::Registry;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use reqwest::Url;
-use trow_api::proxy::Host;
+use trow_api_spec::Host;
 
 /// A node of Trow, as the runtime reaches it.
 #[derive(Clone, Debug, PartialEq, Eq)]

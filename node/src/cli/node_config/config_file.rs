@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use trow_api::proxy::Host;
+use trow_api_spec::Host;
 
 use super::arguments::{Mirror, Upstream};
 

@@ -6,7 +6,7 @@
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
-use trow_api::proxy::Host;
+use trow_api_spec::Host;
 
 use super::arguments::{Mirror, Upstream};
 use super::config_file::{ConfigFile, Existing, Settings};

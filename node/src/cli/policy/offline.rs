@@ -5,8 +5,8 @@ use std::str::FromStr;
 
 use clap::Args;
 use trow_api::admission::{Assumed, Offline};
-use trow_api::policy::{Labels, Policy as Rules};
-use trow_api::proxy::{Host, Prefixes};
+use trow_api_policy::image_policy::{Labels, Policy as Rules};
+use trow_api_spec::{Host, Prefixes};
 
 use crate::cli::failure::Failure;
 use crate::config::{Config, Sources};

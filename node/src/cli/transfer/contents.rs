@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trow_api::image::attachment::Subject;
+use trow_api_spec::image::attachment::Subject;
 use trow_raft_types::{Digest, Reference, RepoName, SourceOrder, Tag};
 
 use crate::image_layout::{Blob, Manifest};

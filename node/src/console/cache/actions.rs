@@ -4,7 +4,7 @@ use bytes::Bytes;
 use http::Method;
 use maud::{Markup, html};
 use serde::de::IgnoredAny;
-use trow_api::access::ClusterRight;
+use trow_api_policy::access::ClusterRight;
 
 use crate::console::markup::{self, State};
 use crate::console::{Failure, Page, Reply, Visit, route};

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use http::Method;
 use maud::{Markup, html};
-use trow_api::access::ClusterRight;
+use trow_api_policy::access::ClusterRight;
 
 use super::nodes::condition;
 use crate::console::{Failure, Page, Reply, Visit, route};

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use http::request::Builder;
 use http::{Request, Response, StatusCode, header};
 use maud::{Markup, html};
-use trow_api::access::ClusterRight;
+use trow_api_policy::access::ClusterRight;
 use trow_raft_types::{Digest, Reference};
 
 use super::{ImageName, called, pullers, pushed, repo_link, short, trail};

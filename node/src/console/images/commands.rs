@@ -1,7 +1,7 @@
 //! Names and commands to copy. They must run as they stand.
 
 use maud::{Markup, html};
-use trow_api::access::Verb;
+use trow_api_policy::access::Verb;
 use trow_raft_types::{Digest, Reference, RepoName};
 
 use super::ImageName;

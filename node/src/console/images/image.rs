@@ -4,7 +4,7 @@ mod parts;
 mod states;
 
 use maud::{Markup, html};
-use trow_api::access::ClusterRight;
+use trow_api_policy::access::ClusterRight;
 use trow_raft_types::Reference;
 
 use super::{ImageName, artifact, commands, pullers, pushed, trail};

@@ -1,7 +1,7 @@
 //! Images: which repositories are there, and how big?
 
 use maud::{Markup, html};
-use trow_api::access::{ClusterRight, Verb};
+use trow_api_policy::access::{ClusterRight, Verb};
 use trow_raft_types::Digest;
 
 use super::{commands, pushed, repo_link};

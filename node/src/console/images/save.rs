@@ -5,7 +5,7 @@ use bytes::Bytes;
 use http::{Request, StatusCode, header};
 use maud::{Markup, html};
 use tokio::sync::{Semaphore, SemaphorePermit};
-use trow_api::access::Verb;
+use trow_api_policy::access::Verb;
 use trow_raft_types::Digest;
 
 use super::ImageName;

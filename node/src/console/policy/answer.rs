@@ -1,7 +1,7 @@
 //! The answer to "would this image run?".
 
 use maud::{Markup, html};
-use trow_api::policy::Denial;
+use trow_api_policy::image_policy::Denial;
 
 use super::explain;
 use crate::console::markup::{self, State};

@@ -2,7 +2,7 @@
 
 use http::{Method, StatusCode};
 use maud::{Markup, html};
-use trow_api::access::ClusterRight;
+use trow_api_policy::access::ClusterRight;
 
 use super::effects::Effects;
 use super::{EXPLAIN, explain, text};

@@ -1,6 +1,6 @@
 //! Finds the images in what somebody has pasted: names, or a message of Kubernetes.
 
-use trow_api::proxy::ImageName;
+use trow_api_spec::ImageName;
 
 /// The most images that are taken from a text.
 const IMAGES_MAX: usize = 10;

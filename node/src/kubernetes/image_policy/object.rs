@@ -51,7 +51,7 @@ pub(super) fn says(document: &[u8], spec: &Value) -> bool {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use trow_api::policy::Policy;
+    use trow_api_policy::image_policy::Policy;
 
     use super::*;
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use trow_api::access::roles::RoleRule;
+use trow_api_policy::access::roles::RoleRule;
 
 use super::objects::Objects;
 

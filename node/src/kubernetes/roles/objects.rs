@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kube::api::DynamicObject;
 use serde_json::Value;
-use trow_api::access::Verb;
-use trow_api::access::roles::RoleRule;
-use trow_api::upstream_name::ROOT;
+use trow_api_policy::access::Verb;
+use trow_api_policy::access::roles::RoleRule;
+use trow_api_spec::upstream_name::ROOT;
 use trow_raft_types::RepoName;
 use trow_raft_types::limits::POLICY_MAX;
 

@@ -2,7 +2,7 @@
 
 use kube::api::DynamicObject;
 use serde_json::{Value, json};
-use trow_api::access::roles::RoleRule;
+use trow_api_policy::access::roles::RoleRule;
 
 use super::fit;
 use super::objects::{Kind, Objects};

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use serde_json::{Value, json};
-use trow_api::registry::manifest::parse::parse;
-use trow_api::retention::plan::{Clock, plan};
-use trow_api::retention::{Rules, running};
+use trow_api_policy::retention::plan::{Clock, plan};
+use trow_api_policy::retention::{Rules, running};
+use trow_api_spec::manifest::parse::parse;
 use trow_raft_types::{Command, Digest, Outcome, RepoName};
 
 use super::namespaces::{eventually, metadata};

@@ -1,7 +1,7 @@
 //! The images that a Pod runs, or that a template names.
 
 use serde_json::Value;
-use trow_api::proxy::ImageName;
+use trow_api_spec::ImageName;
 
 use crate::reclaim::running::ImageUse;
 

@@ -23,8 +23,9 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use trow_api::http::task;
-use trow_api::proxy::{Content, PullError, UpstreamName};
+use trow_api::proxy::{Content, PullError};
 use trow_api::registry::storage::Blobs as _;
+use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, Evidence, NodeId, RepoName};
 
 use super::errors;
@@ -124,7 +125,7 @@ impl UpstreamBlobs {
         // The upstream need not have a foreign layer that its manifest lists.
         let is_foreign = || {
             let view = (self.agreed.view)();
-            view.and_then(|view| trow_api::image::is_listed_as_foreign(&view, name.as_stored(), digest))
+            view.and_then(|view| trow_api_spec::image::is_listed_as_foreign(&view, name.as_stored(), digest))
                 .unwrap_or(false)
         };
         if let Some(size) = (self.listed)(name.clone(), *digest).await?

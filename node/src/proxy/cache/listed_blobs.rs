@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use trow_api::proxy::{PullError, UpstreamName};
+use trow_api::proxy::PullError;
+use trow_api_spec::UpstreamName;
 use trow_raft_types::Digest;
 
 use super::fetcher_ring::FetcherRing;

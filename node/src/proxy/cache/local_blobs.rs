@@ -3,9 +3,10 @@
 use std::ops::Range;
 
 use futures::stream;
-use trow_api::access::CurrentRules;
-use trow_api::proxy::{PullError, UpstreamName};
+use trow_api::current_rules::CurrentRules;
+use trow_api::proxy::PullError;
 use trow_api::registry::storage::ByteStream;
+use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, RepoName};
 
 use super::origins::Origins;

@@ -5,8 +5,9 @@
 pub mod recent;
 
 use bytes::Bytes;
-use trow_api::proxy::{PullError, Pulled, UpstreamName};
-use trow_api::registry::manifest::parse;
+use trow_api::proxy::{PullError, Pulled};
+use trow_api_spec::UpstreamName;
+use trow_api_spec::manifest::parse;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, RepoName, Tag};
 

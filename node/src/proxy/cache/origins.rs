@@ -18,8 +18,8 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use trow_api::access::CurrentRules;
-use trow_api::proxy::UpstreamName;
+use trow_api::current_rules::CurrentRules;
+use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, RepoName};
 
 use crate::blobs::store::Store;

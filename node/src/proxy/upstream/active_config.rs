@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use trow_api::proxy::{Host, UpstreamName};
+use trow_api_spec::{Host, UpstreamName};
 
 use super::clients::Clients;
 use super::credentials::HostCredentials;

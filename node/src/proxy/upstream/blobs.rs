@@ -5,7 +5,7 @@
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, RANGE};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use trow_api::ByteStream;
-use trow_api::proxy::UpstreamName;
+use trow_api_spec::UpstreamName;
 use trow_raft_types::Digest;
 
 use super::error::UpstreamError;

@@ -17,7 +17,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use serde::Deserialize;
 use serde_json::Value;
-use trow_api::proxy::UpstreamName;
+use trow_api_spec::UpstreamName;
 
 use crate::watch::{self, Content};
 use pattern::RegistryPattern;

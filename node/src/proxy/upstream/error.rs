@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use trow_api::proxy::Host;
+use trow_api_spec::Host;
 
 /// When to try again after a failure that does not say when.
 pub(super) const RETRY: Duration = Duration::from_secs(5);

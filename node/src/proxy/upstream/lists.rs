@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::ACCEPT;
 use http::{HeaderMap, HeaderValue, Method};
-use trow_api::proxy::UpstreamName;
+use trow_api_spec::UpstreamName;
 
 use super::error::UpstreamError;
 use super::meter::RequestKind;

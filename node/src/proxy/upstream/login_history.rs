@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use trow_api::proxy::UpstreamName;
+use trow_api_spec::UpstreamName;
 
 use super::credentials::pattern::{RegistryPattern, WILDCARDS};
 use crate::blobs::peers::wire::KnownLogins;

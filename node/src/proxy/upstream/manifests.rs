@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
-use trow_api::proxy::UpstreamName;
-use trow_api::registry::manifest::kind;
+use trow_api_spec::UpstreamName;
+use trow_api_spec::manifest::kind;
 use trow_raft_types::{Digest, Reference};
 
 use super::error::UpstreamError;

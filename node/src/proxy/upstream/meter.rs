@@ -9,7 +9,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use trow_api::proxy::Host;
+use trow_api_spec::Host;
 
 use super::limit_headers;
 use super::tally::Tally;

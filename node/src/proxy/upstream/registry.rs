@@ -11,7 +11,7 @@ use http::header::ACCEPT_ENCODING;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use reqwest::{Response, Url};
 use tokio::time::timeout;
-use trow_api::proxy::UpstreamName;
+use trow_api_spec::UpstreamName;
 
 use super::body::{self, BodyError};
 use super::budget::{Budget, Permit, RequestClass};

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use reqwest::Url;
-use trow_api::proxy::pattern::Pattern;
-use trow_api::proxy::{Host, UpstreamName};
+use trow_api_spec::pattern::Pattern;
+use trow_api_spec::{Host, UpstreamName};
 
 /// The registry of `docker.io`.
 const DOCKER_ENDPOINT: &str = "https://registry-1.docker.io";

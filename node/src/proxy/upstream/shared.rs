@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use trow_api::proxy::{Host, Prefixes};
+use trow_api_spec::{Host, Prefixes};
 
 use super::budget::Budget;
 use super::credential_helper::CredentialHelpers;

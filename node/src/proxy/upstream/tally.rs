@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use arc_swap::ArcSwap;
 use http::HeaderMap;
 use serde::{Deserialize, Serialize};
-use trow_api::proxy::Host;
+use trow_api_spec::Host;
 
 use super::limit_headers;
 use crate::audit::line::{cut, now};

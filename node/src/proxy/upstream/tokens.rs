@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use http::HeaderValue;
 use reqwest::Url;
 use tokio::time::Instant;
-use trow_api::proxy::UpstreamName;
+use trow_api_spec::UpstreamName;
 
 use super::challenge::Challenge;
 use super::credentials::Login;

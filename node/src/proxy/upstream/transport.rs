@@ -10,7 +10,7 @@ use http::header::{AUTHORIZATION, CONTENT_TYPE, LOCATION};
 use http::{HeaderMap, HeaderValue, Method};
 use reqwest::{Response, Url};
 use tokio::time::timeout;
-use trow_api::proxy::Host;
+use trow_api_spec::Host;
 
 use super::clients::Clients;
 use super::dns::{ForbiddenAddress, NotByProxy};

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::json;
-use trow_api::image;
-use trow_api::registry::manifest::parse::parse;
+use trow_api_spec::image;
+use trow_api_spec::manifest::parse::parse;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::command::{LEVEL, NewManifest};
 use trow_raft_types::{Digest, Evidence, Generation, Member, MemberState, NodeId, RepoName};
@@ -213,7 +213,7 @@ async fn a_cached_manifest_gets_its_references() {
 
 #[tokio::test]
 async fn a_tag_pushed_before_the_upgrade_is_kept_if_the_log_or_the_clock_makes_it_the_newest() {
-    use trow_api::retention::{Rules, plan};
+    use trow_api_policy::retention::{Rules, plan};
 
     let cluster = Cluster::at_level_9().await;
     let push = async |tag: &str| {

@@ -10,11 +10,11 @@ use futures::future::join_all;
 use http::{Method, Uri};
 use serde::Deserialize;
 use trow_api::Auth;
-use trow_api::access::check::{Accounts, Check};
-use trow_api::access::issuer::{IssuerProblem, TokenRefusal};
-use trow_api::access::{AccessDocument, Caller, Rights, explain};
-use trow_api::policy::{Invalid, LENGTH_MAX};
-use trow_api::proxy::Prefixes;
+use trow_api_policy::access::check::{Accounts, Check};
+use trow_api_policy::access::issuer::{IssuerProblem, TokenRefusal};
+use trow_api_policy::access::{AccessDocument, Caller, Rights, explain};
+use trow_api_policy::image_policy::{Invalid, LENGTH_MAX};
+use trow_api_spec::Prefixes;
 use trow_raft_types::command::ACCESS_LEVEL;
 use trow_raft_types::{Command, Outcome, Refusal};
 

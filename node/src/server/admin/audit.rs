@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use trow_api::Auth;
-use trow_api::access::ClusterRight;
+use trow_api_policy::access::ClusterRight;
 
 use super::error::AdminError;
 use super::json;

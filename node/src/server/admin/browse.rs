@@ -25,7 +25,7 @@ use std::time::Duration;
 use axum::response::{IntoResponse as _, Response};
 use http::request::Parts;
 use tokio::sync::Semaphore;
-use trow_api::access::{ClusterRight, Rights, Verb};
+use trow_api_policy::access::{ClusterRight, Rights, Verb};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::RepoName;

@@ -12,7 +12,7 @@ mod registries;
 use axum::response::Response;
 use http::Uri;
 use serde::Deserialize;
-use trow_api::proxy::Image;
+use trow_api_spec::Image;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::Command;
 

@@ -3,8 +3,8 @@
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
-use trow_api::policy::Invalid;
-use trow_api::{Error, Problem};
+use trow_api_policy::image_policy::Invalid;
+use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::{ProposeError, Unconfirmed};
 use trow_raft_types::Refusal;
 

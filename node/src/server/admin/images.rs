@@ -11,8 +11,8 @@ mod undelete;
 use axum::body::Body;
 use axum::response::Response;
 use http::{Method, Uri};
-use trow_api::access::Rights;
-use trow_api::retention::recount::Recount;
+use trow_api::registry::recount::Recount;
+use trow_api_policy::access::Rights;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::command::RECLAIM_LEVEL;
 

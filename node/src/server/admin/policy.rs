@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use http::Uri;
 use serde::Deserialize;
 use trow_api::admission::Explainer;
-use trow_api::policy::{self, Invalid, LENGTH_MAX, Policy};
+use trow_api_policy::image_policy::{self, Invalid, LENGTH_MAX, Policy};
 use trow_raft_consensus::{Metadata, ProposeError};
 use trow_raft_types::{Applied, Command, Outcome, Refusal};
 
@@ -85,7 +85,7 @@ pub(super) async fn set(
     let base = request::query::<SetQuery>(uri)?.revision;
     let text = request::text(body, "a policy", LENGTH_MAX).await?;
     let doubt = may_be_set_here(origin().await)?;
-    let converted = policy::convert(&text).map_err(AdminError::Policy)?;
+    let converted = image_policy::convert(&text).map_err(AdminError::Policy)?;
     let (document, converted) = match converted {
         Some(document) => (document, true),
         None => (text, false),

@@ -131,7 +131,7 @@ impl Node {
             upstreams.clone(),
             Arc::new(trow_api::admission::NoNamespaces),
             &[],
-            &trow_api::proxy::Prefixes::default(),
+            &trow_api_spec::Prefixes::default(),
         );
         let admin = Admin {
             images: super::images::Images::new(
@@ -175,7 +175,7 @@ impl Node {
                 rules: trow_api::AuthSettings::default().rules(metadata.clone()),
                 admin_token: AdminToken::new(TOKEN),
                 token_key: Arc::new(|_, _| [0; 32]),
-                verifier: Arc::new(trow_api::access::issuer::NoVerifier),
+                verifier: Arc::new(trow_api_policy::access::issuer::NoVerifier),
                 trail: Arc::new(trow_api::audit::NoTrail),
                 settings: trow_api::AuthSettings::default(),
             }),

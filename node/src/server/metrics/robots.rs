@@ -4,7 +4,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
-use trow_api::access::ROBOT_PREFIX;
+use trow_api_policy::access::ROBOT_PREFIX;
 use trow_raft_consensus::Metadata;
 
 /// Reads the robots at each scrape. Those that never expire are left out.

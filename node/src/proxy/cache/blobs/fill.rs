@@ -17,7 +17,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::sync::watch;
-use trow_api::proxy::{PullError, UpstreamName};
+use trow_api::proxy::PullError;
+use trow_api_spec::UpstreamName;
 use trow_raft_types::Digest;
 
 use crate::blobs::store::StagedReader;

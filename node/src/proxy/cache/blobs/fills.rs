@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 use trow_api::http::task;
-use trow_api::proxy::{Host, PullError, UpstreamName};
+use trow_api::proxy::PullError;
+use trow_api_spec::{Host, UpstreamName};
 use trow_raft_types::{Digest, NodeId};
 
 use super::fill::run::{Ended, run};

@@ -5,7 +5,7 @@ use std::error::Error;
 
 use futures::TryStreamExt as _;
 use tokio::sync::Semaphore;
-use trow_api::proxy::UpstreamName;
+use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, NodeId, RepoName};
 
 use crate::blobs::peers::PeerBlobs;

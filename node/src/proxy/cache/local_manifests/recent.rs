@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tracing::info;
-use trow_api::proxy::UpstreamName;
-use trow_api::registry::manifest::kind;
-use trow_api::registry::manifest::parse::{self, Parsed};
+use trow_api_spec::UpstreamName;
+use trow_api_spec::manifest::kind;
+use trow_api_spec::manifest::parse::{self, Parsed};
 use trow_raft_types::{Digest, RepoName};
 
 /// How long a manifest is kept. By then it is recorded or purged; if it could not be recorded, it is fetched
@@ -203,7 +203,7 @@ mod tests {
         });
         let bytes = Bytes::from(text.to_string());
         let digest = Digest::sha256(&bytes);
-        let parsed = trow_api::registry::manifest::parse::parse(digest, Some(IMAGE), bytes.clone()).unwrap();
+        let parsed = trow_api_spec::manifest::parse::parse(digest, Some(IMAGE), bytes.clone()).unwrap();
         UpstreamManifest { digest, media_type: IMAGE.into(), bytes, parsed: Some(Arc::new(parsed)) }
     }
 

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use tracing::warn;
-use trow_api::proxy::{PullError, UpstreamName};
+use trow_api::proxy::PullError;
+use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, Reference, RepoName};
 
 use super::freshness::{Answer, LastAnswer, RepoRules, TagAction, decide};

@@ -8,7 +8,8 @@ mod tests;
 
 use std::time::{Duration, Instant};
 
-use trow_api::proxy::{PullError, UpstreamName};
+use trow_api::proxy::PullError;
+use trow_api_spec::UpstreamName;
 use trow_raft_types::Digest;
 
 use crate::proxy::cache::local_manifests::RecordedTag;

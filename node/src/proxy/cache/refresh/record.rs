@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Semaphore;
 use tracing::debug;
-use trow_api::proxy::UpstreamName;
+use trow_api_spec::UpstreamName;
 use trow_raft_types::command::NewManifest;
 use trow_raft_types::{Digest, RepoName, Tag};
 

@@ -9,8 +9,9 @@ use std::time::{Duration, Instant};
 
 use rand::Rng as _;
 use tracing::info;
-use trow_api::proxy::{PullError, UpstreamName};
-use trow_api::registry::manifest::kind;
+use trow_api::proxy::PullError;
+use trow_api_spec::UpstreamName;
+use trow_api_spec::manifest::kind;
 use trow_raft_types::{Digest, Reference, RepoName};
 
 use super::download::{ManifestDownloads, supported};

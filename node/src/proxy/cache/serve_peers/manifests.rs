@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use trow_api::proxy::UpstreamName;
+use trow_api_spec::UpstreamName;
 use trow_raft_types::RepoName;
 
 use crate::blobs::peers::answer::{JsonReply, Refused};

@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use trow_api::proxy::{Host, UpstreamName};
+use trow_api_spec::{Host, UpstreamName};
 
 /// The characters that make a key one with wildcards.
 pub(in super::super) const WILDCARDS: [char; 2] = ['*', '['];

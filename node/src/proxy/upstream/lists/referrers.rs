@@ -11,7 +11,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
-use trow_api::proxy::UpstreamName;
+use trow_api_spec::UpstreamName;
 use trow_raft_types::Digest;
 
 use super::{LIST_BYTES_MAX, List, ListPage, PAGES_MAX, TIME_MAX};

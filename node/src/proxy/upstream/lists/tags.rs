@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
-use trow_api::proxy::UpstreamName;
+use trow_api_spec::UpstreamName;
 
 use super::{LIST_BYTES_MAX, List, ListPage, PAGES_MAX, TIME_MAX};
 use crate::proxy::upstream::error::{RETRY, UpstreamError};

@@ -9,7 +9,7 @@ use axum::extract::Request;
 use axum::response::Response;
 use futures::future::BoxFuture;
 use http::{HeaderMap, Method, StatusCode};
-use trow_api::proxy::{Host, UpstreamName};
+use trow_api_spec::{Host, UpstreamName};
 use trow_raft_types::Digest;
 
 use crate::proxy::upstream::{HostSettings, Registries, UpstreamSettings};

@@ -194,6 +194,6 @@ async fn a_password_is_shown_to_who_asks_for_one_and_belongs_to_its_repositories
     let public = settled_with(HostSettings { public: true, ..fake.settings() }, file);
     assert!(!public.rules(&name("team/app")).needs_user);
     let elsewhere =
-        trow_api::proxy::UpstreamName::new(host_named("quay.io"), &"team/app".parse().unwrap()).unwrap();
+        trow_api_spec::UpstreamName::new(host_named("quay.io"), &"team/app".parse().unwrap()).unwrap();
     assert!(!registries.rules(&elsewhere).needs_user);
 }

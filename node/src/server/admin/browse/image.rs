@@ -4,8 +4,8 @@ mod attached;
 mod copies;
 
 use serde::Deserialize;
-use trow_api::access::{Rights, Verb};
-use trow_api::retention::running::{refusal, resolve};
+use trow_api_policy::access::{Rights, Verb};
+use trow_api_policy::retention::running::{refusal, resolve};
 use trow_raft_state::{StateError, TagRow, View};
 use trow_raft_types::{Digest, Reference, Tag};
 

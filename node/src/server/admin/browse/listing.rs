@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::ops::Range;
 
-use trow_api::image::attachment::Subject;
+use trow_api_spec::image::attachment::Subject;
 use trow_raft_state::{Page, StateError, View};
 use trow_raft_types::{Digest, RepoName, Tag};
 

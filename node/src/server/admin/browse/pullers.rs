@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use http::Uri;
 use tokio::time::{Instant, timeout, timeout_at};
-use trow_api::access::Rights;
-use trow_api::retention::running::resolve;
+use trow_api_policy::access::Rights;
+use trow_api_policy::retention::running::resolve;
 use trow_raft_state::StateError;
 use trow_raft_types::Reference;
 

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use serde::Deserialize;
-use trow_api::access::Verb;
+use trow_api_policy::access::Verb;
 use trow_raft_types::RepoName;
 use trow_raft_types::request::within;
 

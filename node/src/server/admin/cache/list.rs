@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use http::Uri;
 use serde::Deserialize;
-use trow_api::registry::manifest::parse::parse;
+use trow_api_spec::manifest::parse::parse;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{Cached, ManifestRow, StateError, View};
 use trow_raft_types::{Digest, Member, NodeId, Reference, RepoName, Tag};

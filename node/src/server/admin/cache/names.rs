@@ -1,6 +1,6 @@
 //! How cached images, and places in their list, are written in requests and replies.
 
-use trow_api::proxy::{Host, Image, InvalidImage, UpstreamName};
+use trow_api_spec::{Host, Image, InvalidImage, UpstreamName};
 use trow_raft_types::name::CACHED;
 use trow_raft_types::{Digest, Reference, RepoName};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use trow_api::proxy::UpstreamName;
+use trow_api_spec::UpstreamName;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::name::CACHED;
 

@@ -1,7 +1,7 @@
 //! The documents of `access…` and `robots…`. Times are RFC 3339.
 
 use serde::{Deserialize, Serialize};
-use trow_api::access::explain::{Explanation, RightHolder};
+use trow_api_policy::access::explain::{Explanation, RightHolder};
 
 /// The request `POST access/explain`. With neither `who` nor `token` it asks who may do something.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use trow_api::access::Verb;
+use trow_api_policy::access::Verb;
 use trow_raft_types::{Digest, RepoName, Tag};
 
 /// The `type` of what a container runtime runs.

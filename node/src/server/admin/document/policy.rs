@@ -1,7 +1,7 @@
 //! The documents of `policy…`.
 
 use serde::{Deserialize, Serialize};
-use trow_api::policy::{Decision, Denial, Labels};
+use trow_api_policy::image_policy::{Decision, Denial, Labels};
 
 /// `GET policy`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -1,9 +1,9 @@
 //! `DELETE images`: a tag, a manifest or a whole repository, so that it can be put back.
 
 use serde::Deserialize;
-use trow_api::access::AccessRules;
-use trow_api::image;
-use trow_api::retention::running::refusal;
+use trow_api_policy::access::AccessRules;
+use trow_api_policy::retention::running::refusal;
+use trow_api_spec::image;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::command::TagCondition;
 use trow_raft_types::limits::STEP;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
-use trow_api::access::AccessRules;
+use trow_api_policy::access::AccessRules;
 use trow_raft_state::{StateError, TagMove, View};
 use trow_raft_types::{Digest, Reference, RepoName, Tag};
 

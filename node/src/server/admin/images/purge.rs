@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::Deserialize;
-use trow_api::access::AccessRules;
+use trow_api_policy::access::AccessRules;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Command, Digest, Reference, RepoName};
 
@@ -133,8 +133,8 @@ fn named(view: &View, image: &Target) -> Result<Purge, StateError> {
         Some(Reference::Tag(_)) => {}
     }
     let mut purge = Purge { blobs: image.links(view)?.into_iter().collect(), ..Purge::default() };
-    for (digest, row) in trow_api::image::parts(view, repo, next)? {
-        purge.blobs.extend(trow_api::image::blobs(view, repo, &digest, &row)?);
+    for (digest, row) in trow_api_spec::image::parts(view, repo, next)? {
+        purge.blobs.extend(trow_api_spec::image::blobs(view, repo, &digest, &row)?);
         purge.manifests.insert((repo.clone(), digest));
     }
     Ok(purge)
@@ -146,7 +146,7 @@ fn sharers(view: &View, purge: &Purge) -> Result<BTreeSet<(RepoName, Digest)>, S
     let (mut next, mut all): (Vec<_>, _) = (purge.manifests.iter().cloned().collect(), BTreeSet::new());
     // These have no links, and the same files.
     let cached = view.cached_repos(None, usize::MAX)?;
-    next.extend(trow_api::image::users_of(view, &purge.blobs)?);
+    next.extend(trow_api_spec::image::users_of(view, &purge.blobs)?);
     for blob in &purge.blobs {
         for repo in &cached {
             next.extend(view.lists(repo, blob)?.map(|manifest| (repo.clone(), manifest)));

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::Deserialize;
-use trow_api::retention::running::resolve;
+use trow_api_policy::retention::running::resolve;
 use trow_raft_state::{Page, StateError, View};
 use trow_raft_types::{Digest, Reference, RepoName};
 

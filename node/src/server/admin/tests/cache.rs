@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use serde_json::{Value, json};
-use trow_api::registry::manifest::parse::parse;
+use trow_api_spec::manifest::parse::parse;
 use trow_raft_types::command::NewManifest;
 use trow_raft_types::{Command, Digest, NodeId, RepoName};
 

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
-use trow_api::proxy::{PullError, UpstreamName};
+use trow_api::proxy::PullError;
 use trow_api::registry::storage::ByteStream;
+use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, NodeId, Planted};
 
 use super::upstream::Upstream;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use trow_api::proxy::{PullError, UpstreamName};
+use trow_api::proxy::PullError;
+use trow_api_spec::UpstreamName;
 use trow_raft_types::Digest;
 
 use super::cluster::*;

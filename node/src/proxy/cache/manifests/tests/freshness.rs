@@ -98,7 +98,7 @@ async fn a_slow_refresh_does_not_put_what_was_before_over_what_is() {
     world.upstream.has("app", "1", &new);
     world.net.down(trow_raft_types::NodeId(fetcher));
     let put = |made: &super::fake::Made| {
-        let parse = trow_api::registry::manifest::parse::parse;
+        let parse = trow_api_spec::manifest::parse::parse;
         let manifest = parse(made.digest, Some(made.media_type), made.bytes.clone()).unwrap().manifest;
         let row = world.view().tag(name("app").as_stored(), &"1".parse().unwrap()).unwrap().unwrap();
         let tag = Some(("1".parse().unwrap(), row.revision));

@@ -15,7 +15,7 @@ pub(super) fn read(
     image: &Manifest,
 ) -> Result<Vec<AttachedDocument>, StateError> {
     let (view, repo, mut found) = (manifests.view, manifests.repo, Vec::new());
-    let prefix = trow_api::image::attachment::Subject::of(digest).to_string();
+    let prefix = trow_api_spec::image::attachment::Subject::of(digest).to_string();
     // The bare prefix is an index of the referrers, for registries that cannot list them.
     for tag in
         view.tags(repo, Some(&prefix), ATTACHED_MAX)?.iter().filter(|tag| tag.as_str().starts_with(&prefix))

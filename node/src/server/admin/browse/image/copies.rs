@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trow_api::image::blobs as blobs_of;
+use trow_api_spec::image::blobs as blobs_of;
 use trow_raft_state::StateError;
 use trow_raft_types::{Digest, NodeId};
 

@@ -1,0 +1,214 @@
+//! What is wrong or odd in a document that can be read, given who there is.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+
+use trow_api_spec::Prefixes;
+use trow_api_spec::upstream_name::ROOT;
+
+use super::pattern::RepoPattern;
+use super::who::Who;
+use super::{AccessDocument, AnonymousLimits, ClusterRight, Rule, Verb};
+use crate::yaml::reader::Invalid;
+
+/// Most warnings that are reported.
+const WARNINGS_MAX: usize = 100;
+
+/// Issuers from which anybody gets a token, and their claims that say whose it is.
+const PUBLIC_ISSUERS: [(&str, &[&str]); 3] = [
+    (
+        "https://token.actions.githubusercontent.com",
+        &["repository", "repository_id", "repository_owner", "repository_owner_id"],
+    ),
+    ("https://gitlab.com", &["project_path", "project_id", "namespace_path", "namespace_id"]),
+    ("https://accounts.google.com", &["email", "hd"]),
+];
+
+/// The users and robots that there are.
+#[derive(Clone, Debug, Default)]
+pub struct Accounts {
+    /// The names in `auth.htpasswd`.
+    pub users: BTreeSet<String>,
+    /// The robots that have a valid secret, by name with the prefix, and their groups.
+    pub robots: BTreeMap<String, Vec<String>>,
+}
+
+/// A document together with who there is.
+pub struct Check<'a> {
+    document: &'a AccessDocument,
+    accounts: &'a Accounts,
+    /// The members of each group, robots included.
+    groups: HashMap<&'a str, Vec<Who>>,
+}
+
+impl<'a> Check<'a> {
+    /// Looks at `document`.
+    pub fn new(document: &'a AccessDocument, accounts: &'a Accounts) -> Check<'a> {
+        let mut groups: HashMap<&str, Vec<Who>> =
+            document.groups.iter().map(|group| (group.name.as_str(), group.members.clone())).collect();
+        for (robot, its_groups) in &accounts.robots {
+            its_groups
+                .iter()
+                .for_each(|group| groups.entry(group).or_default().push(Who::Robot(robot.clone())));
+        }
+        Check { document, accounts, groups }
+    }
+
+    /// What keeps the document from being set.
+    pub fn mistakes(&self) -> Vec<Invalid> {
+        let empty = self.document.groups.iter().filter(|group| self.members(&group.name).is_empty());
+        let mistake = |group: &super::Group| Invalid {
+            field: format!("groups.{}", group.name),
+            line: group.at.line,
+            column: group.at.column,
+            why: format!(
+                "has no members: add some, or create a robot account in it with `trow robot create --group {}`",
+                group.name
+            ),
+        };
+        empty.take(WARNINGS_MAX).map(mistake).collect()
+    }
+
+    /// The line of the first rule by which somebody can change the document without the admin token.
+    pub fn administrator_line(&self) -> Option<u64> {
+        let mut rules = self.document.rules.iter().filter(|rule| rule.cluster.contains(&ClusterRight::Admin));
+        let mut seen = HashSet::new();
+        rules.find(|rule| rule.who.iter().any(|who| seen.insert(who) && self.exists(who)))?.line
+    }
+
+    /// What is odd in it.
+    pub fn warnings(&self, limits: AnonymousLimits, prefixes: &Prefixes) -> Vec<String> {
+        let of_groups = self.document.groups.iter().flat_map(|group| {
+            let odd = group.members.iter().filter_map(|who| self.odd_name(who));
+            odd.map(|why| format!("line {}: groups.{}: {why}", group.at.line, group.name))
+        });
+        let of_rules = self.document.rules.iter().flat_map(|rule| {
+            let odd = rule
+                .who
+                .iter()
+                .filter_map(|who| self.odd_name(who))
+                .chain(self.odd_rule(rule, limits, prefixes));
+            odd.map(|why| format!("line {}: {}: {why}", rule.line.unwrap_or_default(), rule.name))
+        });
+        of_groups.chain(of_rules).take(WARNINGS_MAX).collect()
+    }
+
+    pub(super) fn members(&self, group: &str) -> &[Who] {
+        self.groups.get(group).map_or(&[], Vec::as_slice)
+    }
+
+    fn exists(&self, who: &Who) -> bool {
+        match who {
+            Who::Users => !self.accounts.users.is_empty(),
+            Who::User(name) => self.accounts.users.contains(name),
+            Who::Robot(name) => self.accounts.robots.contains_key(name),
+            Who::Group(name) => self.members(name).iter().any(|member| self.exists(member)),
+            Who::Anyone | Who::Subject { .. } | Who::Claims { .. } => true,
+        }
+    }
+
+    fn odd_name(&self, who: &Who) -> Option<String> {
+        match who {
+            Who::Group(name) => self.members(name).is_empty().then(|| format!("group {name} has no members")),
+            Who::Subject { .. } | Who::Claims { .. } => self.names_no_owner(who).then(|| {
+                format!("anyone can obtain a token that matches {who}: also match the owner of the repository or project")
+            }),
+            _ if self.exists(who) => None,
+            Who::Robot(name) => Some(format!("{name} does not exist or has expired")),
+            Who::Users => Some("auth.htpasswd has no users".to_owned()),
+            _ => Some(format!("user {:?} not found in auth.htpasswd", who.to_string())),
+        }
+    }
+
+    fn names_no_owner(&self, who: &Who) -> bool {
+        let issuer = self.document.issuers.iter().find(|issuer| Some(issuer.name.as_str()) == who.issuer());
+        let url = issuer.and_then(|issuer| issuer.url.as_deref()).unwrap_or_default();
+        let Some((_, owners)) =
+            PUBLIC_ISSUERS.iter().find(|(public, _)| *public == url.trim_end_matches('/'))
+        else {
+            return false;
+        };
+        // The owner is what stands before the first slash, or after the @ of an address.
+        let is_fixed = |pattern: &str| {
+            pattern
+                .split('/')
+                .next()
+                .is_some_and(|first| !first.rsplit('@').take(1).any(|it| it.contains('*')))
+        };
+        match who {
+            Who::Subject { pattern, .. } => !is_fixed(pattern),
+            Who::Claims { claims, .. } => !claims.iter().any(|(name, pattern)| {
+                (name == "sub" || owners.contains(&name.as_str())) && is_fixed(pattern)
+            }),
+            _ => false,
+        }
+    }
+
+    fn odd_rule(&self, rule: &Rule, limits: AnonymousLimits, prefixes: &Prefixes) -> Vec<String> {
+        let (for_anyone, writes) =
+            (rule.who.contains(&Who::Anyone), rule.can.iter().any(|verb| *verb != Verb::Pull));
+        let any = |test: fn(&RepoPattern) -> bool| rule.repos.iter().any(test);
+        // Long lists are not compared pair by pair.
+        let is_excepted =
+            |pattern: &RepoPattern| rule.except.iter().take(16).any(|except| except.covers(pattern));
+        let is_user = |who: &Who| matches!(who, Who::User(_) | Who::Users);
+        let is_account = |who: &Who| {
+            self.document.issuers.iter().any(|it| it.is_kubernetes() && who.issuer() == Some(&it.name))
+        };
+        let is_host = |first: &str| {
+            first.contains('.')
+                && first
+                    .rsplit('.')
+                    .next()
+                    .is_some_and(|end| ["io", "com", "org", "dev", "aws"].contains(&end))
+        };
+        let is_prefix = |first: &str| prefixes.get(first).is_some();
+        let firsts = || rule.repos.iter().chain(&rule.except).filter_map(RepoPattern::first_text);
+        let odd = [
+            (
+                firsts().any(is_prefix),
+                "a pattern that starts with an upstream prefix never matches: use f/<host>/<repository>",
+            ),
+            (for_anyone && writes && limits.push, "anonymous clients can modify these repositories"),
+            (
+                for_anyone && writes && !limits.push,
+                "the rule allows anyone to push or delete, but auth.anonymous_push = false denies this to anonymous clients",
+            ),
+            (for_anyone && !rule.cluster.is_empty(), "anonymous clients can read this cluster information"),
+            (
+                any(RepoPattern::begins_with_placeholder),
+                "anyone who can choose a user or namespace name gains access to all repositories that start with \
+                 it: add a fixed first segment",
+            ),
+            (
+                !rule.repos.is_empty() && rule.repos.iter().all(is_excepted),
+                "the rule never matches: `except` excludes everything in `repos`",
+            ),
+            (
+                any(RepoPattern::has_user) && !self.may_name(rule, is_user),
+                "<user> never matches: the rule applies to no user",
+            ),
+            (
+                any(RepoPattern::has_namespace) && !self.may_name(rule, is_account),
+                "<namespace> never matches: the rule applies to no Kubernetes service account",
+            ),
+            (
+                writes && rule.repos.iter().all(|pattern| pattern.first_text() == Some(ROOT)),
+                "upstream repositories are read-only",
+            ),
+            (
+                firsts().any(is_host),
+                "omit this registry's host from repository names, and write upstream repositories as f/<host>/<repository>",
+            ),
+        ];
+        odd.into_iter().filter(|(is_so, _)| *is_so).map(|(_, why)| why.to_owned()).collect()
+    }
+
+    /// Whether the rule may name somebody of this kind.
+    fn may_name(&self, rule: &Rule, is_kind: impl Fn(&Who) -> bool) -> bool {
+        rule.who.iter().any(|who| match who {
+            Who::Anyone => true,
+            Who::Group(name) => self.members(name).iter().any(&is_kind),
+            other => is_kind(other),
+        })
+    }
+}

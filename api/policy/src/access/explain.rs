@@ -1,0 +1,241 @@
+//! The answers of `trow access explain`, `test` and `who`, as nodes send them. Fields are only ever added.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use trow_api_spec::repository_resolver::{Namespace, RepositoryResolver};
+use trow_api_spec::upstream_name::normalized;
+use trow_api_spec::{Prefixes, Repository};
+use trow_raft_types::RepoName;
+use trow_raft_types::request::within;
+
+use super::check::{Accounts, Check};
+use super::pattern::Placeholders;
+use super::who::Who;
+use super::{AccessRules, Caller, ClusterRight, Grant, IssuedCaller, Rights, RobotCaller, Rule, Verb};
+
+/// Most entries in the answer to `who`.
+const HOLDERS_MAX: usize = 10_000;
+
+/// What a caller may do to a repository, and why.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Explanation {
+    /// The caller's name.
+    pub who: String,
+    /// The groups that it is in.
+    pub groups: Vec<String>,
+    /// Each verb.
+    pub verbs: Vec<RightDecision>,
+    /// Each right to the cluster.
+    pub cluster: Vec<RightDecision>,
+    /// What else bears on it, in sentences.
+    pub notes: Vec<String>,
+}
+
+/// Whether a caller has one right.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RightDecision {
+    /// A verb, or a right to the cluster.
+    pub right: String,
+    /// Whether it has.
+    pub allowed: bool,
+    /// The first rule that gives it.
+    pub rule: Option<String>,
+    /// That rule's line.
+    pub line: Option<u64>,
+}
+
+/// Somebody who may do something to a repository by one rule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RightHolder {
+    /// As the document names them.
+    pub who: String,
+    /// The group through which the rule names them.
+    pub group: Option<String>,
+    /// What they may do.
+    pub can: Vec<Verb>,
+    /// By which rule.
+    pub rule: String,
+    /// Its line.
+    pub line: Option<u64>,
+}
+
+/// The name by which the rules know a repository that somebody typed.
+///
+/// # Errors
+/// It is not the name of a repository.
+pub fn repository(text: &str, prefixes: &Prefixes) -> Result<RepoName, String> {
+    let name: RepoName = normalized(text).parse().map_err(|why| {
+        format!("expected a repository without a host or tag, such as team/app or f/docker.io/nginx: {why}")
+    })?;
+    match RepositoryResolver::new(&[], prefixes).resolve(&name, &Namespace::Own) {
+        Ok(Repository::Own(name)) => Ok(name),
+        Ok(Repository::Upstream(name)) => Ok(name.as_stored().clone()),
+        Err(error) => Err(error.message().to_owned()),
+    }
+}
+
+/// Explains for somebody who is named as in the document. `claims` are those of its token, and `accounts` who there is, if
+/// that is known.
+///
+/// # Errors
+/// `who` is no name.
+pub fn for_name(
+    rules: &Arc<AccessRules>,
+    accounts: Option<&Accounts>,
+    who: &str,
+    mut claims: Vec<(String, String)>,
+    repo: &RepoName,
+) -> Result<Explanation, String> {
+    let robot =
+        |groups| Caller::Robot(Arc::new(RobotCaller { name: who.to_owned(), groups, expires_at: None }));
+    let mut note = None;
+    let caller = match who.parse::<Who>() {
+        _ if who == Caller::ADMIN => Caller::Admin,
+        _ if who == Caller::ANONYMOUS => Caller::Anonymous,
+        Ok(Who::Anyone) => Caller::Anonymous,
+        Ok(Who::Users) => Caller::User(who.into()),
+        Ok(Who::User(name)) => {
+            let is_unknown = accounts.is_some_and(|accounts| !accounts.users.contains(&name));
+            note = is_unknown.then(|| format!("user {name:?} not found in auth.htpasswd"));
+            Caller::User(name.into())
+        }
+        Ok(Who::Robot(name)) => {
+            let groups = accounts.map(|accounts| accounts.robots.get(&name));
+            note = (groups == Some(None)).then(|| format!("{name} does not exist or has expired"));
+            robot(groups.flatten().cloned().unwrap_or_default())
+        }
+        Ok(Who::Group(name)) => robot(vec![name]),
+        Ok(Who::Subject { issuer, pattern }) if rules.issuers().iter().any(|it| it.name == issuer) => {
+            let sub = match rules.is_kubernetes(&issuer) {
+                true => format!("system:serviceaccount:{}", pattern.replace('/', ":")),
+                false => pattern,
+            };
+            claims.push(("sub".to_owned(), sub));
+            Caller::Issued(Arc::new(IssuedCaller { name: who.to_owned(), claims }))
+        }
+        Ok(other) => {
+            return Err(format!("the access policy has no issuer {:?}", other.issuer().unwrap_or_default()));
+        }
+        Err(why) => return Err(format!("{who:?}: {why}")),
+    };
+    let mut explanation = for_rights(&rules.rights(caller), repo);
+    explanation.notes.extend(note);
+    Ok(explanation)
+}
+
+/// Explains for a caller.
+pub fn for_rights(rights: &Rights, repo: &RepoName) -> Explanation {
+    let decision = |right: &str, grant: Option<Grant<'_>>| RightDecision {
+        right: right.to_owned(),
+        allowed: grant.is_some(),
+        rule: grant.map(|grant| grant.rule.to_owned()),
+        line: grant.and_then(|grant| grant.line),
+    };
+    let (who, values, mut notes) = (rights.caller().name().to_owned(), rights.placeholders(), Vec::new());
+    if !rights.has_name() && rights.caller != Caller::Anonymous {
+        notes.push(format!(
+            "no group or rule matches {who}, so it cannot log in and has only anonymous permissions"
+        ));
+    }
+    for (verb, setting) in [(Verb::Pull, "auth.anonymous_pull"), (Verb::Create, "auth.anonymous_push")] {
+        if !rights.settings_allow(verb) && rights.named_in().any(|rule| rule.gives(verb, repo, values)) {
+            notes.push(format!("{setting} = false overrides the rules for anonymous clients"));
+        }
+    }
+    let excepts = |rule: &&Rule| {
+        [&rule.repos, &rule.except]
+            .iter()
+            .all(|patterns| patterns.iter().any(|it| it.matches(repo.as_str(), values)))
+    };
+    notes.extend(
+        rights.named_in().filter(excepts).map(|rule| format!("{} excludes {repo} with `except`", rule.name)),
+    );
+    if repo.is_cached() {
+        notes.push("upstream repositories are read-only, and require authentication if they are fetched with credentials".to_owned());
+    }
+    Explanation {
+        who,
+        groups: rights.groups.iter().cloned().collect(),
+        verbs: Verb::ALL.iter().map(|(word, verb)| decision(word, rights.decide(*verb, repo))).collect(),
+        cluster: ClusterRight::ALL
+            .iter()
+            .map(|(word, right)| decision(word, rights.decide_cluster(*right)))
+            .collect(),
+        notes,
+    }
+}
+
+/// Everybody who may do something to a repository, in the order of the rules.
+pub fn holders(rules: &AccessRules, accounts: &Accounts, repo: &RepoName) -> Vec<RightHolder> {
+    let check = Check::new(&rules.document, accounts);
+    let can_match = |rule: &&Rule| {
+        rule.cluster.contains(&ClusterRight::Admin)
+            || Placeholders::all_in(repo.as_str()).any(|values| rule.gives(Verb::Pull, repo, values))
+    };
+    let of_rules = rules.document.rules.iter().filter(can_match).flat_map(|rule| {
+        let named = rule.who.iter().flat_map(|who| match who {
+            Who::Group(group) => check.members(group).iter().map(|member| (member, Some(group))).collect(),
+            other => vec![(other, None)],
+        });
+        named.flat_map(move |(who, group)| {
+            narrowed(rules, rule, who, repo).into_iter().map(move |(who, can)| RightHolder {
+                who,
+                group: group.cloned(),
+                can,
+                rule: rule.name.clone(),
+                line: rule.line,
+            })
+        })
+    });
+    let can = Verb::ALL.map(|(_, verb)| verb).to_vec();
+    let admin = RightHolder {
+        who: Caller::ADMIN.to_owned(),
+        group: None,
+        can,
+        rule: "the admin token".to_owned(),
+        line: None,
+    };
+    of_rules.take(HOLDERS_MAX).chain([admin]).collect()
+}
+
+/// Those of `who` to whom the rule gives something: all, or those whose name or namespace is a segment of the repository.
+fn narrowed(rules: &AccessRules, rule: &Rule, who: &Who, repo: &RepoName) -> Vec<(String, Vec<Verb>)> {
+    let can = |values: Placeholders<'_>| -> Vec<Verb> {
+        let gives =
+            |verb: &Verb| rule.cluster.contains(&ClusterRight::Admin) || rule.gives(*verb, repo, values);
+        Verb::ALL.iter().map(|(_, verb)| *verb).filter(gives).collect()
+    };
+    let user = if let Who::User(name) = who { Some(name.as_str()) } else { None };
+    let mut found = vec![(who.to_string(), can(Placeholders { user, namespace: None }))];
+    if *who == Who::Anyone {
+        // What the settings take from callers without a name is left to those with one.
+        let open = |verb: &Verb| rules.limits.pull && (*verb == Verb::Pull || rules.limits.push);
+        let all = found[0].1.clone();
+        found[0].1.retain(open);
+        found.extend((found[0].1 != all).then(|| ("anyone with a name".to_owned(), all)));
+    }
+    if found.iter().all(|(_, can)| can.is_empty()) {
+        for segment in repo.as_str().split('/') {
+            if matches!(who, Who::Users | Who::Anyone) {
+                found.push((segment.to_owned(), can(Placeholders { user: Some(segment), namespace: None })));
+            }
+            let accounts = match who {
+                Who::Subject { issuer, pattern } if rules.is_kubernetes(issuer) => {
+                    let (namespace, name) = pattern.split_once('/').unwrap_or((pattern, "*"));
+                    within(namespace, segment).then(|| format!("{issuer}:{segment}/{name}"))
+                }
+                Who::Claims { issuer, .. } if rules.is_kubernetes(issuer) => {
+                    Some(format!("{who} in the namespace {segment}"))
+                }
+                Who::Anyone => Some(format!("service accounts in the namespace {segment}")),
+                _ => None,
+            };
+            found.extend(
+                accounts.map(|who| (who, can(Placeholders { user: None, namespace: Some(segment) }))),
+            );
+        }
+    }
+    found.retain(|(_, can)| !can.is_empty());
+    found
+}

@@ -1,0 +1,165 @@
+//! Decides about an image: first the rule for its name, then what the rule requires.
+//!
+//! If an image is denied for several reasons, always the same one is named, since they are checked in a fixed order.
+
+use trow_api_spec::ImageName;
+
+use super::decision::{DecidedBy, Decision, Verdict};
+use super::denial::Denial;
+use super::facts::{Copies, Facts, Needs};
+use super::namespace::NamespacePolicy;
+use super::rules::{Required, Rule};
+
+/// What the name alone tells.
+enum ByName<'s> {
+    /// Denied, whatever the facts are.
+    Denied(Denial, DecidedBy, String),
+    /// Allowed by this rule, or by default. The rule may require more.
+    Allowed(Option<&'s Rule>),
+}
+
+/// Decides by the name alone.
+fn by_name<'s>(policy: &'s NamespacePolicy, image: &ImageName) -> ByName<'s> {
+    let rule = policy.rule_for(image);
+    let bare = || format!("{}/{}", image.host, image.path);
+    match (rule, policy.default) {
+        (Some(rule), _) if rule.verdict == Verdict::Deny => {
+            let why = "a deny rule matches the image: use another image, or ask the policy's owner to change the rule";
+            return ByName::Denied(Denial::DenyRule, rule.decided_by(), why.to_owned());
+        }
+        (None, Verdict::Deny) => {
+            let why = format!(
+                "no rule allows the image: use an allowed image, or ask for a rule that matches {}",
+                bare()
+            );
+            return ByName::Denied(Denial::NoAllowRule, DecidedBy::Default, why);
+        }
+        _ => {}
+    }
+    let tag = image.tag.as_ref().map(|tag| tag.as_str());
+    let forbidden = tag.and_then(|tag| policy.forbid_tags.value.iter().find(|glob| glob.matches(tag)));
+    if let Some(glob) = forbidden {
+        let bare = bare();
+        let by = policy.forbid_tags.stated_by.map(|at| format!(" (namespaces[{at}] forbids this tag)"));
+        let by = by.unwrap_or_default();
+        let why = format!("use a specific version, such as {bare}:<version> or {bare}@sha256:<digest>{by}");
+        return ByName::Denied(Denial::ForbiddenTag, DecidedBy::ForbidTags(glob.as_str().into()), why);
+    }
+    let own = rule.filter(|rule| rule.required.digest.is_some());
+    let require_digest = own.and_then(|rule| rule.required.digest).unwrap_or(policy.require_digest.value);
+    if require_digest && image.digest.is_none() {
+        let by = match (own, policy.require_digest.stated_by) {
+            (Some(rule), _) => format!(" (required by {})", rule.listed),
+            (None, Some(at)) => format!(" (required by namespaces[{at}])"),
+            (None, None) => String::new(),
+        };
+        let why = format!("a digest is required: use {image}@sha256:<digest>{by}");
+        return ByName::Denied(
+            Denial::DigestRequired,
+            DecidedBy::RequireDigest(own.map(|rule| rule.listed.clone())),
+            why,
+        );
+    }
+    ByName::Allowed(rule)
+}
+
+/// The facts that `rule` needs.
+fn needs(rule: &Rule, image: &ImageName) -> Needs {
+    let Required { exists, replicated, resolves, signed_by, .. } = &rule.required;
+    let digest = *resolves && image.tag.is_some();
+    Needs { exists: *exists, replicated: *replicated, digest, signed_by: signed_by.clone() }
+}
+
+/// The first requirement of `rule` that is not met, and what to do about it.
+fn unmet(rule: &Rule, image: &ImageName, facts: &Facts) -> Option<(Denial, String)> {
+    let Required { exists, replicated, resolves, signed_by, .. } = &rule.required;
+    let unknown =
+        |what: &str, why: &str| Some((Denial::LookupFailed, format!("failed to check {what}: {why}")));
+    if *exists {
+        match facts.exists.known() {
+            Ok(true) => {}
+            Ok(false) => {
+                let why = "image not found: check the name, or push the image first".to_owned();
+                return Some((Denial::ImageNotFound, why));
+            }
+            Err(why) => return unknown("whether the image exists", why),
+        }
+    }
+    if *resolves && let Some(tag) = &image.tag {
+        match facts.digest.known() {
+            Ok(None) => {
+                let why = format!("tag {tag} not found: check the tag, or push it first");
+                return Some((Denial::TagNotFound, why));
+            }
+            Ok(Some(digest)) if image.digest.is_some_and(|written| written != *digest) => {
+                let why = format!("tag {tag} now points to {digest}: use that digest, or omit the tag");
+                return Some((Denial::DigestMismatch, why));
+            }
+            Ok(Some(_)) => {}
+            Err(why) => return unknown("which digest the tag points to", why),
+        }
+    }
+    if *replicated {
+        match facts.replicated.known() {
+            Ok(Copies::Enough) => {}
+            Ok(Copies::Missing(why)) => return Some((Denial::NotReplicated, why.clone())),
+            Err(why) => return unknown("whether the image is replicated", why),
+        }
+    }
+    if !signed_by.is_empty() {
+        match facts.signed_by.known() {
+            Ok(signed) if signed.iter().any(|name| signed_by.contains(name)) => {}
+            Ok(_) => {
+                let keys = signed_by.join(" or ");
+                let why = format!(
+                    "the image is not signed by {keys}: sign it with that key and push the signature"
+                );
+                return Some((Denial::NotSigned, why));
+            }
+            Err(why) => return unknown("whether the image is signed", why),
+        }
+    }
+    None
+}
+
+/// The decision with these facts.
+pub(super) fn decide(policy: &NamespacePolicy, image: &ImageName, facts: &Facts) -> Decision {
+    let (denial, rule, why) = match by_name(policy, image) {
+        ByName::Denied(denial, rule, why) => (Some(denial), rule, why),
+        ByName::Allowed(None) => (None, DecidedBy::Default, "no rule matches".to_owned()),
+        ByName::Allowed(Some(rule)) => match unmet(rule, image, facts) {
+            Some((denial, why)) => (Some(denial), rule.decided_by(), why),
+            None => (None, rule.decided_by(), reason_met(rule, image)),
+        },
+    };
+    decision(policy, image, denial, rule, why)
+}
+
+/// The decision if all requirements of the rule are met, and the facts that are needed to know that.
+pub(super) fn decide_by_name(policy: &NamespacePolicy, image: &ImageName) -> (Decision, Needs) {
+    let (denial, rule, why, needs) = match by_name(policy, image) {
+        ByName::Denied(denial, rule, why) => (Some(denial), rule, why, Needs::default()),
+        ByName::Allowed(None) => (None, DecidedBy::Default, "no rule matches".to_owned(), Needs::default()),
+        ByName::Allowed(Some(rule)) => (None, rule.decided_by(), reason_met(rule, image), needs(rule, image)),
+    };
+    (decision(policy, image, denial, rule, why), needs)
+}
+
+fn decision(
+    policy: &NamespacePolicy,
+    image: &ImageName,
+    denial: Option<Denial>,
+    rule: DecidedBy,
+    why: String,
+) -> Decision {
+    let verdict = if denial.is_some() { Verdict::Deny } else { Verdict::Allow };
+    Decision { image: image.to_string(), verdict, mode: policy.mode, rule, denial, why }
+}
+
+fn reason_met(rule: &Rule, image: &ImageName) -> String {
+    let needs = needs(rule, image);
+    match needs.is_empty() {
+        true => "this is the most specific matching rule".to_owned(),
+        false => format!("the image meets the rule's requirements: {}", needs.words().join(", ")),
+    }
+}

@@ -1,0 +1,111 @@
+//! The policy for one namespace: the settings of its override, and the top-level settings for the rest.
+
+use std::sync::Arc;
+
+use trow_api_spec::ImageName;
+
+use super::decision::{Mode, Verdict};
+use super::pattern::Glob;
+use super::rules::{Rule, Rules};
+
+/// The settings that can appear at the top level and in an override.
+#[derive(Clone, Debug, Default)]
+pub(super) struct PolicySettings {
+    pub(super) mode: Option<Mode>,
+    pub(super) default: Option<Verdict>,
+    pub(super) forbid_tags: Option<Vec<Glob>>,
+    pub(super) require_digest: Option<bool>,
+    pub(super) allow: Option<Vec<Rule>>,
+    pub(super) deny: Option<Vec<Rule>>,
+}
+
+impl PolicySettings {
+    pub(super) fn is_empty(&self) -> bool {
+        matches!(
+            self,
+            PolicySettings {
+                mode: None,
+                default: None,
+                forbid_tags: None,
+                require_digest: None,
+                allow: None,
+                deny: None,
+            }
+        )
+    }
+}
+
+/// A setting, and the position of the override that states it. None if it is stated for all namespaces.
+#[derive(Clone, Debug)]
+pub(super) struct Setting<T> {
+    pub(super) value: T,
+    pub(super) stated_by: Option<usize>,
+}
+
+/// The policy for a namespace.
+#[derive(Clone, Debug)]
+pub(super) struct NamespacePolicy {
+    pub(super) mode: Mode,
+    pub(super) default: Verdict,
+    pub(super) forbid_tags: Setting<Arc<[Glob]>>,
+    pub(super) require_digest: Setting<bool>,
+    /// Lists that several namespaces have in common are shared.
+    pub(super) allow: Arc<Rules>,
+    pub(super) deny: Arc<Rules>,
+}
+
+impl NamespacePolicy {
+    /// The policy where nothing is stated.
+    pub(super) fn unstated() -> NamespacePolicy {
+        let none = || Arc::new(Rules::new(Vec::new()));
+        NamespacePolicy {
+            mode: Mode::default(),
+            default: Verdict::Deny,
+            forbid_tags: Setting { value: Arc::default(), stated_by: None },
+            require_digest: Setting { value: false, stated_by: None },
+            allow: none(),
+            deny: none(),
+        }
+    }
+
+    /// This policy, overridden by `settings`. `stated_by` is the position of their override, if any.
+    pub(super) fn with(&self, settings: &PolicySettings, stated_by: Option<usize>) -> NamespacePolicy {
+        let rules = |stated: &Option<Vec<Rule>>, own: &Arc<Rules>| match stated {
+            Some(rules) => Arc::new(Rules::new(rules.clone())),
+            None => own.clone(),
+        };
+        let forbid_tags = settings.forbid_tags.as_ref();
+        let forbid_tags = forbid_tags.map(|tags| Setting { value: tags.as_slice().into(), stated_by });
+        let require_digest = settings.require_digest.map(|value| Setting { value, stated_by });
+        NamespacePolicy {
+            mode: settings.mode.unwrap_or(self.mode),
+            default: settings.default.unwrap_or(self.default),
+            forbid_tags: forbid_tags.unwrap_or_else(|| self.forbid_tags.clone()),
+            require_digest: require_digest.unwrap_or_else(|| self.require_digest.clone()),
+            allow: rules(&settings.allow, &self.allow),
+            deny: rules(&settings.deny, &self.deny),
+        }
+    }
+
+    /// The rule that applies to the image.
+    pub(super) fn rule_for(&self, image: &ImageName) -> Option<&Rule> {
+        let segments: Vec<&str> =
+            std::iter::once(image.host.as_str()).chain(image.path.as_str().split('/')).collect();
+        let tag = image.tag.as_ref().map(|tag| tag.as_str());
+        match (self.allow.find(&segments, tag), self.deny.find(&segments, tag)) {
+            (Some(allow), Some(deny)) => {
+                let allows = allow.pattern.specificity() > deny.pattern.specificity();
+                Some(if allows { allow } else { deny })
+            }
+            (allow, deny) => deny.or(allow),
+        }
+    }
+
+    /// Whether a `deny` rule matches the image and spells out the first component of its path, without a
+    /// star. That component is checked first, since images have many names and few rules spell it out.
+    pub(super) fn denies_local_name(&self, image: &ImageName) -> bool {
+        let first = image.path.as_str().split('/').next().unwrap_or_default();
+        self.deny.has_first_component(first)
+            && self.rule_for(image).is_some_and(|rule| rule.verdict == Verdict::Deny)
+    }
+}

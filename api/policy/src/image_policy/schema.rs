@@ -1,0 +1,205 @@
+//! The published JSON schema of policies, for editors.
+//!
+//! It has the same fields as the reader, which a test checks. A document that fits the schema may still have mistakes
+//! in patterns and keys. The doc comments of the types below are the descriptions in the schema.
+
+use std::collections::BTreeMap;
+
+use schemars::{JsonSchema, generate::SchemaSettings};
+
+use super::decision::{Mode, Verdict};
+
+/// The schema, in JSON Schema 2020-12.
+pub fn schema() -> serde_json::Value {
+    let schema = SchemaSettings::draft2020_12().into_generator().into_root_schema_for::<Policy>();
+    schema.to_value()
+}
+
+/// Controls which images can run in a Kubernetes cluster.
+#[derive(JsonSchema)]
+#[schemars(rename_all = "camelCase", deny_unknown_fields)]
+#[expect(dead_code, reason = "only its schema is used")]
+struct Policy {
+    /// Version of the policy format. Must be 1.
+    #[schemars(range(min = 1, max = 1))]
+    version: u32,
+    /// How a denial is enforced: reject the workload (enforce), admit it with a warning (warn), or admit it and record
+    /// the denial (audit). Default: enforce.
+    mode: Option<Mode>,
+    /// Decision for images that match no rule. Default: deny.
+    default: Option<Verdict>,
+    /// Tag patterns that are denied, even if a rule allows the image.
+    forbid_tags: Option<Vec<TagPattern>>,
+    /// Require every image reference to include a digest. Default: false.
+    require_digest: Option<bool>,
+    /// Allowed images. The most specific matching rule applies, and deny wins a tie.
+    allow: Option<Vec<Allow>>,
+    /// Denied images.
+    deny: Option<Vec<Deny>>,
+    /// PEM public keys, indexed by the names used in signedBy.
+    keys: Option<BTreeMap<String, String>>,
+    /// Per-namespace overrides. The first matching entry applies.
+    namespaces: Option<Vec<Namespaces>>,
+    /// How the mutating webhook rewrites image references.
+    mutate: Option<Mutate>,
+}
+
+/// Overrides for some namespaces. Each field replaces the top-level field of the same name.
+#[derive(JsonSchema)]
+#[schemars(rename_all = "camelCase", deny_unknown_fields)]
+#[expect(dead_code, reason = "only its schema is used")]
+struct Namespaces {
+    r#match: Match,
+    /// How a denial is enforced.
+    mode: Option<Mode>,
+    /// Decision for images that match no rule.
+    default: Option<Verdict>,
+    /// Tag patterns that are denied.
+    forbid_tags: Option<Vec<TagPattern>>,
+    /// Require every image reference to include a digest.
+    require_digest: Option<bool>,
+    /// Allowed images. Replaces the top-level list.
+    allow: Option<Vec<Allow>>,
+    /// Denied images. Replaces the top-level list.
+    deny: Option<Vec<Deny>>,
+}
+
+// A schema of Kubernetes knows no value of several types. Where this one becomes that of an object there, `match` has to be
+// anything (`x-kubernetes-preserve-unknown-fields: true`, without a type), and the nodes check it.
+/// The namespaces to match: a list of names, or a selector with names and labels.
+#[derive(JsonSchema)]
+#[schemars(untagged)]
+#[expect(dead_code, reason = "only its schema is used")]
+enum Match {
+    Names(Vec<NamespacePattern>),
+    Selector(Selector),
+}
+
+/// Matches namespaces that have one of the names and all of the labels.
+#[derive(JsonSchema)]
+#[schemars(rename_all = "camelCase", deny_unknown_fields, extend("minProperties" = 1))]
+#[expect(dead_code, reason = "only its schema is used")]
+struct Selector {
+    /// Namespace name patterns. If omitted, any name matches.
+    #[schemars(length(min = 1))]
+    names: Option<Vec<NamespacePattern>>,
+    /// Labels that the namespace must have.
+    #[schemars(extend("minProperties" = 1))]
+    labels: Option<BTreeMap<String, LabelValue>>,
+}
+
+/// A namespace name, with * as a wildcard.
+#[derive(JsonSchema)]
+#[expect(dead_code, reason = "only its schema is used")]
+struct NamespacePattern(#[schemars(regex(pattern = r"^[a-z0-9*-]+$"))] String);
+
+/// The value of a label.
+#[derive(JsonSchema)]
+#[expect(dead_code, reason = "only its schema is used")]
+struct LabelValue(
+    #[schemars(regex(pattern = r"^([A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?)?$"), length(max = 63))] String,
+);
+
+/// A rule that allows images.
+#[derive(JsonSchema)]
+#[schemars(rename_all = "camelCase", deny_unknown_fields)]
+#[expect(dead_code, reason = "only its schema is used")]
+struct Allow {
+    image: ImagePattern,
+    /// Require a digest for these images. Overrides the top-level setting.
+    require_digest: Option<bool>,
+    /// Conditions that the image must meet in its registry.
+    #[schemars(length(min = 1))]
+    require: Option<Vec<Require>>,
+    /// Names of keys, one of which must have signed the image.
+    #[schemars(length(min = 1))]
+    signed_by: Option<Vec<String>>,
+}
+
+/// A rule that denies images.
+#[derive(JsonSchema)]
+#[schemars(rename_all = "camelCase", deny_unknown_fields)]
+#[expect(dead_code, reason = "only its schema is used")]
+struct Deny {
+    image: ImagePattern,
+}
+
+/// A condition that an image must meet.
+#[derive(JsonSchema)]
+#[schemars(rename_all = "camelCase")]
+#[expect(dead_code, reason = "only its schema is used")]
+enum Require {
+    /// The image exists.
+    Exists,
+    /// All of the image's blobs are replicated.
+    Replicated,
+    /// The tag exists, and points to the reference's digest if it has one.
+    Resolves,
+}
+
+/// How the mutating webhook rewrites image references. By default, they are unchanged.
+#[derive(JsonSchema)]
+#[schemars(rename_all = "camelCase", deny_unknown_fields)]
+#[expect(dead_code, reason = "only its schema is used")]
+struct Mutate {
+    /// Resolve tags and add the digest to the reference. Default: false.
+    tag_to_digest: Option<bool>,
+    /// Registry host to pull upstream images through, such as trow.example.com. Empty disables this.
+    mirror: Option<String>,
+}
+
+/// host/path[:tag], where * matches within a segment and ** matches any number of segments.
+#[derive(JsonSchema)]
+#[expect(dead_code, reason = "only its schema is used")]
+struct ImagePattern(
+    #[schemars(regex(pattern = r"^[a-z0-9._:*/-]+(:[A-Za-z0-9._*-]+)?$"), length(max = 512))] String,
+);
+
+/// A tag, with * as a wildcard.
+#[derive(JsonSchema)]
+#[expect(dead_code, reason = "only its schema is used")]
+struct TagPattern(#[schemars(regex(pattern = r"^[A-Za-z0-9._*-]+$"))] String);
+
+#[cfg(test)]
+mod tests {
+    use super::super::{read, selector};
+    use super::*;
+
+    /// `trow policy schema` writes the file in docs.
+    #[test]
+    fn the_published_schema_is_this_one() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/policy.schema.json");
+        let published: serde_json::Value =
+            serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();
+        assert_eq!(published, schema(), "write it anew: trow policy schema > docs/policy.schema.json");
+    }
+
+    #[test]
+    fn the_schema_and_the_reader_know_the_same_fields() {
+        let schema = schema();
+        let fields = |object: &serde_json::Value| -> Vec<String> {
+            assert_eq!(object["additionalProperties"], false, "{object}");
+            let mut fields: Vec<String> = object["properties"].as_object().unwrap().keys().cloned().collect();
+            fields.sort();
+            fields
+        };
+        let sorted = |known: &[&str]| {
+            let mut known: Vec<String> = known.iter().map(|field| (*field).to_owned()).collect();
+            known.sort();
+            known
+        };
+        assert_eq!(fields(&schema), sorted(read::TOP));
+        for (part, known) in [
+            ("Namespaces", read::OVERRIDE),
+            ("Selector", selector::FIELDS),
+            ("Allow", read::ALLOW),
+            ("Deny", read::DENY),
+            ("Mutate", read::MUTATE),
+        ] {
+            assert_eq!(fields(&schema["$defs"][part]), sorted(known), "{part}");
+        }
+        let words = schema["$defs"]["Require"]["oneOf"].as_array().unwrap();
+        let words: Vec<&str> = words.iter().map(|word| word["const"].as_str().unwrap()).collect();
+        assert_eq!(words, read::REQUIRE);
+    }
+}

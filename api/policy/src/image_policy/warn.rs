@@ -1,0 +1,249 @@
+//! Finds what is odd in a policy: rules that never match, or that have no effect because of others.
+//!
+//! A policy with warnings is in force all the same. Not everything odd is found, such as a rule that several others
+//! together make useless. The work has a limit, whatever the document is like.
+
+use std::collections::{HashMap, HashSet};
+
+use trow_api_spec::Host;
+use trow_raft_types::{RepoName, Tag};
+
+use super::decision::{ListedRule, Verdict};
+use super::labels::{NAME, has_all};
+use super::namespace::PolicySettings;
+use super::pattern::{Glob, ImagePattern, Segment};
+use super::read::{Document, Override};
+use super::rules::Rule;
+use super::selector::Selector;
+
+/// The most comparisons of rules, tags and names, summed over all namespaces, and the most warnings. They
+/// limit the work that a crafted document can cause.
+const STEPS_MAX: usize = 500_000;
+const WARNINGS_MAX: usize = 1_000;
+
+/// The warnings about a policy, in the order of its parts.
+pub(super) fn about(document: &Document) -> Vec<String> {
+    let mut search = Search::default();
+    search.document(document);
+    if search.cut {
+        search.warnings.truncate(WARNINGS_MAX);
+        search
+            .warnings
+            .push("the policy is too large to check completely, so warnings may be missing".to_owned());
+    }
+    search.warnings
+}
+
+#[derive(Default)]
+struct Search {
+    warnings: Vec<String>,
+    steps: usize,
+    /// Whether something was left out.
+    cut: bool,
+}
+
+impl Search {
+    /// Spends `steps` of the budget. False if it is used up.
+    fn may(&mut self, steps: usize) -> bool {
+        let may = self.steps.saturating_add(steps) <= STEPS_MAX && self.warnings.len() < WARNINGS_MAX;
+        if may {
+            self.steps += steps;
+        }
+        self.cut |= !may;
+        may
+    }
+
+    fn document(&mut self, document: &Document) {
+        let top = &document.top;
+        self.unmatched(top);
+        self.forbidden(slice(&top.allow), slice(&top.forbid_tags));
+        self.alike(slice(&top.allow), slice(&top.deny), |_| true);
+        if rules(top).next().is_none()
+            && top.default.unwrap_or(Verdict::Deny) == Verdict::Deny
+            && document.overrides.is_empty()
+        {
+            self.warnings
+                .push("no image is allowed: the default is deny and there is no allow rule".to_owned());
+        }
+        let mut names = 0;
+        for (at, over) in document.overrides.iter().enumerate() {
+            self.over(top, at, over, &document.overrides[..at], names);
+            names += over.selector.names.len();
+        }
+        let stated = std::iter::once(top).chain(document.overrides.iter().map(|over| &over.settings));
+        let used: HashSet<&String> =
+            stated.flat_map(rules).flat_map(|rule| &rule.required.signed_by).collect();
+        let unused = document.keys.iter().filter(|(name, _)| !used.contains(name));
+        self.warnings
+            .extend(unused.map(|(name, _)| format!("keys.{name} is not used: no rule lists it in signedBy")));
+    }
+
+    /// Warnings about an override. `earlier` are those before it, which have `names` names in all.
+    fn over(&mut self, top: &PolicySettings, at: usize, over: &Override, earlier: &[Override], names: usize) {
+        let Override { selector, settings: stated } = over;
+        let place = format!("namespaces[{at}]");
+        if self.may(1 + selector.names.len() * names)
+            && let Some(earlier) = covered(selector, earlier)
+        {
+            let why = format!("{place} is never used: it is shadowed by namespaces[{earlier}]");
+            self.warnings.push(why);
+        }
+        if selector.names.is_empty() {
+            self.warnings.push(format!("{place} is never used: it matches no namespace"));
+        }
+        if let Some(name) = selector.labels.get(NAME)
+            && !selector.names.iter().any(|glob| glob.matches(name))
+        {
+            let why = format!(
+                "{place} is never used: {NAME} selects a namespace by name, and `names` does not include {name}"
+            );
+            self.warnings.push(why);
+        }
+        if stated.is_empty() {
+            self.warnings.push(format!("{place} overrides nothing: the top-level settings apply"));
+        }
+        self.unmatched(stated);
+        // The lists of this override are compared with each other; where it has none, with those for all namespaces.
+        let allow = slice(stated.allow.as_ref().map_or(&top.allow, |_| &stated.allow));
+        let deny = slice(stated.deny.as_ref().map_or(&top.deny, |_| &stated.deny));
+        let forbidden = slice(stated.forbid_tags.as_ref().map_or(&top.forbid_tags, |_| &stated.forbid_tags));
+        if stated.allow.is_some() || stated.forbid_tags.is_some() {
+            self.forbidden(allow, forbidden);
+        }
+        if stated.allow.is_some() || stated.deny.is_some() {
+            self.alike(allow, deny, |listed| listed.list.starts_with("namespaces"));
+        }
+    }
+
+    fn unmatched(&mut self, stated: &PolicySettings) {
+        for rule in rules(stated) {
+            if !self.may(1) {
+                return;
+            }
+            self.warnings.extend(unmatched(rule));
+        }
+    }
+
+    /// Rules whose tag `forbidTags` forbids.
+    fn forbidden(&mut self, allow: &[Rule], forbidden: &[Glob]) {
+        for rule in allow {
+            if !self.may(1) {
+                return;
+            }
+            let Some(tag) = rule.pattern.tag() else { continue };
+            if !self.may(forbidden.len()) {
+                return;
+            }
+            let glob = forbidden.iter().find(|glob| glob.covers(tag));
+            self.warnings.extend(glob.map(|glob| {
+                let (rule, glob) = (&rule.listed, glob.as_str());
+                format!("{rule} allows nothing: forbidTags {glob:?} forbids its tag")
+            }));
+        }
+    }
+
+    /// Warns of rules that lose to another one with the same pattern, if `asked` selects one of the two.
+    fn alike(&mut self, allow: &[Rule], deny: &[Rule], asked: impl Fn(&ListedRule) -> bool) {
+        if !self.may(allow.len() + deny.len()) {
+            return;
+        }
+        let mut first: HashMap<(&[Segment], Option<&Glob>), &Rule> = HashMap::new();
+        // Of equal patterns `deny` wins, then the one that is written first.
+        for rule in deny.iter().chain(allow) {
+            let winner = *first.entry((rule.pattern.segments(), rule.pattern.tag())).or_insert(rule);
+            if winner.listed == rule.listed || !(asked(&rule.listed) || asked(&winner.listed)) {
+                continue;
+            }
+            if !self.may(0) {
+                return;
+            }
+            let why = if winner.verdict == rule.verdict {
+                "comes first"
+            } else {
+                "denies the same images and takes precedence"
+            };
+            self.warnings.push(format!("{} has no effect: {} {why}", rule.listed, winner.listed));
+        }
+    }
+}
+
+fn slice<T>(stated: &Option<Vec<T>>) -> &[T] {
+    stated.as_deref().unwrap_or_default()
+}
+
+fn rules(stated: &PolicySettings) -> impl Iterator<Item = &Rule> {
+    stated.allow.iter().chain(&stated.deny).flatten()
+}
+
+fn unmatched(rule: &Rule) -> Option<String> {
+    let Rule { pattern, listed, verdict, .. } = rule;
+    if let Some(why) = never_matches(pattern) {
+        return Some(format!("{listed} never matches: {why}"));
+    }
+    let [Segment::One(host), ..] = pattern.segments() else { return None };
+    let bare = host.as_str().strip_suffix(":443")?;
+    let without = pattern.text().replacen(host.as_str(), bare, 1);
+    Some(match verdict {
+        Verdict::Allow => {
+            format!("{listed} allows nothing: images are evaluated without port 443, so use {without}")
+        }
+        // A `deny` rule is compared with names as they are written as well.
+        Verdict::Deny => format!(
+            "{listed} does not deny references without port 443: use {without}, which denies both forms"
+        ),
+    })
+}
+
+/// If earlier overrides catch every namespace of this selector, the position of the last of them.
+fn covered(selector: &Selector, earlier: &[Override]) -> Option<usize> {
+    let covers = |earlier: &Selector, name: &Glob| {
+        earlier.names.iter().any(|glob| glob.covers(name)) && has_all(&selector.labels, &earlier.labels)
+    };
+    let by = |name: &Glob| earlier.iter().position(|over| covers(&over.selector, name));
+    let all: Option<Vec<usize>> = selector.names.iter().map(by).collect();
+    // Without names there is no last one.
+    all?.into_iter().max()
+}
+
+/// Why no image can match the pattern, if none can.
+fn never_matches(pattern: &ImagePattern) -> Option<String> {
+    let literal = |glob: &Glob| (!glob.as_str().contains('*')).then(|| glob.as_str().to_owned());
+    if let Some(tag) = pattern.tag().and_then(literal)
+        && tag.parse::<Tag>().is_err()
+    {
+        return Some(format!("{tag} is not a valid tag"));
+    }
+    let [Segment::One(host), path @ ..] = pattern.segments() else { return None };
+    if path.is_empty() {
+        return Some(format!(
+            "the repository is missing: for Docker Hub, use docker.io/library/{}",
+            pattern.text()
+        ));
+    }
+    for segment in path {
+        let Segment::One(glob) = segment else { continue };
+        let bad = glob.as_str().contains(':')
+            || literal(glob).is_some_and(|text| text.parse::<RepoName>().is_err());
+        if bad {
+            return Some(format!("{} is not a valid repository name component", glob.as_str()));
+        }
+    }
+    let host = literal(host)?;
+    let Ok(known) = host.parse::<Host>() else { return Some(format!("{host} is not a registry host")) };
+    if known.as_str() != host {
+        return Some(format!("{host} is normalized to {known}: use {known}"));
+    }
+    if !host.contains(['.', ':']) && host != "localhost" {
+        return Some(format!(
+            "{host} is not a registry host: for Docker Hub, use docker.io/{}",
+            pattern.text()
+        ));
+    }
+    if let ([Segment::One(name)], true) = (path, known.is_docker()) {
+        return Some(format!("official Docker Hub images are named docker.io/library/{}", name.as_str()));
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests;

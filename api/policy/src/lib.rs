@@ -1,0 +1,13 @@
+//! Trow's policies: access control, image admission and retention, and the verification of signatures.
+//!
+//! This crate parses and evaluates policies. It performs no network I/O and starts no tasks: callers pass in
+//! the facts that a decision needs, or a view of the metadata.
+
+pub mod access;
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod fuzzing;
+pub mod image_policy;
+pub mod retention;
+pub mod signature;
+pub mod size;
+mod yaml;

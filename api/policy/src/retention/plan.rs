@@ -1,0 +1,292 @@
+//! What the rules would delete in one repository, and when. Nothing is changed here.
+//!
+//! No clock decides which image is newer. The age of a push comes from the machines' clocks; pulls and notice periods
+//! use the cluster's clock. So a clock that jumps can list an image too early, but cannot delete it before its notice is
+//! over.
+
+use std::cell::RefCell;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, SystemTime};
+
+use trow_api_spec::image;
+use trow_api_spec::image::attachment::Subject;
+use trow_api_spec::image::contents::{Contents, Pushed};
+use trow_raft_state::{StateError, View};
+use trow_raft_types::{Digest, Reference, RepoName};
+
+use super::order::{Place, Sequence, Timeline};
+use super::{DeleteRule, Rules, running};
+
+/// A tag or an untagged manifest that a rule deletes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Due {
+    /// The tag or the manifest.
+    pub reference: Reference,
+    /// The position of the rule in `delete`.
+    pub rule: usize,
+    /// Whether its notice period has already begun.
+    pub is_noticed: bool,
+    /// How much of its notice is left.
+    pub left: Duration,
+}
+
+/// The plan for one repository.
+#[derive(Debug, Default)]
+pub struct Plan {
+    /// What is due for deletion, parents first.
+    pub due: Vec<Due>,
+    /// What has been given notice, but is no longer due.
+    pub saved: Vec<Reference>,
+}
+
+/// What a plan needs besides the state: the time, and the grace period.
+#[derive(Clone, Copy)]
+pub struct Clock {
+    /// The time of day.
+    pub now: SystemTime,
+    /// `gc.grace`.
+    pub grace: Duration,
+}
+
+/// A tag or an untagged manifest that a rule names.
+struct Image {
+    reference: Reference,
+    digest: Digest,
+    pushed: Pushed,
+    /// A signature or the like, which does not count as an image.
+    is_attachment: bool,
+}
+
+struct Planner<'p> {
+    view: &'p View,
+    repo: &'p RepoName,
+    contents: Contents,
+    timeline: Timeline,
+    /// The time of day in milliseconds since 1970.
+    now: u64,
+    grace: Duration,
+    /// State time.
+    time: Duration,
+    /// Whether a manifest is part of a running image. Many indexes may share one.
+    in_use: RefCell<BTreeMap<Digest, bool>>,
+}
+
+/// Plans for one repository.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn plan(view: &View, rules: &Rules, repo: &RepoName, clock: Clock) -> Result<Plan, StateError> {
+    let mut noticed: BTreeMap<_, _> = view.due_in(repo)?.into_iter().collect();
+    let mut due = Vec::new();
+    if rules.delete.iter().any(|rule| rule.repos.matches(repo)) {
+        let (contents, time) = (Contents::read(view, repo)?, Duration::from_millis(view.time()?));
+        let now = clock.now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        let timeline = Timeline::new(contents.pushes(), view.cluster()?, now);
+        let planner = Planner {
+            view,
+            repo,
+            contents,
+            timeline,
+            now,
+            grace: clock.grace,
+            time,
+            in_use: RefCell::default(),
+        };
+        for (reference, digest, rule) in planner.due(rules)? {
+            let since = noticed.remove(&reference).map(|since| Duration::from_millis(since.time));
+            // A pull begins the notice anew.
+            let begins = since.unwrap_or(time).max(planner.last_pull(digest)?.unwrap_or_default());
+            let left = begins.saturating_add(rules.delete[rule].notice).saturating_sub(time);
+            due.push(Due { reference, rule, is_noticed: since.is_some(), left });
+        }
+    }
+    Ok(Plan { due, saved: noticed.into_keys().collect() })
+}
+
+impl Planner<'_> {
+    /// Everything that is due, each with the image it belongs to and the first rule that deletes that image.
+    fn due(&self, rules: &Rules) -> Result<Vec<(Reference, Digest, usize)>, StateError> {
+        let untagged = self.contents.untagged();
+        let mut images = BTreeMap::new();
+        for (at, rule) in rules.delete.iter().enumerate().filter(|(_, rule)| rule.repos.matches(self.repo)) {
+            let named = self.named(rules, rule, &untagged)?;
+            for image in self.not_saved(rule, named)? {
+                images.entry(image.reference).or_insert((image.digest, at));
+            }
+        }
+        let mut stay = self.contents.tagged();
+        let kept = untagged.iter().map(|(digest, _)| *digest);
+        let kept = kept.filter(|digest| !images.contains_key(&Reference::Digest(*digest)));
+        self.contents.walk(kept, true, &mut stay);
+        let mut due = Vec::new();
+        for (reference, (digest, rule)) in images {
+            match reference {
+                Reference::Tag(_) => due.push((reference, digest, rule)),
+                Reference::Digest(_) => {
+                    let parts = self.contents.walk([digest], true, &mut stay);
+                    due.extend(parts.into_iter().map(|part| (Reference::Digest(part), digest, rule)));
+                }
+            }
+        }
+        Ok(due)
+    }
+
+    /// What the rule names and `keep` does not.
+    fn named(
+        &self,
+        rules: &Rules,
+        rule: &DeleteRule,
+        untagged: &[(Digest, Pushed)],
+    ) -> Result<Vec<Image>, StateError> {
+        let tags = self.contents.tags.iter().filter(|(tag, ..)| rule.tags.matches(tag));
+        let tags = tags.map(|(tag, digest, pushed)| (Some(tag), *digest, *pushed));
+        let untagged =
+            untagged.iter().filter(|_| rule.untagged).map(|(digest, pushed)| (None, *digest, *pushed));
+        let mut named = Vec::new();
+        for (tag, digest, pushed) in tags.chain(untagged).filter(|(tag, ..)| !rules.keeps(self.repo, *tag)) {
+            let subject = tag.and_then(|tag| Subject::of_tag(tag, &digest));
+            let is_protected = match (&subject, tag) {
+                (Some(subject), _) => subject.exists(self.view)?,
+                // Mirrors tag an image with its own digest to keep it, so a bare `*` does not delete that tag.
+                (None, Some(tag)) => Subject::named_by(tag).is_some() && !rule.tags.matches_explicitly(tag),
+                (None, None) => false,
+            };
+            if !is_protected && (!rule.build_cache || self.contents.is_build_cache(self.view, &digest)?) {
+                let reference = tag.cloned().map_or(Reference::Digest(digest), Reference::Tag);
+                let has_subject = self.contents.manifests.get(&digest).is_some_and(|one| one.has_subject);
+                let is_attachment = subject.is_some()
+                    || has_subject
+                    || (tag.is_none() && self.contents.is_superseded_attachment(self.view, &digest)?);
+                named.push(Image { reference, digest, pushed, is_attachment });
+            }
+        }
+        Ok(named)
+    }
+
+    /// The images that do not run and that no `unless` condition protects.
+    fn not_saved(&self, rule: &DeleteRule, named: Vec<Image>) -> Result<Vec<Image>, StateError> {
+        let is_within = |age: Duration, limit: Option<Duration>| limit.is_some_and(|limit| age < limit);
+        let newest = rule.unless.newest.map(|count| self.newest(&named, count)).unwrap_or_default();
+        let fitting = rule.unless.size.map(|size| self.most_recently_used(&named, size)).transpose()?;
+        let mut due = Vec::new();
+        for image in named {
+            let conversions = self.contents.conversions(image.digest);
+            let pushes =
+                conversions.iter().map(|digest| self.contents.manifests[digest].pushed).chain([image.pushed]);
+            let pushed =
+                self.age(pushes.map(|push| self.timeline.arrival(push).max(push.at)).fold(0, u64::max));
+            let is_saved = newest.contains(&image.digest)
+                || fitting.as_ref().is_some_and(|fitting| fitting.contains(&image.digest))
+                || is_within(pushed, rule.unless.pushed)
+                || is_within(self.since_pull(image.digest)?, rule.unless.pulled)
+                || self.runs(image.digest)?;
+            if !is_saved {
+                due.push(image);
+            }
+        }
+        Ok(due)
+    }
+
+    /// The `count` newest images with their child manifests and referrers, and all that tie with them.
+    ///
+    /// An image counts once, however many tags it and its platforms have. Attachments whose subject is gone never
+    /// displace an image.
+    fn newest(&self, named: &[Image], count: usize) -> BTreeSet<Digest> {
+        let children = named.iter().flat_map(|image| self.contents.parts(image.digest).into_iter().skip(1));
+        let merged = self.contents.merged_indexes(named.iter().map(|image| image.digest));
+        let parts: BTreeSet<Digest> = children.chain(merged.iter().copied()).collect();
+        let push = |image: &Image| (image.digest, image.pushed);
+        let counted = named.iter().filter(|image| !image.is_attachment && !parts.contains(&image.digest));
+        let (images, all) =
+            (self.timeline.rank(counted.map(push)), self.timeline.rank(named.iter().map(push)));
+        let newest = named.iter().filter(|image| {
+            let ranking = if image.is_attachment { &all } else { &images };
+            ranking.is_among_newest(image.digest, image.pushed, count)
+        });
+        let mut kept = BTreeSet::new();
+        self.contents.walk(newest.map(|image| image.digest), true, &mut kept);
+        let is_kept =
+            |index: &&Digest| self.contents.children(index).iter().all(|child| kept.contains(child));
+        let merged_into_kept: Vec<Digest> = merged.iter().filter(is_kept).copied().collect();
+        kept.extend(merged_into_kept);
+        kept
+    }
+
+    /// The most recently pushed or pulled images that fit into `size` bytes, and all that tie with them.
+    fn most_recently_used(&self, named: &[Image], size: u64) -> Result<BTreeSet<Digest>, StateError> {
+        let mut placed: Vec<(Place, &Image)> =
+            named.iter().map(|image| (self.timeline.place(image.pushed), image)).collect();
+        placed.sort_by_key(|(place, image)| (*place, Reverse(image.pushed.order.index)));
+        // Copies arrive in any order, so none counts as older than one that precedes it at its source.
+        let (mut latest, mut by_use) = (BTreeMap::<Sequence, u64>::new(), Vec::new());
+        for (Place { sequence, position }, image) in placed {
+            let arrival = latest.entry(sequence).or_default();
+            *arrival = self.timeline.arrival(image.pushed).max(*arrival);
+            let unused_for = self.age(*arrival).min(self.since_pull(image.digest)?);
+            by_use.push(((unused_for, sequence, Reverse(position)), image.digest));
+        }
+        by_use.sort_unstable();
+        let (mut left, mut counted, mut last_fitting, mut kept) =
+            (Some(size), BTreeSet::new(), None, BTreeSet::new());
+        for (rank, digest) in by_use {
+            if let Some(bytes) = left {
+                left = bytes.checked_sub(self.size(digest, &mut counted)?);
+            }
+            if left.is_none() && last_fitting != Some(rank) {
+                break;
+            }
+            last_fitting = Some(rank);
+            kept.insert(digest);
+        }
+        Ok(kept)
+    }
+
+    fn age(&self, at: u64) -> Duration {
+        Duration::from_millis(self.now.saturating_sub(at))
+    }
+
+    fn since_pull(&self, digest: Digest) -> Result<Duration, StateError> {
+        Ok(self.last_pull(digest)?.map_or(Duration::MAX, |at| self.time.saturating_sub(at)))
+    }
+
+    /// The latest time, by the cluster's clock, at which the image, a part or a conversion of it may have been pulled.
+    fn last_pull(&self, digest: Digest) -> Result<Option<Duration>, StateError> {
+        let pushed = self.contents.manifests.get(&digest).map_or(0, |manifest| manifest.pushed.order.index);
+        let unknown = self.view.pulls_unknown_until()?.filter(|until| pushed <= until.index);
+        let mut last = unknown.map(|until| Duration::from_millis(until.time));
+        for part in [self.contents.parts(digest), self.contents.conversions(digest)].concat() {
+            let noted = self.view.pulled(&part)?.map(|pull| Duration::from_millis(pull.time));
+            last = last.max(noted.map(|noted| noted + super::pull_resolution(self.grace)));
+        }
+        Ok(last)
+    }
+
+    fn runs(&self, digest: Digest) -> Result<bool, StateError> {
+        for part in self.contents.parts(digest) {
+            let known = self.in_use.borrow().get(&part).copied();
+            let is_used = match known {
+                Some(is_used) => is_used,
+                None => !running::users_of_part(self.view, part)?.is_empty(),
+            };
+            self.in_use.borrow_mut().insert(part, is_used);
+            if is_used {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The bytes of those of the image's blobs that were not `counted` yet.
+    fn size(&self, digest: Digest, counted: &mut BTreeSet<Digest>) -> Result<u64, StateError> {
+        let mut size = 0;
+        for part in self.contents.parts(digest) {
+            let Some(row) = self.view.manifest(self.repo, &part)? else { continue };
+            let blobs = image::blobs(self.view, self.repo, &part, &row)?;
+            for blob in blobs.into_iter().filter(|blob| counted.insert(*blob)) {
+                size += self.view.blob(&blob)?.map_or(0, |row| row.size);
+            }
+        }
+        Ok(size)
+    }
+}

@@ -1,0 +1,182 @@
+//! cosign's newer form, written by cosign 3: a referrer of the image whose only layer is a Sigstore bundle, which has a
+//! DSSE envelope with an in-toto statement about the image.
+//!
+//! Attestations have the same form. They differ in the predicate type of the signed statement. What a bundle says about
+//! its key or about a transparency log is not read.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use trow_api_spec::manifest::strict_json::{UnknownKeys, check_unambiguous};
+use trow_raft_types::Digest;
+
+use super::signed::{Descriptor, NotASignature, SIGNATURE_MAX, Signed, decode_base64};
+
+/// The type of the bundle, and of the layer and the artifact, as cosign writes it.
+pub const BUNDLE: &str = "application/vnd.dev.sigstore.bundle.v0.3+json";
+/// The beginning of that type in all versions and both spellings (`.v0.3+json` and `+json;version=0.3`). The parts that
+/// are read here are the same in all of them.
+const ANY_BUNDLE: &str = "application/vnd.dev.sigstore.bundle";
+/// The annotation in which cosign repeats the predicate type, so that attestations need not be fetched.
+const PREDICATE: &str = "dev.sigstore.bundle.predicateType";
+/// The predicate type of signatures.
+const SIGN: &str = "https://sigstore.dev/cosign/sign/v1";
+/// The payload type of the envelope.
+const IN_TOTO: &str = "application/vnd.in-toto+json";
+/// The type of the statement.
+const STATEMENT: &str = "https://in-toto.io/Statement/v1";
+/// Longest bundle, in bytes. cosign's have some 700, and up to 10,000 with entries of a log.
+pub const BUNDLE_MAX: u64 = 256 * 1024;
+
+#[derive(Deserialize)]
+struct Manifest {
+    #[serde(default)]
+    layers: Vec<Layer>,
+    #[serde(default)]
+    annotations: BTreeMap<String, String>,
+    #[serde(flatten)]
+    _others: UnknownKeys,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Layer {
+    media_type: String,
+    digest: String,
+    size: u64,
+    #[serde(flatten)]
+    _others: UnknownKeys,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Bundle {
+    media_type: String,
+    dsse_envelope: Envelope,
+    #[serde(flatten)]
+    _others: UnknownKeys,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Envelope {
+    payload: String,
+    payload_type: String,
+    signatures: Vec<Signature>,
+    #[serde(flatten)]
+    _others: UnknownKeys,
+}
+
+#[derive(Deserialize)]
+struct Signature {
+    sig: String,
+    #[serde(flatten)]
+    _others: UnknownKeys,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Statement {
+    #[serde(rename = "_type")]
+    is: String,
+    subject: Vec<Subject>,
+    predicate_type: String,
+    #[serde(flatten)]
+    _others: UnknownKeys,
+}
+
+#[derive(Deserialize)]
+struct Subject {
+    #[serde(default)]
+    digest: BTreeMap<String, String>,
+    #[serde(flatten)]
+    _others: UnknownKeys,
+}
+
+/// Whether the annotations of a referrer or of its descriptor say that it is a signature. None if they do not tell.
+pub fn says_that_it_signs(annotations: &BTreeMap<String, String>) -> Option<bool> {
+    annotations.get(PREDICATE).map(|predicate| predicate == SIGN)
+}
+
+fn is_bundle(media_type: &str) -> bool {
+    media_type.strip_prefix(ANY_BUNDLE).is_some_and(|version| version.starts_with(['.', '+']))
+}
+
+/// The blob of the bundle in a referrer.
+pub fn content(manifest: &[u8]) -> Result<Descriptor, NotASignature> {
+    check_unambiguous(manifest)
+        .map_err(|_| NotASignature("the manifest is invalid JSON or has duplicate keys"))?;
+    let manifest: Manifest =
+        serde_json::from_slice(manifest).map_err(|_| NotASignature("the manifest does not list layers"))?;
+    if says_that_it_signs(&manifest.annotations) == Some(false) {
+        return Err(NotASignature("the manifest is an attestation"));
+    }
+    let [layer] = manifest.layers.as_slice() else {
+        return Err(NotASignature("the manifest does not contain exactly one bundle"));
+    };
+    let digest = layer.digest.parse();
+    let (true, Ok(digest)) = (is_bundle(&layer.media_type), digest) else {
+        return Err(NotASignature("the manifest's layer is not a bundle"));
+    };
+    if layer.size > BUNDLE_MAX {
+        return Err(NotASignature("the bundle is too large"));
+    }
+    Ok(Descriptor { digest, size: layer.size })
+}
+
+/// The signature, if `bundle` is the blob of `descriptor` and is about the image.
+pub fn signed(bundle: &[u8], descriptor: &Descriptor, image: &Digest) -> Result<Signed, NotASignature> {
+    if bundle.len() as u64 != descriptor.size || descriptor.size > BUNDLE_MAX {
+        return Err(NotASignature("the bundle has the wrong size or is too large"));
+    }
+    if Digest::of(descriptor.digest.algorithm(), bundle) != descriptor.digest {
+        return Err(NotASignature("the bundle does not match its digest"));
+    }
+    check_unambiguous(bundle)
+        .map_err(|_| NotASignature("the bundle is invalid JSON or has duplicate keys"))?;
+    let Bundle { media_type, dsse_envelope: envelope, .. } =
+        serde_json::from_slice(bundle).map_err(|_| NotASignature("the bundle has no envelope"))?;
+    if !is_bundle(&media_type) {
+        return Err(NotASignature("unsupported bundle type"));
+    }
+    if envelope.payload_type != IN_TOTO {
+        return Err(NotASignature("unsupported envelope payload type"));
+    }
+    // Sigstore allows one signature; with several it would be open which one counts.
+    let [Signature { sig, .. }] = envelope.signatures.as_slice() else {
+        return Err(NotASignature("the envelope does not have exactly one signature"));
+    };
+    let signature = decode_base64(sig, SIGNATURE_MAX).ok_or(NotASignature("the signature is not base64"))?;
+    let payload =
+        decode_base64(&envelope.payload, bundle.len()).ok_or(NotASignature("the payload is not base64"))?;
+    about(&payload, image)?;
+    Ok(Signed { message: authenticated(&envelope.payload_type, &payload), signature })
+}
+
+/// Checks that the statement is a signature of the image.
+fn about(statement: &[u8], image: &Digest) -> Result<(), NotASignature> {
+    check_unambiguous(statement)
+        .map_err(|_| NotASignature("the statement is invalid JSON or has duplicate keys"))?;
+    let statement: Statement =
+        serde_json::from_slice(statement).map_err(|_| NotASignature("the payload is not a statement"))?;
+    if statement.predicate_type != SIGN {
+        return Err(NotASignature("the statement is an attestation"));
+    }
+    if statement.is != STATEMENT {
+        return Err(NotASignature("unsupported statement type"));
+    }
+    let hex = image.hex();
+    let is_image = |subject: &Subject| subject.digest.get(image.algorithm().as_str()) == Some(&hex);
+    if statement.subject.iter().any(is_image) {
+        Ok(())
+    } else {
+        Err(NotASignature("the statement refers to another image"))
+    }
+}
+
+/// The bytes that an envelope's signature covers: DSSE's "PAE", which keeps the parts apart by their lengths.
+fn authenticated(payload_type: &str, payload: &[u8]) -> Vec<u8> {
+    let mut message = format!("DSSEv1 {} {payload_type} {} ", payload_type.len(), payload.len()).into_bytes();
+    message.extend_from_slice(payload);
+    message
+}

@@ -1,0 +1,131 @@
+//! cosign's older form, "simple signing": each layer of a manifest is a payload, and its signature is in an annotation.
+//! cosign defines it in `specs/SIGNATURE_SPEC.md`. The manifest has the tag `sha256-<hex>.sig`, or refers to the image
+//! (`cosign sign --registry-referrers-mode=oci-1-1`).
+//!
+//! The payload's `docker-reference` is not checked. It is the name under which the image was signed, and images are
+//! signed in one registry and run from another. Other annotations are ignored too.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use trow_api_spec::manifest::strict_json::{UnknownKeys, check_unambiguous};
+use trow_raft_types::{Digest, Tag};
+
+use super::signed::{Descriptor, NotASignature, SIGNATURE_MAX, SIGNATURES_MAX, Signed, decode_base64};
+
+/// The artifact type of such a manifest if it refers to the image.
+pub const ARTIFACT: &str = "application/vnd.dev.cosign.artifact.sig.v1+json";
+/// The type of its layers.
+const LAYER: &str = "application/vnd.dev.cosign.simplesigning.v1+json";
+/// The annotation with the signature.
+const SIGNATURE: &str = "dev.cosignproject.cosign/signature";
+/// The type that a payload states.
+const TYPE: &str = "cosign container image signature";
+/// Longest payload, in bytes. cosign's have some 250, and whatever the signer adds.
+pub const PAYLOAD_MAX: u64 = 64 * 1024;
+
+/// The tag of the manifest with the signatures of an image.
+pub fn tag(image: &Digest) -> Option<Tag> {
+    format!("{}-{}.sig", image.algorithm().as_str(), image.hex()).parse().ok()
+}
+
+/// The signatures in a manifest.
+#[derive(Debug, Default)]
+pub struct Listed {
+    /// The payload's blob and a signature of it, the latest first.
+    pub signatures: Vec<(Descriptor, Vec<u8>)>,
+    /// Whether there are more than are checked.
+    pub more: bool,
+}
+
+#[derive(Deserialize)]
+struct Manifest {
+    #[serde(default)]
+    layers: Vec<Layer>,
+    #[serde(flatten)]
+    _others: UnknownKeys,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Layer {
+    media_type: String,
+    digest: String,
+    size: u64,
+    #[serde(default)]
+    annotations: BTreeMap<String, String>,
+    #[serde(flatten)]
+    _others: UnknownKeys,
+}
+
+#[derive(Deserialize)]
+struct Payload {
+    critical: Critical,
+    #[serde(flatten)]
+    _others: UnknownKeys,
+}
+
+#[derive(Deserialize)]
+struct Critical {
+    image: Image,
+    #[serde(rename = "type")]
+    is: String,
+    #[serde(flatten)]
+    _others: UnknownKeys,
+}
+
+#[derive(Deserialize)]
+struct Image {
+    #[serde(rename = "docker-manifest-digest")]
+    digest: String,
+    #[serde(flatten)]
+    _others: UnknownKeys,
+}
+
+/// The signatures in a manifest. Layers that cannot be one are skipped.
+pub fn signatures(manifest: &[u8]) -> Result<Listed, NotASignature> {
+    check_unambiguous(manifest)
+        .map_err(|_| NotASignature("the manifest is invalid JSON or has duplicate keys"))?;
+    let manifest: Manifest =
+        serde_json::from_slice(manifest).map_err(|_| NotASignature("the manifest does not list layers"))?;
+    let mut listed = Listed::default();
+    for layer in manifest.layers.iter().rev().filter(|layer| layer.media_type == LAYER) {
+        let signature = layer.annotations.get(SIGNATURE).and_then(|text| decode_base64(text, SIGNATURE_MAX));
+        let (Some(signature), Ok(digest)) = (signature, layer.digest.parse()) else { continue };
+        if layer.size > PAYLOAD_MAX {
+            continue;
+        }
+        if listed.signatures.len() == SIGNATURES_MAX {
+            listed.more = true;
+            break;
+        }
+        listed.signatures.push((Descriptor { digest, size: layer.size }, signature));
+    }
+    Ok(listed)
+}
+
+/// The signature, if `payload` is the blob of `descriptor` and is about the image.
+pub fn signed(
+    payload: &[u8],
+    descriptor: &Descriptor,
+    signature: &[u8],
+    image: &Digest,
+) -> Result<Signed, NotASignature> {
+    if payload.len() as u64 != descriptor.size || descriptor.size > PAYLOAD_MAX {
+        return Err(NotASignature("the payload has the wrong size or is too large"));
+    }
+    if Digest::of(descriptor.digest.algorithm(), payload) != descriptor.digest {
+        return Err(NotASignature("the payload does not match its digest"));
+    }
+    check_unambiguous(payload)
+        .map_err(|_| NotASignature("the payload is invalid JSON or has duplicate keys"))?;
+    let Payload { critical, .. } =
+        serde_json::from_slice(payload).map_err(|_| NotASignature("the payload does not name an image"))?;
+    if critical.is != TYPE {
+        return Err(NotASignature("unsupported payload type"));
+    }
+    if critical.image.digest.parse() != Ok(*image) {
+        return Err(NotASignature("the payload refers to another image"));
+    }
+    Ok(Signed { message: payload.to_vec(), signature: signature.to_vec() })
+}

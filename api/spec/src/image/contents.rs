@@ -1,0 +1,195 @@
+//! The tags and manifests of one repository, and the references between them.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use trow_raft_state::{ManifestRow, Page, StateError, View};
+use trow_raft_types::{Digest, PushOrder, RepoName, Tag};
+
+use super::attachment::{Subject, has_only_cosign_layers};
+
+/// The media type of the configuration of a cache of BuildKit.
+const BUILD_CACHE: &str = "application/vnd.buildkit.cacheconfig.v0";
+
+/// The artifact types of manifests that a container runtime can run.
+const RUNNABLE: [&str; 3] = [
+    "application/vnd.oci.image.config.v1+json",
+    "application/vnd.docker.container.image.v1+json",
+    "application/vnd.nydus.image.manifest.v1+json",
+];
+
+/// A snapshot of a repository.
+pub struct Contents {
+    /// Its manifests.
+    pub manifests: BTreeMap<Digest, Manifest>,
+    /// Its tags: name, manifest, and when it was put there.
+    pub tags: Vec<(Tag, Digest, Pushed)>,
+    /// The manifests whose subject is in another repository.
+    attached_elsewhere: Vec<Digest>,
+}
+
+/// A manifest's place among the others.
+pub struct Manifest {
+    /// The time and order of its push.
+    pub pushed: Pushed,
+    /// Whether it has a `subject` field.
+    pub has_subject: bool,
+    children: Vec<Digest>,
+    referrers: Vec<Digest>,
+    is_runnable: bool,
+    is_artifact_of_buildkit: bool,
+    lists_blobs_as_manifests: bool,
+}
+
+/// When something was pushed.
+#[derive(Clone, Copy)]
+pub struct Pushed {
+    /// By the clock of the node that received it, in milliseconds since 1970.
+    pub at: u64,
+    /// Its position in the push order.
+    pub order: PushOrder,
+    /// It was stored below feature level 10, so `order` may be that of an undelete instead of the push.
+    pub is_legacy: bool,
+}
+
+impl Contents {
+    /// Reads all of it.
+    ///
+    /// # Errors
+    /// The state cannot be read.
+    pub fn read(view: &View, repo: &RepoName) -> Result<Contents, StateError> {
+        let (mut manifests, mut subjects, mut attached_elsewhere) = (BTreeMap::new(), Vec::new(), Vec::new());
+        for found in Page::all(|from| view.manifests_of(repo, from)) {
+            let (digest, row) = found?;
+            subjects.extend(row.subject.map(|subject| (subject, digest)));
+            manifests.insert(digest, Manifest::of(row));
+        }
+        for (subject, referrer) in subjects {
+            manifests.entry(subject).and_modify(|subject| subject.referrers.push(referrer));
+            if Subject::of(&subject).is_outside(view, repo)? {
+                attached_elsewhere.push(referrer);
+            }
+        }
+        let tags = Page::all(|from| view.tag_rows(repo, from));
+        let tags = tags.map(|found| {
+            let (tag, row) = found?;
+            Ok((
+                tag,
+                row.digest,
+                Pushed { at: row.at, order: row.push_order(), is_legacy: row.order.is_none() },
+            ))
+        });
+        Ok(Contents { manifests, tags: tags.collect::<Result<_, StateError>>()?, attached_elsewhere })
+    }
+
+    /// The manifests that belong to a tagged image, or to an image of another repository.
+    pub fn tagged(&self) -> BTreeSet<Digest> {
+        let mut tagged = BTreeSet::new();
+        self.walk(self.roots().copied(), true, &mut tagged);
+        tagged
+    }
+
+    /// The manifests that have no tag and are not part of, or attached to, another one.
+    pub fn untagged(&self) -> Vec<(Digest, Pushed)> {
+        let named = self.manifests.values().flat_map(|one| one.children.iter().chain(&one.referrers));
+        let named: BTreeSet<&Digest> = named.chain(self.roots()).collect();
+        let untagged = self.manifests.iter().filter(|(digest, _)| !named.contains(digest));
+        untagged.map(|(digest, one)| (*digest, one.pushed)).collect()
+    }
+
+    fn roots(&self) -> impl Iterator<Item = &Digest> {
+        self.tags.iter().map(|(_, digest, _)| digest).chain(&self.attached_elsewhere)
+    }
+
+    /// The pushes of all tags and manifests.
+    pub fn pushes(&self) -> impl Iterator<Item = Pushed> {
+        self.tags.iter().map(|(.., pushed)| *pushed).chain(self.manifests.values().map(|one| one.pushed))
+    }
+
+    /// The manifest, and if it is an index, those that it lists.
+    pub fn parts(&self, digest: Digest) -> Vec<Digest> {
+        self.walk([digest], false, &mut BTreeSet::new())
+    }
+
+    /// The runnable images whose subject is a part of this one, such as its conversions to Nydus.
+    pub fn conversions(&self, digest: Digest) -> Vec<Digest> {
+        let referrers = self.parts(digest).into_iter().flat_map(|part| &self.manifests[&part].referrers);
+        referrers.filter(|referrer| self.manifests[referrer].is_runnable).copied().collect()
+    }
+
+    /// The manifests that can be reached from `from` and were not `seen` yet, parents first.
+    pub fn walk(
+        &self,
+        from: impl IntoIterator<Item = Digest>,
+        with_referrers: bool,
+        seen: &mut BTreeSet<Digest>,
+    ) -> Vec<Digest> {
+        let (mut next, mut found): (Vec<Digest>, _) = (from.into_iter().collect(), Vec::new());
+        while let Some(digest) = next.pop() {
+            let Some(manifest) = self.manifests.get(&digest).filter(|_| seen.insert(digest)) else {
+                continue;
+            };
+            found.push(digest);
+            next.extend(manifest.children.iter().chain(manifest.referrers.iter().filter(|_| with_referrers)));
+        }
+        found
+    }
+
+    /// Whether an untagged manifest is what an attachment tag pointed to. Each signing replaces the manifest of cosign's
+    /// tag, or the index of the referrers tag.
+    pub fn is_superseded_attachment(&self, view: &View, digest: &Digest) -> Result<bool, StateError> {
+        let is_referrer = |child| self.manifests.get(child).is_some_and(|child| child.has_subject);
+        Ok(match self.children(digest) {
+            [] => view.body(digest)?.is_some_and(|body| has_only_cosign_layers(&body)),
+            children => children.iter().all(is_referrer),
+        })
+    }
+
+    /// Those of the `indexes` whose manifests another one lists too, together with more. `docker buildx imagetools create`
+    /// merges the indexes of single platforms in this way.
+    pub fn merged_indexes(&self, indexes: impl IntoIterator<Item = Digest>) -> BTreeSet<Digest> {
+        let lists: BTreeMap<Digest, BTreeSet<&Digest>> =
+            indexes.into_iter().map(|index| (index, self.children(&index).iter().collect())).collect();
+        // Longest first, so that the search ends at the first list that is too short.
+        let mut by_child: BTreeMap<&Digest, Vec<&BTreeSet<&Digest>>> = BTreeMap::new();
+        let mut by_length: Vec<_> = lists.values().collect();
+        by_length.sort_by_key(|list| Reverse(list.len()));
+        for list in by_length {
+            list.iter().for_each(|child| by_child.entry(child).or_default().push(list));
+        }
+        let is_merged = |list: &BTreeSet<&Digest>| {
+            let candidates = list.iter().map(|child| &by_child[child]).min_by_key(|lists| lists.len());
+            let mut longer = candidates.into_iter().flatten().take_while(|other| other.len() > list.len());
+            longer.any(|other| list.is_subset(other))
+        };
+        lists.iter().filter(|(_, list)| is_merged(list)).map(|(index, _)| *index).collect()
+    }
+
+    /// The manifests that an index lists.
+    pub fn children(&self, digest: &Digest) -> &[Digest] {
+        self.manifests.get(digest).map_or(&[], |manifest| &manifest.children)
+    }
+
+    /// Whether the manifest is a cache of BuildKit, which writes it as an image manifest or as an index of blobs.
+    pub fn is_build_cache(&self, view: &View, digest: &Digest) -> Result<bool, StateError> {
+        let Some(manifest) = self.manifests.get(digest) else { return Ok(false) };
+        let index = if manifest.lists_blobs_as_manifests { view.body(digest)? } else { None };
+        Ok(manifest.is_artifact_of_buildkit
+            || index.is_some_and(|index| String::from_utf8_lossy(&index).contains(BUILD_CACHE)))
+    }
+}
+
+impl Manifest {
+    fn of(row: ManifestRow) -> Manifest {
+        let is_index = row.media_type.contains(".index.") || row.media_type.contains(".list.");
+        Manifest {
+            pushed: Pushed { at: row.pushed_at, order: row.push_order(), is_legacy: row.order.is_none() },
+            has_subject: row.subject.is_some(),
+            is_runnable: row.artifact_type.as_deref().is_some_and(|kind| RUNNABLE.contains(&kind)),
+            is_artifact_of_buildkit: row.artifact_type.as_deref() == Some(BUILD_CACHE),
+            lists_blobs_as_manifests: is_index && !row.blobs.is_empty(),
+            children: row.children,
+            referrers: Vec::new(),
+        }
+    }
+}

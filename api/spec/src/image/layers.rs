@@ -1,0 +1,92 @@
+//! The blobs of an image, including foreign layers.
+//!
+//! Manifests stored below feature level 10 have no references to their foreign layers until the migration adds them.
+//! Meanwhile the functions here read the manifests' bytes, so their results are always complete.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use trow_raft_state::{ManifestRow, StateError, View};
+use trow_raft_types::{Digest, RepoName};
+
+use crate::manifest::parse::parse;
+
+/// The blobs of a manifest, which may be a deleted one: those that it requires, and the foreign layers that were pushed
+/// to its repository.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn blobs(
+    view: &View,
+    repo: &RepoName,
+    digest: &Digest,
+    row: &ManifestRow,
+) -> Result<Vec<Digest>, StateError> {
+    let mut foreign = row.foreign_layers.clone();
+    if !view.are_layers_migrated()? {
+        foreign.extend(read_unreferenced(view, repo, digest)?);
+    }
+    let mut blobs = row.blobs.clone();
+    for layer in foreign {
+        let is_kept_for_undo =
+            || view.deleted_with(&layer).map(|users| users.contains(&(repo.clone(), *digest)));
+        if view.link(repo, &layer)?.is_some() || is_kept_for_undo()? {
+            blobs.push(layer);
+        }
+    }
+    Ok(blobs)
+}
+
+/// The manifests, including deleted ones, that have any of the blobs.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn users_of(view: &View, blobs: &BTreeSet<Digest>) -> Result<BTreeSet<(RepoName, Digest)>, StateError> {
+    let mut users = BTreeSet::new();
+    for blob in blobs {
+        users.extend(view.users_of(blob)?);
+    }
+    if view.are_layers_migrated()? {
+        return Ok(users);
+    }
+    let mut repos = BTreeSet::new();
+    for blob in blobs {
+        repos.extend(view.repos_of(blob)?);
+    }
+    for (repo, digest) in
+        view.all_manifests(None, usize::MAX)?.into_iter().filter(|(repo, _)| repos.contains(repo))
+    {
+        for layer in read_unreferenced(view, &repo, &digest)? {
+            if blobs.contains(&layer) && view.link(&repo, &layer)?.is_some() {
+                users.insert((repo.clone(), digest));
+            }
+        }
+    }
+    Ok(users)
+}
+
+/// Whether the manifest that [`View::lists`] returns has the blob as a foreign layer. Such a manifest is no proof that
+/// its registry has the blob.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn is_listed_as_foreign(view: &View, repo: &RepoName, blob: &Digest) -> Result<bool, StateError> {
+    let Some(manifest) = view.lists(repo, blob)? else { return Ok(false) };
+    Ok(view.manifest(repo, &manifest)?.is_some_and(|row| row.foreign_layers.contains(blob)))
+}
+
+/// The foreign layers in a manifest's bytes that its row does not reference, ascending.
+pub fn unreferenced_layers(digest: Digest, row: &ManifestRow, body: &Bytes) -> Vec<Digest> {
+    let listed: BTreeSet<Digest> = match parse(digest, Some(&row.media_type), body.clone()) {
+        Ok(parsed) => parsed.manifest.foreign_layers.into_iter().flatten().collect(),
+        // An earlier version accepted it. Any digest in it may be a layer.
+        Err(_) => String::from_utf8_lossy(body).split('"').filter_map(|text| text.parse().ok()).collect(),
+    };
+    let known: BTreeSet<Digest> = row.referenced_blobs().chain(&row.children).copied().collect();
+    listed.difference(&known).copied().collect()
+}
+
+fn read_unreferenced(view: &View, repo: &RepoName, digest: &Digest) -> Result<Vec<Digest>, StateError> {
+    let stored = view.manifest_with_body(repo, digest)?;
+    Ok(stored.map(|(row, body)| unreferenced_layers(*digest, &row, &body)).unwrap_or_default())
+}

@@ -1,0 +1,177 @@
+//! Finds out which repository a request means: one of ours, or one of an upstream.
+//!
+//! An upstream's repository is asked for as `f/<host>/…`, below a prefix, or with `ns=<host>`. Names below `f/` and
+//! below prefixes are never ours, whatever is stored, so nothing that is pushed here can be taken for an upstream's.
+//!
+//! With `ns=` the name is the one at that registry. A prefix at its beginning counts only if it stands for the same
+//! registry: `acme` may be a prefix here and an organisation there.
+
+use std::borrow::Cow;
+use std::iter;
+
+use serde_json::json;
+use trow_raft_types::RepoName;
+
+use super::prefixes::Prefixes;
+use crate::error::{Error, Problem};
+use crate::text::excerpt;
+use crate::upstream_name::{Host, ROOT, Repository, UpstreamName};
+
+/// The settings that decide whether a repository is ours or an upstream's.
+#[derive(Clone, Debug, Default)]
+pub struct RepositoryResolver {
+    hostnames: Vec<String>,
+    prefixes: Prefixes,
+}
+
+/// The registry that `ns=` names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Namespace {
+    /// This one: there is no `ns=`, or it is one of our host names.
+    Own,
+    /// Another one.
+    Other(Host),
+}
+
+impl RepositoryResolver {
+    /// Creates a resolver for this registry's own `hostnames` and the upstream `prefixes`.
+    pub fn new(hostnames: &[String], prefixes: &Prefixes) -> Self {
+        RepositoryResolver { hostnames: hostnames.to_vec(), prefixes: prefixes.clone() }
+    }
+
+    /// Reads the value of `ns=`.
+    ///
+    /// # Errors
+    /// `NameInvalid`: it does not name a registry.
+    pub fn namespace(&self, ns: Option<&str>) -> Result<Namespace, Error> {
+        let Some(ns) = ns else { return Ok(Namespace::Own) };
+        if self.is_own(ns) {
+            return Ok(Namespace::Own);
+        }
+        match ns.parse() {
+            Ok(host) => Ok(Namespace::Other(host)),
+            Err(why) => Err(invalid(format!("ns: {why}")).detail(json!({ "ns": excerpt(ns) }))),
+        }
+    }
+
+    fn is_own(&self, host: &str) -> bool {
+        self.hostnames.iter().any(|name| name.eq_ignore_ascii_case(host))
+    }
+
+    /// The repository that `repo` means in this namespace.
+    ///
+    /// # Errors
+    /// `NameInvalid`: it lies below `f/` or a prefix and names no repository there.
+    pub fn resolve(&self, repo: &RepoName, namespace: &Namespace) -> Result<Repository, Error> {
+        let below_f = below_f(repo);
+        match namespace {
+            Namespace::Other(host) => {
+                // Some clients ask for our name of the repository and add `ns=` as well. A repository at the registry
+                // that is called `f/<that registry>/…` is not to be expected.
+                let named = match below_f {
+                    Some(Ok(name)) if name.host() == host => Ok(name),
+                    _ => upstream_repository(
+                        host,
+                        self.without_own_prefix(repo, host).as_ref().unwrap_or(repo),
+                        repo,
+                    ),
+                };
+                named.map(Repository::Upstream)
+            }
+            Namespace::Own => match below_f {
+                Some(Ok(name)) if self.is_own(name.host().as_str()) => {
+                    let why = format!("{} is this registry: omit {ROOT}/ and the host", name.host());
+                    Err(invalid(why).detail(json!({ "name": repo })))
+                }
+                Some(name) => name.map(Repository::Upstream),
+                None => self.below_prefixes(repo),
+            },
+        }
+    }
+
+    /// The prefixes that stand for a registry.
+    pub fn prefixes_of(&self, host: &Host) -> Vec<String> {
+        self.prefixes.of(host).iter().map(ToString::to_string).collect()
+    }
+
+    /// Rewrites a path that names a registry before `/v2`. Clients send `/hub/v2/library/nginx/…` or
+    /// `/f/docker.io/v2/…` to a mirror whose URL has a path. The result uses the registry's own name, since a
+    /// prefix could also be the name of an organisation.
+    pub fn without_path_prefix(&self, path: &str) -> Option<String> {
+        let (name, rest) = match path.split_once("/v2/") {
+            Some((name, rest)) => (name, rest),
+            None => (path.strip_suffix("/v2")?, ""),
+        };
+        let name = name.strip_prefix('/')?;
+        let host = match name.strip_prefix(ROOT).and_then(|rest| rest.strip_prefix('/')) {
+            Some(host) => host.parse().ok()?,
+            None => self.prefixes.get(name)?,
+        };
+        Some(if rest.is_empty() { "/v2/".to_owned() } else { format!("/v2/{}{rest}", host.stored_prefix()) })
+    }
+
+    /// What a name means that is not below `f/`: one of our repositories, unless it lies below a prefix.
+    fn below_prefixes(&self, repo: &RepoName) -> Result<Repository, Error> {
+        let Some((prefix, host, rest)) = self.prefixes_in(repo).next() else {
+            return Ok(Repository::Own(repo.clone()));
+        };
+        let rest = rest.ok_or_else(|| {
+            invalid(format!("{prefix} is the prefix for {host}: use {prefix}/<repository>"))
+                .detail(json!({ "name": repo }))
+        })?;
+        upstream_repository(&host, &rest, repo).map(Repository::Upstream)
+    }
+
+    /// `repo` without its prefix, if `ns=` names the registry that the prefix stands for. Clients send both to
+    /// mirrors whose path comes after `/v2`.
+    ///
+    /// The prefix is removed only if it cannot be part of the name at the registry. `hub/nginx` of docker.io is a
+    /// repository of the organisation `hub`; the official image would be asked for as `hub/library/nginx`. At
+    /// registries without organisations every name could be a real one.
+    fn without_own_prefix(&self, repo: &RepoName, host: &Host) -> Option<RepoName> {
+        let rest = self.prefixes_in(repo).find_map(|(_, of, rest)| rest.filter(|_| of == *host))?;
+        (rest.as_str().contains('/') && host.has_only_organisations()).then_some(rest)
+    }
+
+    /// The prefixes that a name begins with, each with its registry and the rest of the name. The longest comes
+    /// first: what is below `hub/eu` belongs to `hub/eu` and not to `hub`.
+    fn prefixes_in<'r>(
+        &'r self,
+        repo: &'r RepoName,
+    ) -> impl Iterator<Item = (&'r str, Host, Option<RepoName>)> + 'r {
+        let whole = repo.as_str();
+        let ends = iter::once(whole.len()).chain(whole.rmatch_indices('/').map(|(end, _)| end));
+        ends.filter_map(|end| {
+            let (prefix, rest) = whole.split_at(end);
+            let host = self.prefixes.get(prefix)?;
+            Some((prefix, host, rest.strip_prefix('/').and_then(|rest| rest.parse().ok())))
+        })
+    }
+}
+
+/// The upstream repository that a name below `f` means. None for any other name.
+fn below_f(repo: &RepoName) -> Option<Result<UpstreamName, Error>> {
+    let mut components = repo.as_str().split('/');
+    (components.next() == Some(ROOT)).then(|| {
+        UpstreamName::of_stored(repo).ok_or_else(|| {
+            invalid(format!(
+                "names that start with {ROOT}/ must have the form {ROOT}/<registry>/<repository>"
+            ))
+            .detail(json!({ "name": repo }))
+        })
+    })
+}
+
+fn upstream_repository(host: &Host, repo: &RepoName, asked: &RepoName) -> Result<UpstreamName, Error> {
+    UpstreamName::new(host.clone(), repo).ok_or_else(|| {
+        invalid("the registry and repository names are too long in total")
+            .detail(json!({ "name": asked, "registry": host.as_str() }))
+    })
+}
+
+fn invalid(why: impl Into<Cow<'static, str>>) -> Error {
+    Error::new(Problem::NameInvalid, why)
+}
+
+#[cfg(test)]
+mod tests;

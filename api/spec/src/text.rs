@@ -1,0 +1,42 @@
+//! Text that clients send: decoding it, reading digests from it, and quoting it in replies.
+
+use std::borrow::Cow;
+
+use trow_raft_types::Digest;
+
+use crate::error::{Error, Problem};
+
+/// Percent-decodes a path segment or a value of a query. None if the result is not UTF-8 or has control characters. `+`
+/// stays as it is, since this is not a form.
+pub fn decode(text: &str) -> Option<Cow<'_, str>> {
+    // Most text has nothing to decode. Without an early end the compiler can look at many bytes at once.
+    if text.bytes().fold(true, |plain, byte| plain & byte.is_ascii_graphic() & (byte != b'%')) {
+        return Some(text.into());
+    }
+    let mut bytes = Vec::with_capacity(text.len());
+    let mut rest = text.bytes();
+    while let Some(byte) = rest.next() {
+        let plain = if byte == b'%' {
+            let digits = [rest.next()?, rest.next()?];
+            let [high, low] = digits.map(|d| char::from(d).to_digit(16));
+            u8::try_from(high? * 16 + low?).ok()?
+        } else {
+            byte
+        };
+        bytes.push(plain);
+    }
+    String::from_utf8(bytes).ok().filter(|text| !text.chars().any(char::is_control)).map(Cow::Owned)
+}
+
+/// The first 300 characters of a client's text, for a reply.
+pub fn excerpt(text: &str) -> String {
+    text.chars().take(300).collect()
+}
+
+/// A digest in a path, a query or a manifest.
+pub fn parse_digest(text: &str) -> Result<Digest, Error> {
+    text.parse().map_err(|why: trow_raft_types::digest::InvalidDigest| {
+        Error::new(Problem::DigestInvalid, why.to_string())
+            .detail(serde_json::json!({ "digest": excerpt(text) }))
+    })
+}

@@ -1,0 +1,154 @@
+//! Searches for signatures of one image, under its tag and among its referrers at the same time.
+//!
+//! One valid signature is enough, whatever else could not be read. "Not signed" is the result only if everything that
+//! may be a signature was read in both places. Sizes and numbers are limited, so the work does not grow with the
+//! signatures.
+
+use std::collections::BTreeSet;
+
+use trow_api_policy::signature::key::PublicKey;
+use trow_api_policy::signature::signed::{Descriptor, NotASignature, SIGNATURES_MAX, Signed};
+use trow_api_policy::signature::{bundle, simple_signing};
+use trow_raft_types::Digest;
+
+use super::reader::{ReadFailure, SignatureReader, too_many};
+
+/// Most bytes of payloads and bundles that are read in each place.
+const BYTES_MAX: u64 = 2 << 20;
+
+/// The keys to look for, by name.
+pub(super) type Keys = [(String, PublicKey)];
+
+/// The names of the keys that signed the image, in ascending order.
+///
+/// # Errors
+/// No signature was found, and not everything could be read.
+pub(super) async fn signed_by(
+    reader: &SignatureReader,
+    image: &Digest,
+    keys: &Keys,
+) -> Result<Vec<String>, ReadFailure> {
+    let (mut by_tag, mut by_referrers) = (Search::new(image, keys), Search::new(image, keys));
+    let both = futures::future::join(by_tag.tagged(reader), by_referrers.referrers(reader)).await;
+    let names: BTreeSet<_> = by_tag.names.into_iter().chain(by_referrers.names).collect();
+    if names.is_empty() {
+        both.0.and(both.1)?;
+    }
+    Ok(names.into_iter().map(str::to_owned).collect())
+}
+
+/// The search in one place.
+struct Search<'a> {
+    image: &'a Digest,
+    keys: &'a Keys,
+    names: BTreeSet<&'a str>,
+    /// Bytes that may still be read.
+    left: u64,
+    /// Signatures that may still be checked.
+    checks: usize,
+}
+
+impl<'a> Search<'a> {
+    fn new(image: &'a Digest, keys: &'a Keys) -> Self {
+        Search { image, keys, names: BTreeSet::new(), left: BYTES_MAX, checks: SIGNATURES_MAX }
+    }
+
+    fn is_complete(&self) -> bool {
+        self.names.len() == self.keys.len()
+    }
+
+    /// Checks the manifest under the tag.
+    async fn tagged(&mut self, reader: &SignatureReader) -> Result<(), ReadFailure> {
+        let Some(tag) = simple_signing::tag(self.image) else { return Ok(()) };
+        match reader.tagged(&tag).await? {
+            Some(manifest) => self.manifest(reader, &manifest).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Checks the referrers of the image.
+    async fn referrers(&mut self, reader: &SignatureReader) -> Result<(), ReadFailure> {
+        let listed = reader.referrers(self.image).await?;
+        let mut failure = listed.incomplete;
+        if listed.digests.len() > SIGNATURES_MAX {
+            failure.get_or_insert_with(too_many);
+        }
+        for digest in listed.digests.iter().take(SIGNATURES_MAX) {
+            if self.is_complete() {
+                break;
+            }
+            let read = match reader.manifest(digest).await {
+                Ok(Some(manifest)) => self.manifest(reader, &manifest).await,
+                Ok(None) => Ok(()),
+                Err(why) => Err(why),
+            };
+            if let Err(why) = read {
+                failure = Some(why);
+            }
+            tokio::task::yield_now().await;
+        }
+        failure.map_or(Ok(()), Err)
+    }
+
+    /// Checks the signatures in a manifest. Its content tells which form they have, wherever it was found.
+    async fn manifest(&mut self, reader: &SignatureReader, manifest: &[u8]) -> Result<(), ReadFailure> {
+        if let Ok(descriptor) = bundle::content(manifest) {
+            if let Some(bundle) = self.read(reader, &descriptor).await? {
+                self.check(bundle::signed(&bundle, &descriptor, self.image))?;
+            }
+            return Ok(());
+        }
+        let Ok(listed) = simple_signing::signatures(manifest) else { return Ok(()) };
+        let mut failure = listed.more.then(too_many);
+        // Signatures of one image by several keys usually share the payload.
+        let mut last: Option<(Digest, bytes::Bytes)> = None;
+        for (descriptor, signature) in &listed.signatures {
+            if self.is_complete() {
+                break;
+            }
+            let payload = match &last {
+                Some((digest, payload)) if *digest == descriptor.digest => Ok(Some(payload.clone())),
+                _ => self.read(reader, descriptor).await,
+            };
+            match payload {
+                Ok(Some(payload)) => {
+                    self.check(simple_signing::signed(&payload, descriptor, signature, self.image))?;
+                    last = Some((descriptor.digest, payload));
+                }
+                Ok(None) => {}
+                Err(why) => failure = Some(why),
+            }
+            // Checking signatures takes time, so let other tasks run.
+            tokio::task::yield_now().await;
+        }
+        failure.map_or(Ok(()), Err)
+    }
+
+    async fn read(
+        &mut self,
+        reader: &SignatureReader,
+        descriptor: &Descriptor,
+    ) -> Result<Option<bytes::Bytes>, ReadFailure> {
+        let left = self.left.checked_sub(descriptor.size);
+        self.left = left.ok_or_else(|| "the signatures are too large to verify".to_owned())?;
+        reader.blob(descriptor).await
+    }
+
+    /// Checks a signature with all keys.
+    fn check(&mut self, signed: Result<Signed, NotASignature>) -> Result<(), ReadFailure> {
+        let signed = match signed {
+            Ok(signed) => signed,
+            Err(why) => {
+                tracing::debug!(image = %self.image, %why, "skipped signature candidate");
+                return Ok(());
+            }
+        };
+        self.checks = self.checks.checked_sub(1).ok_or_else(too_many)?;
+        for (name, key) in self.keys {
+            if !self.names.contains(name.as_str()) && key.verifies(&signed.message, &signed.signature) {
+                self.names.insert(name);
+            }
+        }
+        Ok(())
+    }
+}
