@@ -34,7 +34,7 @@ use std::time::Duration;
 
 use prometheus_client::registry::Registry;
 use tokio::sync::Notify;
-use trow_api::audit::{RequestEvent, RequestKind, Trail};
+use trow_api_oci::audit::{RequestEvent, RequestKind, Trail};
 use trow_raft_state::journal::{Batch, Journal};
 use trow_raft_types::ClusterId;
 

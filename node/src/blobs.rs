@@ -39,7 +39,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use axum::Router;
 use futures::future::join_all;
-use trow_api::registry::storage::{Blobs, ByteStream, Held, ReadBlobError, UploadError, UploadToken};
+use trow_api_oci::registry::storage::Held;
+use trow_api_oci::{Blobs, ByteStream, ReadBlobError, UploadError, UploadToken};
 use trow_raft_state::StateError;
 use trow_raft_types::{Algorithm, Applied, Digest, NodeId, Planted, RepoName};
 

@@ -29,7 +29,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::routing::any;
-use trow_api::Auth;
+use trow_api_oci::Auth;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::Member;
 

@@ -22,7 +22,7 @@ use std::time::SystemTime;
 use async_trait::async_trait;
 use futures::future::join_all;
 use tokio::sync::watch;
-use trow_api::current_rules::CurrentRules;
+use trow_api_oci::current_rules::CurrentRules;
 use trow_api_policy::access::issuer::{Issuer, IssuerProblem, TokenRefusal, TokenVerifier, VerifiedToken};
 
 use crate::blobs::store::blocking;

@@ -12,7 +12,7 @@ use futures::future::join_all;
 use http::Request;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use trow_api::admission::{SeenImages, SeenList};
+use trow_api_admission::{SeenImages, SeenList};
 use trow_api_spec::UpstreamName;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;

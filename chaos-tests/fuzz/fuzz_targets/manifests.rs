@@ -1,6 +1,6 @@
-//! See `trow_api::fuzzing::manifests`.
+//! See `trow_api_oci::fuzzing::manifests`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    trow_api::fuzzing::manifests(bytes);
+    trow_api_oci::fuzzing::manifests(bytes);
 });

@@ -1,6 +1,6 @@
-//! See `trow_api::fuzzing::queries`.
+//! See `trow_api_oci::fuzzing::queries`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    trow_api::fuzzing::queries(bytes);
+    trow_api_oci::fuzzing::queries(bytes);
 });

@@ -1,6 +1,6 @@
-//! See `trow_api::fuzzing::ranges`.
+//! See `trow_api_oci::fuzzing::ranges`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    trow_api::fuzzing::ranges(bytes);
+    trow_api_oci::fuzzing::ranges(bytes);
 });

@@ -1,6 +1,6 @@
-//! See `trow_api::fuzzing::references`.
+//! See `trow_api_oci::fuzzing::references`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    trow_api::fuzzing::references(bytes);
+    trow_api_oci::fuzzing::references(bytes);
 });

@@ -1,6 +1,6 @@
-//! See `trow_api::fuzzing::reviews`.
+//! See `trow_api_admission::fuzzing::reviews`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    trow_api::fuzzing::reviews(bytes);
+    trow_api_admission::fuzzing::reviews(bytes);
 });

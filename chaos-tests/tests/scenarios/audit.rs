@@ -15,7 +15,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use crate::reclaim::site::{LIMIT, SOON, Site};
 
 /// A Pod, as an API server sends it.
-const REVIEW: &str = include_str!("../../../api/tests/http/reviews/pod-create.json");
+const REVIEW: &str = include_str!("../../../api/admission/tests/http/reviews/pod-create.json");
 
 /// What `trow audit` prints with these flags.
 async fn trail(site: &Site, flags: &str) -> Result<Vec<Value>> {

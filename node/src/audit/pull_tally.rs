@@ -8,7 +8,7 @@ use std::sync::{PoisonError, RwLock};
 use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
-use trow_api::audit::{RequestEvent, RequestKind};
+use trow_api_oci::audit::{RequestEvent, RequestKind};
 use trow_raft_types::name::CACHED;
 
 /// Pulls are added up for 6 hours at a time, and so forgotten up to 6 hours early.

@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 
-use trow_api::audit::{RequestEvent, RequestKind};
+use trow_api_oci::audit::{RequestEvent, RequestKind};
 
 use super::line::cut;
 use super::request_queue::NAME_MAX;

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use trow_api::audit::{RequestEvent, RequestKind, Reviewed};
-use trow_api::http::request_id;
+use trow_api_oci::audit::{RequestEvent, RequestKind, Reviewed};
+use trow_api_oci::http::request_id;
 use trow_api_policy::image_policy::Mode;
 use trow_raft_types::ClusterId;
 

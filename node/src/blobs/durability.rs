@@ -14,7 +14,7 @@ use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 use tracing::{debug, warn};
-use trow_api::registry::storage::UploadError;
+use trow_api_oci::UploadError;
 use trow_raft_consensus::ProposeError;
 use trow_raft_types::{Applied, Command, Digest, Outcome, Refusal, RepoName};
 

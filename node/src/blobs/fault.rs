@@ -4,7 +4,7 @@ use std::error::Error;
 use std::io;
 
 use tracing::error;
-use trow_api::registry::storage::UploadError;
+use trow_api_oci::UploadError;
 
 use crate::blobs::peers::PeerError;
 use crate::blobs::peers::wire::Fault;

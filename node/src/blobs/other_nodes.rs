@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
-use trow_api::registry::storage::ByteStream;
+use trow_api_oci::ByteStream;
 use trow_raft_consensus::Silence;
 use trow_raft_types::{Digest, Evidence, NodeId};
 

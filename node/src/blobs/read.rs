@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use tracing::{debug, warn};
-use trow_api::registry::storage::{ByteStream, ReadBlobError};
+use trow_api_oci::{ByteStream, ReadBlobError};
 use trow_raft_state::StateError;
 use trow_raft_types::{Digest, NodeId};
 

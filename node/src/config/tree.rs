@@ -7,13 +7,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use reqwest::Url;
-use trow_api::WithoutQuorum;
-use trow_api::auth::Network;
+use trow_api_oci::WithoutQuorum;
+use trow_api_oci::auth::Network;
 
-use super::audit;
 use super::reader::Reader;
-use super::upstream;
 use super::value::{ByteRate, ByteSize, Percent};
+use super::{audit, upstream};
 use crate::audit::AuditSettings;
 use crate::events::receiver::ReceiverSettings;
 use crate::proxy::upstream::UpstreamSettings;

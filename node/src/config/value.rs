@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use reqwest::Url;
 use toml::Value;
-use trow_api::WithoutQuorum;
-use trow_api::auth::Network;
+use trow_api_oci::WithoutQuorum;
+use trow_api_oci::auth::Network;
 use trow_api_policy::size::bytes;
 use trow_api_spec::pattern::Pattern;
 use trow_api_spec::{Host, InvalidHost};

@@ -61,7 +61,7 @@ impl Fields {
 
     async fn receive(body: Body, room: Option<&LargeForms>) -> Result<Fields, Failure> {
         let limit = if room.is_some() { LARGE } else { SMALL };
-        let (mut pieces, mut bytes, mut taken) = (trow_api::drain_on_drop(body), Vec::new(), None);
+        let (mut pieces, mut bytes, mut taken) = (trow_api_oci::drain_on_drop(body), Vec::new(), None);
         while let Some(piece) = pieces.next().await {
             let piece = piece
                 .map_err(|error| Failure::bad_request(format!("The form upload was interrupted: {error}")))?;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use http::Method;
 use http::request::Parts;
-use trow_api::auth::{Client, Session};
+use trow_api_oci::auth::{Client, Session};
 use trow_api_policy::access::{ClusterRight, Rights};
 use trow_api_spec::Error;
 use trow_api_spec::text::decode;

@@ -15,7 +15,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio::sync::watch::Receiver;
 use tokio::time::{sleep, timeout};
-use trow_api::admission::Explainer;
+use trow_api_admission::Explainer;
 use trow_api_policy::image_policy::{Invalid, Policy};
 use trow_raft_consensus::Metadata;
 

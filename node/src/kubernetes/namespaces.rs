@@ -14,7 +14,7 @@ use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::Namespace;
 use kube::api::{ListParams, PartialObjectMeta, WatchEvent, WatchParams};
 use tokio::time::sleep;
-use trow_api::admission::Namespaces;
+use trow_api_admission::Namespaces;
 use trow_api_policy::image_policy::Labels;
 use trow_raft_consensus::Metadata;
 

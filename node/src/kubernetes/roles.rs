@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use futures::future::select_all;
 use tokio::time::sleep;
-use trow_api::current_rules::CurrentRules;
+use trow_api_oci::current_rules::CurrentRules;
 use trow_api_policy::access::Issuer;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::limits::POLICY_MAX;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
-use trow_api::http::ACCESS_LOG;
+use trow_api_oci::http::ACCESS_LOG;
 
 /// How long lines of requests are gathered.
 const GATHER: Duration = Duration::from_millis(10);

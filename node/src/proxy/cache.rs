@@ -33,8 +33,8 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use axum::Router;
 use prometheus_client::registry::Registry;
-use trow_api::current_rules::CurrentRules;
-use trow_api::proxy::{Content, PullError, Pulled, Relayed, Upstreams};
+use trow_api_oci::current_rules::CurrentRules;
+use trow_api_oci::proxy::{Content, PullError, Pulled, Relayed, Upstreams};
 use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, Evidence, NodeId, Reference};
 

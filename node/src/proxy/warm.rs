@@ -16,7 +16,7 @@ use futures::{Stream, StreamExt as _, stream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
-use trow_api::proxy::{PullError, Pulled, Upstreams};
+use trow_api_oci::proxy::{PullError, Pulled, Upstreams};
 pub use trow_api_spec::Image;
 use trow_api_spec::UpstreamName;
 use trow_api_spec::manifest::parse::parse;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use trow_api::auth::AuthParts;
-use trow_api::{AdminToken, Auth, AuthSettings};
+use trow_api_oci::auth::AuthParts;
+use trow_api_oci::{AdminToken, Auth, AuthSettings};
 use trow_api_policy::access::issuer::TokenVerifier;
 
 use super::cluster::Cluster;

@@ -8,8 +8,8 @@ use axum::Router;
 use tokio::net::TcpSocket;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use trow_api::proxy::Upstreams;
-use trow_api::{Api, Auth};
+use trow_api_oci::proxy::Upstreams;
+use trow_api_oci::{Api, Auth};
 use trow_raft_consensus::Metadata;
 
 use super::cluster::Cluster;
@@ -33,7 +33,7 @@ pub(super) const BACKLOG: u32 = 1024;
 
 /// All that clients and administrators can ask for.
 pub(super) fn router(
-    (settings, has_console): (trow_api::Settings, bool),
+    (settings, has_console): (trow_api_oci::Settings, bool),
     (auth, audit): (Auth, admin::audit::AuditQueries),
     cluster: &Cluster,
     content: &Content,
@@ -93,7 +93,7 @@ pub(super) fn router(
         admin: admin::router(admin),
         adopt: traces::adopt,
     };
-    trow_api::router_with(api, |api| if has_console { console::router(node, api) } else { Router::new() })
+    trow_api_oci::router_with(api, |api| if has_console { console::router(node, api) } else { Router::new() })
 }
 
 /// Listens from the moment that this node has caught up until `closing`, and sets `open` then. Requests that are under

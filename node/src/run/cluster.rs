@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use tokio::task::JoinHandle;
-use trow_api::AuthSettings;
-use trow_api::current_rules::CurrentRules;
+use trow_api_oci::AuthSettings;
+use trow_api_oci::current_rules::CurrentRules;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::{ClusterId, Member, Planted};
 

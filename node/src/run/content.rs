@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use tokio::task::JoinSet;
-use trow_api::ManifestCache;
-use trow_api::admission::{Explainer, Namespaces, SeenImages};
+use trow_api_admission::{Explainer, Namespaces, SeenImages};
+use trow_api_oci::ManifestCache;
 use trow_raft_types::Planted;
 
 use super::cluster::Cluster;

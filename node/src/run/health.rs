@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
-use trow_api::admission::AdmissionMetrics;
-use trow_api::{HttpMetrics, ManifestCache};
+use trow_api_admission::AdmissionMetrics;
+use trow_api_oci::{HttpMetrics, ManifestCache};
 use trow_raft_types::NodeId;
 
 use super::cluster::Cluster;

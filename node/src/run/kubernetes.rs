@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 
 use futures::future::BoxFuture;
 use tokio::task::JoinSet;
-use trow_api::admission::{Namespaces, NoNamespaces};
+use trow_api_admission::{Namespaces, NoNamespaces};
 use trow_raft_consensus::Metadata;
 
 use super::cluster::Cluster;

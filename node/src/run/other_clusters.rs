@@ -9,7 +9,7 @@ use axum::Router;
 use axum::extract::Request;
 use http::Method;
 use tower::util::MapRequestLayer;
-use trow_api::http::middleware::Refused;
+use trow_api_oci::http::middleware::Refused;
 use trow_api_spec::Problem;
 use trow_raft_types::ClusterId;
 

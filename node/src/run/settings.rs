@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
-use trow_api::AuthSettings;
+use trow_api_oci::AuthSettings;
 use trow_api_spec::Prefixes;
 use trow_raft_types::command::max_level;
 use trow_raft_types::{Member, MemberState, NodeId};
@@ -90,8 +90,8 @@ pub(super) fn api(
     config: &Config,
     problems: &Problems,
     closing: &CancellationToken,
-) -> anyhow::Result<trow_api::Settings> {
-    Ok(trow_api::Settings {
+) -> anyhow::Result<trow_api_oci::Settings> {
+    Ok(trow_api_oci::Settings {
         hostnames: config.server.hostnames.clone(),
         prefixes: Prefixes::default(),
         without_quorum: config.without_quorum,

@@ -11,7 +11,8 @@ use axum::Router;
 use tokio::net::TcpSocket;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use trow_api::admission::{self, Admission, Namespaces};
+use trow_api_admission as admission;
+use trow_api_admission::{Admission, Namespaces};
 use trow_api_spec::Prefixes;
 use trow_raft_consensus::Metadata;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use trow_api::ManifestCache;
+use trow_api_oci::ManifestCache;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::command::max_level;
 use trow_raft_types::{Digest, Member};

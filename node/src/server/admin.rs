@@ -41,9 +41,9 @@ use axum::routing::any;
 use axum::{Json, Router};
 use http::request::Parts;
 use http::{Method, header};
-use trow_api::Auth;
-use trow_api::admission::Explainer;
-use trow_api::auth::{Client, robot};
+use trow_api_admission::Explainer;
+use trow_api_oci::Auth;
+use trow_api_oci::auth::{Client, robot};
 use trow_api_policy::access::{ClusterRight, Rights};
 use trow_raft_consensus::Metadata;
 

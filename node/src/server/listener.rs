@@ -38,7 +38,7 @@ pub use tls::{Epoch, Tls};
 
 /// Serves `router` on `listener` until `closing`. It then accepts clients for another `limits.notice`, and
 /// closes each connection after its answer. Finally it waits up to `limits.drain` for running requests. The
-/// router has to answer requests that are marked as [`Refused`](trow_api::http::middleware::Refused).
+/// router has to answer requests that are marked as [`Refused`](trow_api_oci::http::middleware::Refused).
 pub async fn serve(
     listener: TcpListener,
     router: Router,

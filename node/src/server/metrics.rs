@@ -16,7 +16,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
-use trow_api::ManifestCache;
+use trow_api_oci::ManifestCache;
 use trow_raft_consensus::Metadata;
 use trow_raft_consensus::metadata::View;
 use trow_raft_types::MemberState;

@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use tokio_util::sync::CancellationToken;
-use trow_api::auth::{Htpasswd, Users};
+use trow_api_oci::auth::{Htpasswd, Users};
 
 use crate::problems::Problems;
 use crate::watch::{self, Content};

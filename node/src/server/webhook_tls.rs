@@ -1,7 +1,7 @@
 //! TLS of the admission webhook: the certificate that it presents, who may call, and what callers must trust.
 //!
 //! The certificate comes from files (`webhook.tls`), or from a certificate authority that the cluster makes and renews by
-//! itself, with its key sealed in the cluster's state. The decisions about images are made in `api/src/admission`.
+//! itself, with its key sealed in the cluster's state. The decisions about images are made in `api/admission`.
 
 mod authority;
 mod callers;

@@ -8,7 +8,7 @@ use chaos_tests::webhook::Webhook;
 use serde_json::Value;
 
 /// As an API server sends it: a Pod with a container, an init container and a volume of an image.
-pub const REVIEW: &str = include_str!("../../../../api/tests/http/reviews/pod-create.json");
+pub const REVIEW: &str = include_str!("../../../../api/admission/tests/http/reviews/pod-create.json");
 
 /// The webhooks of each node of `trow dev`, in order.
 pub async fn webhooks(cluster: &Cluster) -> Result<Vec<Webhook>> {

@@ -9,7 +9,7 @@ use chaos_tests::webhook::{Verdict, Webhook};
 use serde_json::Value;
 
 /// As an API server sends it: a Pod with two more images besides the one in question.
-const REVIEW: &str = include_str!("../../../../api/tests/http/reviews/pod-create.json");
+const REVIEW: &str = include_str!("../../../../api/admission/tests/http/reviews/pod-create.json");
 /// A node may have to look first.
 const SOON: Duration = Duration::from_secs(20);
 

@@ -11,7 +11,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::time::timeout;
 use tracing::debug;
-use trow_api::registry::storage::UploadError;
+use trow_api_oci::UploadError;
 use trow_raft_state::StateError;
 use trow_raft_types::{Digest, Evidence, NodeId};
 

@@ -8,7 +8,7 @@ use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, StatusCode};
-use trow_api::http::request_id::{self, RequestId};
+use trow_api_oci::http::request_id::{self, RequestId};
 use trow_raft_consensus::PeerId;
 use trow_raft_types::RepoName;
 

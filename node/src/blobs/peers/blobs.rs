@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use http::{Request, header};
-use trow_api::registry::storage::ByteStream;
+use trow_api_oci::ByteStream;
 use trow_raft_types::{Digest, Evidence, NodeId, RepoName};
 
 use super::client::{LONG, QUICK, STALL, garbled, json, number, posted};

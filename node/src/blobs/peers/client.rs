@@ -14,8 +14,8 @@ use http::{HeaderMap, Request, Response, StatusCode, header};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
-use trow_api::http::request_id;
-use trow_api::registry::storage::ByteStream;
+use trow_api_oci::ByteStream;
+use trow_api_oci::http::request_id;
 use trow_raft_consensus::Silence;
 use trow_raft_types::NodeId;
 

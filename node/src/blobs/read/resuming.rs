@@ -11,8 +11,8 @@ use std::ops::Range;
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use tracing::Instrument as _;
-use trow_api::http::request_id;
-use trow_api::registry::storage::ByteStream;
+use trow_api_oci::ByteStream;
+use trow_api_oci::http::request_id;
 use trow_raft_types::{Digest, Hasher, NodeId};
 
 use crate::blobs::store::SMALL;

@@ -7,7 +7,7 @@ use std::fs::{File, Metadata};
 use std::os::unix::fs::MetadataExt as _;
 
 use bytes::Bytes;
-use trow_api::registry::memory_cache::{CacheStats, MemoryCache, Weighter};
+use trow_api_oci::registry::memory_cache::{CacheStats, MemoryCache, Weighter};
 use trow_raft_types::Digest;
 
 use super::CHUNK;

@@ -4,7 +4,7 @@
 //! does not mean that this node holds it: it may have come from another node.
 
 use bytes::Bytes;
-use trow_api::registry::memory_cache::{CacheStats, MemoryCache, Weighter};
+use trow_api_oci::registry::memory_cache::{CacheStats, MemoryCache, Weighter};
 use trow_raft_types::Digest;
 
 use super::CHUNK;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
-use trow_api::registry::storage::Blobs as _;
+use trow_api_oci::Blobs as _;
 use trow_raft_types::Digest;
 
 use super::super::Limits;

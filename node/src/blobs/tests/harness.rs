@@ -12,7 +12,7 @@ use axum::Router;
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use tokio::sync::watch;
-use trow_api::registry::storage::{Blobs as _, ByteStream, UploadError, UploadToken};
+use trow_api_oci::{Blobs as _, ByteStream, UploadError, UploadToken};
 use trow_raft_consensus::PeerId;
 use trow_raft_state::{ApplyEntry, State, View};
 use trow_raft_types::command::LEVEL;

@@ -4,7 +4,7 @@
 use axum::body::Body;
 use http::{Method, Request};
 use tower::ServiceExt as _;
-use trow_api::registry::storage::Blobs as _;
+use trow_api_oci::Blobs as _;
 use trow_raft_consensus::PeerId;
 
 use super::harness::*;

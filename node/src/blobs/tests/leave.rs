@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use trow_api::registry::storage::Blobs as _;
+use trow_api_oci::Blobs as _;
 use trow_raft_types::{Applied, Command, Digest, MemberState, NodeId, Outcome, Refusal};
 
 use super::super::AgreedState;

@@ -1,7 +1,7 @@
 //! Pulling from wherever the bytes are.
 
 use futures::TryStreamExt as _;
-use trow_api::registry::storage::{Blobs as _, ReadBlobError};
+use trow_api_oci::{Blobs as _, ReadBlobError};
 
 use super::harness::*;
 

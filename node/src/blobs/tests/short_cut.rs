@@ -1,7 +1,7 @@
 //! The last request of a small upload, which takes one round trip to the mirror if all goes well.
 
 use futures::{StreamExt as _, stream};
-use trow_api::registry::storage::{Blobs as _, UploadError, UploadToken};
+use trow_api_oci::{Blobs as _, UploadError, UploadToken};
 use trow_raft_types::Digest;
 
 use super::harness::*;

@@ -1,6 +1,6 @@
 //! A mirror with a slow disk is given up, but only for one that can take its place.
 
-use trow_api::registry::storage::Blobs as _;
+use trow_api_oci::Blobs as _;
 use trow_raft_types::Digest;
 
 use super::harness::{Nodes, body, content, id, repo, soon};

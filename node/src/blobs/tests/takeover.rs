@@ -3,8 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use trow_api::UploadToken;
-use trow_api::registry::storage::{Blobs as _, UploadError};
+use trow_api_oci::{Blobs as _, UploadError, UploadToken};
 #[cfg(debug_assertions)]
 use trow_raft_types::Variant;
 use trow_raft_types::{Digest, Outcome, Planted};
@@ -36,7 +35,7 @@ impl Begun {
         Begun { nodes, bytes, token, mirror, other: 5 - mirror }
     }
 
-    fn rest(&self) -> trow_api::registry::storage::ByteStream {
+    fn rest(&self) -> trow_api_oci::ByteStream {
         body(&self.bytes.slice(MIB..))
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-use trow_api::registry::storage::{Blobs as _, ByteStream, UploadError};
+use trow_api_oci::{Blobs as _, ByteStream, UploadError};
 use trow_raft_types::{Command, Digest, MemberState, Outcome};
 
 use super::super::Limits;
@@ -284,9 +284,9 @@ async fn a_token_is_good_for_its_repository_and_cluster_only() {
     let middle = state.len() / 2;
     let other = if state[middle..].starts_with('A') { "B" } else { "A" };
     state.replace_range(middle..=middle, other);
-    let forged = trow_api::UploadToken::new(token.id(), state).unwrap();
+    let forged = trow_api_oci::UploadToken::new(token.id(), state).unwrap();
     assert!(matches!(nodes.blobs(1).progress(&repo(), &forged).await, Err(UploadError::Unknown)));
-    let other = trow_api::UploadToken::new("0".repeat(32), token.state()).unwrap();
+    let other = trow_api_oci::UploadToken::new("0".repeat(32), token.state()).unwrap();
     assert!(matches!(nodes.blobs(1).progress(&repo(), &other).await, Err(UploadError::Unknown)));
 }
 

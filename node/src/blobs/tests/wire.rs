@@ -1,6 +1,6 @@
 //! The same over real HTTP/1.1: what a refusal in mid-body and a broken body look like there.
 
-use trow_api::registry::storage::{Blobs as _, UploadError};
+use trow_api_oci::{Blobs as _, UploadError};
 use trow_raft_types::Digest;
 
 use super::super::Limits;

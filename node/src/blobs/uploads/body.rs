@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use tokio::sync::watch;
-use trow_api::registry::storage::ByteStream;
+use trow_api_oci::ByteStream;
 
 use crate::blobs::peers::wire::Fault;
 

@@ -9,7 +9,7 @@ mod find;
 mod home_client;
 
 use tracing::debug;
-use trow_api::registry::storage::{ByteStream, UploadError};
+use trow_api_oci::{ByteStream, UploadError};
 use trow_raft_types::{Algorithm, Digest, RepoName};
 
 use super::body::drain;

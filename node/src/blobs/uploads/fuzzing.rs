@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use trow_api::registry::storage::UploadToken;
+use trow_api_oci::UploadToken;
 use trow_raft_types::RepoName;
 
 use super::ticket::{MAC_LEN, Seal, UploadId, decode, encode};

@@ -16,8 +16,8 @@ use std::sync::Arc;
 
 use tokio::sync::OwnedMutexGuard;
 use tracing::warn;
-use trow_api::http::task;
-use trow_api::registry::storage::ByteStream;
+use trow_api_oci::ByteStream;
+use trow_api_oci::http::task;
 use trow_raft_types::{Algorithm, Digest, NodeId, RepoName};
 
 use super::body;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trow_api::registry::storage::{UploadError, UploadToken};
+use trow_api_oci::{UploadError, UploadToken};
 use trow_raft_types::RepoName;
 
 use super::sessions::Session;

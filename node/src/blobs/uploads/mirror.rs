@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::OwnedMutexGuard;
-use trow_api::http::task;
-use trow_api::registry::storage::ByteStream;
+use trow_api_oci::ByteStream;
+use trow_api_oci::http::task;
 use trow_raft_types::{Digest, NodeId, RepoName};
 
 use super::body;

@@ -9,7 +9,7 @@ use axum::extract::{Query, State};
 use axum::routing::post;
 use axum::{Json, Router};
 use http::HeaderMap;
-use trow_api::drain_on_drop;
+use trow_api_oci::drain_on_drop;
 use trow_raft_types::RepoName;
 
 use super::Uploads;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use clap::Args;
-use trow_api::admission::{Assumed, Offline};
+use trow_api_admission::{Assumed, Offline};
 use trow_api_policy::image_policy::{Labels, Policy as Rules};
 use trow_api_spec::{Host, Prefixes};
 

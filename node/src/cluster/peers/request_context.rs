@@ -6,7 +6,7 @@
 use http::HeaderMap;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tracing::Span;
-use trow_api::http::request_id::{self, RequestId};
+use trow_api_oci::http::request_id::{self, RequestId};
 use trow_raft_types::NodeId;
 
 use super::traffic::Kind;

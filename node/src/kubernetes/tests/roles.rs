@@ -1,7 +1,7 @@
 //! Roles and bindings on their way into the agreed state.
 
 use serde_json::json;
-use trow_api::current_rules::CurrentRules;
+use trow_api_oci::current_rules::CurrentRules;
 use trow_api_policy::access::AnonymousLimits;
 use trow_raft_types::{Command, Outcome};
 

@@ -22,9 +22,9 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use trow_api::http::task;
-use trow_api::proxy::{Content, PullError};
-use trow_api::registry::storage::Blobs as _;
+use trow_api_oci::Blobs as _;
+use trow_api_oci::http::task;
+use trow_api_oci::proxy::{Content, PullError};
 use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, Evidence, NodeId, RepoName};
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use tracing::debug;
-use trow_api::proxy::{PullError, Relayed};
+use trow_api_oci::proxy::{PullError, Relayed};
 use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, RepoName};
 

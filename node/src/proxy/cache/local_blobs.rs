@@ -3,9 +3,9 @@
 use std::ops::Range;
 
 use futures::stream;
-use trow_api::current_rules::CurrentRules;
-use trow_api::proxy::PullError;
-use trow_api::registry::storage::ByteStream;
+use trow_api_oci::ByteStream;
+use trow_api_oci::current_rules::CurrentRules;
+use trow_api_oci::proxy::PullError;
 use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, RepoName};
 

@@ -5,7 +5,7 @@
 pub mod recent;
 
 use bytes::Bytes;
-use trow_api::proxy::{PullError, Pulled};
+use trow_api_oci::proxy::{PullError, Pulled};
 use trow_api_spec::UpstreamName;
 use trow_api_spec::manifest::parse;
 use trow_raft_state::{StateError, View};

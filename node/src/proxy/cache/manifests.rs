@@ -17,7 +17,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use prometheus_client::registry::Registry;
 use tracing::debug;
-use trow_api::proxy::{PullError, Pulled};
+use trow_api_oci::proxy::{PullError, Pulled};
 use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, Reference, RepoName};
 

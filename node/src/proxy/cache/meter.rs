@@ -4,7 +4,7 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
-use trow_api::proxy::{PullError, Pulled};
+use trow_api_oci::proxy::{PullError, Pulled};
 
 /// The result of refreshing a tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -18,7 +18,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use trow_api::current_rules::CurrentRules;
+use trow_api_oci::current_rules::CurrentRules;
 use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, RepoName};
 

@@ -4,7 +4,7 @@
 
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, RANGE};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
-use trow_api::ByteStream;
+use trow_api_oci::ByteStream;
 use trow_api_spec::UpstreamName;
 use trow_raft_types::Digest;
 

@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use futures::StreamExt as _;
 use reqwest::Response;
 use tokio::time::timeout;
-use trow_api::ByteStream;
+use trow_api_oci::ByteStream;
 
 /// Why a body could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

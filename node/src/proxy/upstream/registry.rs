@@ -233,7 +233,7 @@ impl Registry {
     }
 
     /// The body of an answer as it arrives.
-    pub(super) fn stream(&self, answer: Answer) -> trow_api::ByteStream {
+    pub(super) fn stream(&self, answer: Answer) -> trow_api_oci::ByteStream {
         let (host, meter) = (self.transport.host.clone(), self.transport.meter.clone());
         let body = body::stream(answer.response, self.transport.settings.timeout, answer.permit);
         Box::pin(body.inspect_ok(move |piece| meter.tally.fetched(&host, piece.len() as u64)))

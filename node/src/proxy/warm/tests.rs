@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use async_trait::async_trait;
 use bytes::Bytes;
 use serde_json::json;
-use trow_api::proxy::{Content, Relayed};
+use trow_api_oci::proxy::{Content, Relayed};
 use trow_raft_types::Evidence;
 
 use super::*;

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use axum::Router;
 use axum::extract::Request;
 use tower::util::MapRequestLayer;
-use trow_api::http::middleware::Refused;
+use trow_api_oci::http::middleware::Refused;
 use trow_api_spec::Problem;
 
 use super::StateScrub;

@@ -9,7 +9,7 @@ use axum::response::Response;
 use futures::future::join_all;
 use http::{Method, Uri};
 use serde::Deserialize;
-use trow_api::Auth;
+use trow_api_oci::Auth;
 use trow_api_policy::access::check::{Accounts, Check};
 use trow_api_policy::access::issuer::{IssuerProblem, TokenRefusal};
 use trow_api_policy::access::{AccessDocument, Caller, Rights, explain};

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use trow_api::Auth;
+use trow_api_oci::Auth;
 use trow_api_policy::access::ClusterRight;
 
 use super::error::AdminError;

@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
-use trow_api::registry::storage::Blobs as _;
+use trow_api_oci::Blobs as _;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::backup;
 use trow_raft_types::command::{BACKUP_LEVEL, DATA_SAFETY_LEVEL};

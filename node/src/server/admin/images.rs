@@ -11,7 +11,7 @@ mod undelete;
 use axum::body::Body;
 use axum::response::Response;
 use http::{Method, Uri};
-use trow_api::registry::recount::Recount;
+use trow_api_oci::registry::recount::Recount;
 use trow_api_policy::access::Rights;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::command::RECLAIM_LEVEL;

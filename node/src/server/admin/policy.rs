@@ -12,7 +12,7 @@ use axum::response::Response;
 use futures::future::BoxFuture;
 use http::Uri;
 use serde::Deserialize;
-use trow_api::admission::Explainer;
+use trow_api_admission::Explainer;
 use trow_api_policy::image_policy::{self, Invalid, LENGTH_MAX, Policy};
 use trow_raft_consensus::{Metadata, ProposeError};
 use trow_raft_types::{Applied, Command, Outcome, Refusal};

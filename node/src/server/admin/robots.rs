@@ -8,8 +8,8 @@ use axum::body::Body;
 use axum::response::Response;
 use http::header::CACHE_CONTROL;
 use http::{HeaderValue, Method};
-use trow_api::Auth;
-use trow_api::auth::robot::{new_secret, now};
+use trow_api_oci::Auth;
+use trow_api_oci::auth::robot::{new_secret, now};
 use trow_api_policy::access::{Caller, ROBOT_PREFIX, RobotCaller, is_plain_name};
 use trow_raft_types::{Command, Outcome, Refusal, Robot, RobotSecret};
 

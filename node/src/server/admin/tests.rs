@@ -17,7 +17,7 @@ use axum::body::Body;
 use http::{Request, StatusCode, header};
 use serde_json::Value;
 use tower::ServiceExt as _;
-use trow_api::{AdminToken, Auth};
+use trow_api_oci::{AdminToken, Auth};
 use trow_raft_consensus::Metadata;
 use trow_raft_types::{Command, Digest, Generation, Member, MemberState, NodeId, Outcome, Planted};
 
@@ -124,12 +124,12 @@ impl Node {
         let asked = Arc::new(Mutex::new(Origin::Commands));
         let origin = asked.clone();
         let answers = held.clone();
-        let upstreams = Arc::new(trow_api::proxy::fake::FakeUpstreams::default());
-        let explainer = trow_api::admission::Explainer::new(
+        let upstreams = Arc::new(trow_api_oci::proxy::fake::FakeUpstreams::default());
+        let explainer = trow_api_admission::Explainer::new(
             metadata.clone(),
             Arc::new(blobs.clone()),
             upstreams.clone(),
-            Arc::new(trow_api::admission::NoNamespaces),
+            Arc::new(trow_api_admission::NoNamespaces),
             &[],
             &trow_api_spec::Prefixes::default(),
         );
@@ -170,14 +170,14 @@ impl Node {
                 records_pulls: true,
             },
             warmer: Warmer::new(upstreams),
-            auth: Auth::new(trow_api::auth::AuthParts {
+            auth: Auth::new(trow_api_oci::auth::AuthParts {
                 metadata: metadata.clone(),
-                rules: trow_api::AuthSettings::default().rules(metadata.clone()),
+                rules: trow_api_oci::AuthSettings::default().rules(metadata.clone()),
                 admin_token: AdminToken::new(TOKEN),
                 token_key: Arc::new(|_, _| [0; 32]),
                 verifier: Arc::new(trow_api_policy::access::issuer::NoVerifier),
-                trail: Arc::new(trow_api::audit::NoTrail),
-                settings: trow_api::AuthSettings::default(),
+                trail: Arc::new(trow_api_oci::audit::NoTrail),
+                settings: trow_api_oci::AuthSettings::default(),
             }),
             trust: Trust::new((&metadata).into(), Arc::new(cluster), true, None),
         };

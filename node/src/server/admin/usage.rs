@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trow_api::registry::recount::Recount;
+use trow_api_oci::registry::recount::Recount;
 use trow_raft_state::{Page, StateError, View};
 use trow_raft_types::{Digest, RepoName};
 

@@ -4,8 +4,8 @@
 //! replaced by another request, which the router answers with the error. Its path is random, so that no client can send it.
 
 use http::{HeaderMap, HeaderValue, Request, Uri};
-use trow_api::http::middleware::Refused;
-use trow_api::http::request_id::{self, RequestId};
+use trow_api_oci::http::middleware::Refused;
+use trow_api_oci::http::request_id::{self, RequestId};
 use trow_api_spec::Problem;
 
 use super::framing::{BadHead, HeadProblem, header};

@@ -43,7 +43,7 @@ async fn start(limits: Limits) -> Server {
         .route("/big", get(big))
         .route("/slow", get(slow))
         .route("/early", put(early))
-        .layer(axum::middleware::from_fn(trow_api::http::middleware::refuse))
+        .layer(axum::middleware::from_fn(trow_api_oci::http::middleware::refuse))
         .layer(axum::middleware::from_fn(named));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -54,10 +54,10 @@ async fn start(limits: Limits) -> Server {
 
 /// Stands for what the API puts on each reply.
 async fn named(request: axum::extract::Request, next: axum::middleware::Next) -> axum::response::Response {
-    let id = trow_api::http::request_id::RequestId::accept(request.headers());
+    let id = trow_api_oci::http::request_id::RequestId::accept(request.headers());
     let mut reply = next.run(request).await;
-    reply.headers_mut().insert(trow_api::http::middleware::NODE, http::HeaderValue::from_static("n1"));
-    reply.headers_mut().insert(trow_api::http::request_id::HEADER, id.to_header());
+    reply.headers_mut().insert(trow_api_oci::http::middleware::NODE, http::HeaderValue::from_static("n1"));
+    reply.headers_mut().insert(trow_api_oci::http::request_id::HEADER, id.to_header());
     reply
 }
 

@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
-use trow_api::registry::storage::ByteStream;
+use trow_api_oci::ByteStream;
 
 /// How much of a body was passed on, and how it ended.
 #[derive(Default)]

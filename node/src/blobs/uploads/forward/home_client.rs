@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use http::Method;
-use trow_api::registry::storage::ByteStream;
+use trow_api_oci::ByteStream;
 use trow_raft_types::{Algorithm, Digest, NodeId, RepoName};
 
 use crate::blobs::peers::wire::{Claimed, Finished, UploadQuery};

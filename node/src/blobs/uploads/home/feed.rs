@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
-use trow_api::http::task;
+use trow_api_oci::http::task;
 use trow_raft_types::{NodeId, RepoName};
 
 use crate::blobs::fault::peer_fault;

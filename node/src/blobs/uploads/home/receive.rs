@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tracing::debug;
-use trow_api::registry::storage::ByteStream;
+use trow_api_oci::ByteStream;
 use trow_raft_types::{Planted, Variant};
 
 use super::SlowMirrors;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trow_api::registry::storage::ByteStream;
+use trow_api_oci::ByteStream;
 
 use super::*;
 use crate::blobs::uploads::body;

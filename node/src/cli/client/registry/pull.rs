@@ -5,7 +5,7 @@ use reqwest::header::RANGE;
 use reqwest::{Method, Response, StatusCode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use trow_api::http::headers::{PUSH_ORDER, WANT_PUSH_ORDER};
+use trow_api_oci::http::headers::{PUSH_ORDER, WANT_PUSH_ORDER};
 use trow_api_spec::image::attachment::Detached;
 use trow_raft_types::{Digest, Reference, RepoName, SourceOrder, Tag};
 

@@ -11,7 +11,7 @@ use reqwest::{Body, Method, StatusCode};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::io::ReaderStream;
-use trow_api::http::headers::PUSH_ORDER;
+use trow_api_oci::http::headers::PUSH_ORDER;
 use trow_raft_types::{RepoName, SourceOrder, Tag};
 
 use super::{Registry, below_v2, header, unusable, with_retries};

@@ -5,8 +5,8 @@
 use std::io;
 
 use futures::{StreamExt as _, stream};
-use trow_api::proxy::PullError;
-use trow_api::registry::storage::ByteStream;
+use trow_api_oci::ByteStream;
+use trow_api_oci::proxy::PullError;
 use trow_raft_types::{NodeId, RepoName};
 
 use super::fill::{Reader, Stopped};

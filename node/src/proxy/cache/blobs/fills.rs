@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
-use trow_api::http::task;
-use trow_api::proxy::PullError;
+use trow_api_oci::http::task;
+use trow_api_oci::proxy::PullError;
 use trow_api_spec::{Host, UpstreamName};
 use trow_raft_types::{Digest, NodeId};
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tokio::time::timeout;
-use trow_api::proxy::{PullError, Relayed};
+use trow_api_oci::proxy::{PullError, Relayed};
 use trow_api_spec::UpstreamName;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::Digest;

@@ -8,7 +8,7 @@
 use futures::{StreamExt as _, stream};
 use serde::Deserialize;
 use serde_json::Value;
-use trow_api::proxy::{PullError, Relayed};
+use trow_api_oci::proxy::{PullError, Relayed};
 use trow_api_spec::UpstreamName;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, Reference, Tag};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use trow_api::proxy::{PullError, Pulled};
+use trow_api_oci::proxy::{PullError, Pulled};
 use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, Reference};
 

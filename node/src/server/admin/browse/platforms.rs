@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::{StreamExt as _, stream};
 use serde::Deserialize;
 use tokio::time::{Instant, timeout_at};
-use trow_api::Blobs as _;
+use trow_api_oci::Blobs as _;
 use trow_raft_state::StateError;
 use trow_raft_types::Digest;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use http::Method;
 use serde::Deserialize;
-use trow_api::registry::recount::Recount;
+use trow_api_oci::registry::recount::Recount;
 
 use crate::blobs::removal::peers::{AskMembers, MemberFiles};
 use crate::reclaim::report::Report;

@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use axum::body::Body;
 use axum::response::Response;
 use serde::Deserialize;
-use trow_api::registry::quota;
+use trow_api_oci::registry::quota;
 use trow_api_policy::image_policy::LENGTH_MAX;
 use trow_api_policy::retention::plan::Clock;
 use trow_api_policy::retention::{self, Rules};

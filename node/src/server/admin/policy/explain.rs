@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::body::Body;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::Instant;
-use trow_api::admission::{ExplainedImage, Explainer, Question, SEEN_MAX, SeenImage, SeenList};
+use trow_api_admission::{ExplainedImage, Explainer, Question, SEEN_MAX, SeenImage, SeenList};
 use trow_api_policy::access::{ClusterRight, Rights};
 use trow_api_policy::image_policy::{LENGTH_MAX, Labels, Lines, Policy};
 

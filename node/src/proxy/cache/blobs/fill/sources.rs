@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use futures::future::join_all;
-use trow_api::registry::storage::ByteStream;
+use trow_api_oci::ByteStream;
 use trow_raft_types::{NodeId, RepoName};
 
 use super::Fill;

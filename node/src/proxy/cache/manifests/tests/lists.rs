@@ -1,7 +1,7 @@
 //! Tags and referrers, relayed and from what is cached.
 
 use serde_json::{Value, json};
-use trow_api::proxy::{PullError, Relayed};
+use trow_api_oci::proxy::{PullError, Relayed};
 
 use super::fake::{Fake, Made, Mood, image, index, referrer};
 use super::world::{World, name, soon, until};

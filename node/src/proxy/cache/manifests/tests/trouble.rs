@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use trow_api::proxy::{PullError, Pulled};
+use trow_api_oci::proxy::{PullError, Pulled};
 use trow_raft_types::{Digest, NodeId};
 
 use super::fake::{Mood, blob, image};

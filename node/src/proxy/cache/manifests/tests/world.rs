@@ -12,7 +12,7 @@ use futures::FutureExt as _;
 use http::{Request, Response};
 use tokio::sync::{oneshot, watch};
 use tower::ServiceExt as _;
-use trow_api::proxy::{PullError, Pulled};
+use trow_api_oci::proxy::{PullError, Pulled};
 use trow_api_spec::UpstreamName;
 use trow_raft_consensus::{PeerId, ProposeError};
 use trow_raft_state::{ApplyEntry, State, View};

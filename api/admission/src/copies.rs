@@ -1,0 +1,172 @@
+//! Whether an image that was pushed here has the copies that it should have.
+
+use std::collections::BTreeSet;
+
+use futures::{StreamExt, stream};
+use trow_api_oci::Blobs;
+use trow_api_oci::registry::storage::Held;
+use trow_api_policy::image_policy::Copies;
+use trow_raft_consensus::Metadata;
+use trow_raft_state::{StateError, View};
+use trow_raft_types::{Digest, NodeId, Reference, RepoName};
+
+/// How many blobs are looked for at the same time.
+const BLOBS_AT_ONCE: usize = 16;
+/// The most manifests that are read for one index. Users control how many there are and how often they are
+/// read, so there must be a limit.
+const MANIFESTS_MAX: usize = 1000;
+/// Most blobs of an image whose copies are looked for.
+const BLOBS_MAX: usize = 10_000;
+
+/// Whether every blob of the image is on all its owners that answer, and on at least a write quorum.
+pub(super) async fn of(
+    metadata: &Metadata,
+    blobs: &dyn Blobs,
+    repo: &RepoName,
+    reference: Reference,
+) -> Result<Copies, String> {
+    let (state, repo) = (metadata.clone(), repo.clone());
+    // This may read many rows without a pause, so it runs on a thread where it holds up nothing else.
+    let walk = tokio::task::spawn_blocking(move || blobs_of(&state.local(), &repo, &reference));
+    let digests = match walk.await.map_err(|_| "this node is shutting down".to_owned())? {
+        Ok(Some(digests)) => digests,
+        Ok(None) => return Ok(no_such_image()),
+        Err(BlobsUnknown::State(cause)) => return Err(state_failure(cause)),
+        Err(too_many) => return Err(too_many.to_string()),
+    };
+    let checks = stream::iter(digests).map(|digest| copies(metadata, blobs, digest));
+    let mut checks = checks.buffer_unordered(BLOBS_AT_ONCE);
+    while let Some(copies) = checks.next().await {
+        if let missing @ Copies::Missing(_) = copies.map_err(state_failure)? {
+            return Ok(missing);
+        }
+    }
+    Ok(Copies::Enough)
+}
+
+pub(super) fn no_such_image() -> Copies {
+    Copies::Missing("image not found: check the name, or push the image first".to_owned())
+}
+
+async fn copies(metadata: &Metadata, blobs: &dyn Blobs, digest: Digest) -> Result<Copies, StateError> {
+    let (owners, needed) = {
+        let view = metadata.local();
+        if view.blob(&digest)?.is_none_or(|row| row.lost) {
+            return Ok(Copies::Missing(format!("blob {digest} is lost: push the image again")));
+        }
+        let members = view.members()?;
+        let name = |id: NodeId| members.iter().find(|m| m.id == id).map(|m| m.name.clone());
+        let owners = view.partition(digest.partition())?.owners.into_iter().map(|owner| owner.node);
+        let named = owners.map(|id| (id, name(id).unwrap_or_else(|| id.to_string())));
+        (named.collect::<Vec<_>>(), view.write_quorum()?)
+    };
+    Ok(enough(&owners, &blobs.holders(&digest).await?, needed))
+}
+
+/// Whether all owners that answer hold a blob, and at least `needed` of them. Owners that do not answer are ignored, so
+/// that no image is denied only because one node is down.
+fn enough(owners: &[(NodeId, String)], held: &Held, needed: usize) -> Copies {
+    let names = |among: &dyn Fn(&NodeId) -> bool| {
+        let names = owners.iter().filter(|(id, _)| among(id)).map(|(_, name)| name.as_str());
+        names.collect::<Vec<_>>().join(", ")
+    };
+    let lacking = names(&|id| !held.by.contains(id) && !held.silent.contains(id));
+    if !lacking.is_empty() {
+        let why = format!("the image is not yet replicated to {lacking}: try again shortly");
+        return Copies::Missing(why);
+    }
+    let holding = owners.iter().filter(|(id, _)| held.by.contains(id)).count();
+    if holding >= needed {
+        return Copies::Enough;
+    }
+    let silent = names(&|id| held.silent.contains(id));
+    let silent = if silent.is_empty() { String::new() } else { format!(", with no response from {silent}") };
+    Copies::Missing(format!(
+        "{holding} of {needed} required replicas are confirmed{silent}: try again shortly, or see `trow cluster \
+         status`"
+    ))
+}
+
+/// The digest of a manifest in one of our repositories, if it is there.
+pub(super) fn manifest_digest(
+    view: &View,
+    repo: &RepoName,
+    reference: &Reference,
+) -> Result<Option<Digest>, StateError> {
+    let digest = match reference {
+        Reference::Digest(digest) => Some(*digest),
+        Reference::Tag(tag) => view.tag(repo, tag)?.map(|row| row.digest),
+    };
+    let Some(digest) = digest else { return Ok(None) };
+    Ok(view.manifest(repo, &digest)?.map(|_| digest))
+}
+
+/// Why the blobs of an image are not known.
+#[derive(Debug, thiserror::Error)]
+enum BlobsUnknown {
+    #[error(
+        "the index has more than {MANIFESTS_MAX} manifests: apply the requirement to the individual images"
+    )]
+    Manifests,
+    #[error("the image has more than {BLOBS_MAX} blobs: apply the requirement to the individual images")]
+    Blobs,
+    #[error(transparent)]
+    State(#[from] StateError),
+}
+
+/// The blobs of a manifest and of its children that are stored here. None if the manifest itself is missing.
+fn blobs_of(
+    view: &View,
+    repo: &RepoName,
+    reference: &Reference,
+) -> Result<Option<BTreeSet<Digest>>, BlobsUnknown> {
+    let Some(root) = manifest_digest(view, repo, reference)? else { return Ok(None) };
+    let (mut seen, mut blobs) = (BTreeSet::from([root]), BTreeSet::new());
+    let mut ahead = vec![root];
+    while let Some(digest) = ahead.pop() {
+        // A child manifest that is not here cannot be pulled, so it needs no copies.
+        let Some(row) = view.manifest(repo, &digest)? else { continue };
+        blobs.extend(trow_api_spec::image::blobs(view, repo, &digest, &row)?);
+        if blobs.len() > BLOBS_MAX {
+            return Err(BlobsUnknown::Blobs);
+        }
+        ahead.extend(row.children.into_iter().filter(|child| seen.insert(*child)));
+        if seen.len() > MANIFESTS_MAX {
+            return Err(BlobsUnknown::Manifests);
+        }
+    }
+    Ok(Some(blobs))
+}
+
+/// The metadata could not be read; the cause is logged.
+pub(super) fn state_failure(cause: StateError) -> String {
+    tracing::error!(%cause, "failed to read image metadata, denying the image");
+    "internal error; see the node's log".to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_is_down_keeps_no_image_out() {
+        let owners: Vec<_> = (1..=3).map(|id| (NodeId(id), format!("n{id}"))).collect();
+        let ids = |ids: &[u64]| ids.iter().copied().map(NodeId).collect();
+        let copies =
+            |by: &[u64], silent: &[u64]| enough(&owners, &Held { by: ids(by), silent: ids(silent) }, 2);
+        assert_eq!(copies(&[1, 2, 3], &[]), Copies::Enough);
+        assert_eq!(copies(&[1, 3], &[2]), Copies::Enough);
+        for (by, silent, says) in [
+            (&[1, 3][..], &[][..], "the image is not yet replicated to n2"),
+            (&[1], &[3], "the image is not yet replicated to n2"),
+            (&[1], &[2, 3], "1 of 2 required replicas are confirmed, with no response from n2, n3"),
+            // Copies elsewhere do not count.
+            (&[1, 4, 5], &[2, 3], "1 of 2 required replicas"),
+        ] {
+            let Copies::Missing(why) = copies(by, silent) else { panic!("{by:?} are enough") };
+            assert!(why.starts_with(says), "{why}");
+        }
+        let unplaced = enough(&[], &Held { by: ids(&[1]), silent: ids(&[]) }, 1);
+        assert!(matches!(unplaced, Copies::Missing(_)));
+    }
+}

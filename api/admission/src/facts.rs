@@ -1,0 +1,203 @@
+//! Looks up the facts that a rule requires of an image, in the same places as a pull would.
+//!
+//! A fact that is not found in time is unknown, and the image is denied. Blobs are not fetched, and only
+//! required facts are looked up.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout_at};
+use trow_api_oci::Blobs;
+use trow_api_oci::proxy::{PullError, Upstreams};
+use trow_api_policy::image_policy::{Copies, Fact, Facts, Labels, Needs, Policy};
+use trow_api_spec::{ImageName, Repository, UpstreamName};
+use trow_raft_consensus::Metadata;
+use trow_raft_types::{Digest, Reference};
+
+use super::copies;
+use super::current_policy::PolicyInForce;
+use super::image_names::ResolvedImage;
+use super::namespaces::Namespaces;
+use crate::signature::{Purpose, Verifier};
+
+/// How long the labels of a namespace are looked up. Facts about images come after them.
+const LABELS_TIME: Duration = Duration::from_secs(2);
+
+/// Where facts come from.
+#[derive(Clone)]
+pub(super) struct Sources {
+    pub(super) metadata: Metadata,
+    pub(super) blobs: Arc<dyn Blobs>,
+    pub(super) upstreams: Arc<dyn Upstreams>,
+    pub(super) signatures: Verifier,
+    pub(super) namespaces: Arc<dyn Namespaces>,
+}
+
+impl Sources {
+    /// Finds what `needs` asks for, until `deadline`.
+    pub(super) async fn find(
+        &self,
+        purpose: Purpose,
+        image: &ResolvedImage,
+        in_force: &PolicyInForce,
+        needs: &Needs,
+        deadline: Instant,
+    ) -> Facts {
+        let signed_by = self.signed_by(purpose, image, in_force, &needs.signed_by);
+        let (exists, digest, replicated, signed_by) = tokio::join!(
+            look_up(needs.exists, deadline, self.exists(image)),
+            look_up(needs.digest, deadline, self.tag(image)),
+            look_up(needs.replicated, deadline, self.replicated(image)),
+            look_up(!needs.signed_by.is_empty(), deadline, signed_by),
+        );
+        Facts { exists, digest, replicated, signed_by }
+    }
+
+    /// The labels of a namespace, if the policy depends on them.
+    pub(super) async fn labels(&self, policy: &Policy, namespace: &str, deadline: Instant) -> Fact<Labels> {
+        let deadline = deadline.min(Instant::now() + LABELS_TIME);
+        look_up(policy.needs_labels(namespace), deadline, self.namespaces.labels(namespace)).await
+    }
+
+    /// The digest of the manifest that a pull gets.
+    pub(super) async fn pulled(&self, image: &ResolvedImage, deadline: Instant) -> Fact<Option<Digest>> {
+        look_up(true, deadline, async {
+            match reference(&image.name) {
+                Some(reference) => self.resolve(image, &reference).await,
+                None => Ok(None),
+            }
+        })
+        .await
+    }
+
+    async fn exists(&self, image: &ResolvedImage) -> Result<bool, String> {
+        match reference(&image.name) {
+            Some(reference) => Ok(self.resolve(image, &reference).await?.is_some()),
+            None => Ok(false),
+        }
+    }
+
+    /// Which of these keys of the policy signed the manifest that a pull gets.
+    async fn signed_by(
+        &self,
+        purpose: Purpose,
+        image: &ResolvedImage,
+        in_force: &PolicyInForce,
+        names: &[String],
+    ) -> Result<Vec<String>, String> {
+        let repository = image.repository.as_ref().ok_or_else(too_long)?;
+        let digest = match reference(&image.name) {
+            Some(Reference::Digest(digest)) => Some(digest),
+            Some(tag) => self.resolve(image, &tag).await?,
+            None => None,
+        };
+        let digest = digest.ok_or("image not found")?;
+        let keys: Vec<_> =
+            in_force.policy.keys().filter(|(key, _)| names.iter().any(|name| name == key)).collect();
+        let revision = in_force.revision.unwrap_or_default();
+        match self.signatures.signed_by(purpose, repository, &digest, revision, &keys).await {
+            Fact::Known(names) => Ok(names),
+            Fact::Unknown(why) => Err(why),
+            Fact::NotAsked => Err("not checked".to_owned()),
+        }
+    }
+
+    /// What the tag points to, even if a digest is written beside it.
+    async fn tag(&self, image: &ResolvedImage) -> Result<Option<Digest>, String> {
+        match &image.name.tag {
+            Some(tag) => self.resolve(image, &Reference::Tag(tag.clone())).await,
+            None => Ok(image.name.digest),
+        }
+    }
+
+    /// The digest of the manifest that a pull of `reference` gets.
+    async fn resolve(&self, image: &ResolvedImage, reference: &Reference) -> Result<Option<Digest>, String> {
+        match &image.repository {
+            Some(Repository::Own(repo)) => {
+                let digest = copies::manifest_digest(&self.metadata.local(), repo, reference);
+                digest.map_err(copies::state_failure)
+            }
+            Some(Repository::Upstream(name)) => self.upstream_manifest(name, reference).await,
+            None => Err(too_long()),
+        }
+    }
+
+    async fn upstream_manifest(
+        &self,
+        name: &UpstreamName,
+        reference: &Reference,
+    ) -> Result<Option<Digest>, String> {
+        match self.upstreams.manifest(name, reference, true).await {
+            Ok(pulled) => Ok(Some(pulled.digest)),
+            Err(PullError::NotFound) => Ok(None),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    /// Whether the image has all its copies.
+    async fn replicated(&self, image: &ResolvedImage) -> Result<Copies, String> {
+        let Some(Repository::Own(repo)) = &image.repository else {
+            let why = "cached upstream images have no replication guarantee: require `replicated` only for images \
+                pushed to this registry";
+            return Err(why.to_owned());
+        };
+        match reference(&image.name) {
+            Some(reference) => copies::of(&self.metadata, &*self.blobs, repo, reference).await,
+            None => Ok(copies::no_such_image()),
+        }
+    }
+}
+
+fn too_long() -> String {
+    "the name is too long for the pull-through cache".to_owned()
+}
+
+/// What a pull by this name asks for: the digest if there is one, otherwise the tag.
+fn reference(image: &ImageName) -> Option<Reference> {
+    match (&image.digest, &image.tag) {
+        (Some(digest), _) => Some(Reference::Digest(*digest)),
+        (None, tag) => tag.clone().map(Reference::Tag),
+    }
+}
+
+/// Runs `find` if the fact is needed, until the deadline.
+async fn look_up<T>(
+    needed: bool,
+    deadline: Instant,
+    find: impl Future<Output = Result<T, String>>,
+) -> Fact<T> {
+    if !needed {
+        return Fact::NotAsked;
+    }
+    let late = || Fact::Unknown("timed out; try again".to_owned());
+    // Polling `find` even once could start work for which nobody waits.
+    if Instant::now() >= deadline {
+        return late();
+    }
+    match timeout_at(deadline, find).await {
+        Ok(Ok(fact)) => Fact::Known(fact),
+        Ok(Err(why)) => Fact::Unknown(why),
+        Err(_) => late(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn nothing_is_begun_after_the_deadline() {
+        let begun = std::cell::Cell::new(0);
+        let find = || async {
+            begun.set(begun.get() + 1);
+            Ok(true)
+        };
+        let passed = Instant::now();
+        assert!(matches!(look_up(true, passed, find()).await, Fact::Unknown(_)));
+        assert_eq!(begun.get(), 0);
+        let ahead = passed + Duration::from_secs(60);
+        assert_eq!(look_up(false, ahead, find()).await, Fact::NotAsked);
+        assert_eq!(look_up(true, ahead, find()).await, Fact::Known(true));
+        assert_eq!(begun.get(), 1);
+    }
+}

@@ -1,0 +1,243 @@
+//! Reads signatures from a repository: one of our own, or one of an upstream registry.
+//!
+//! Reads are limited in size, and a blob is read only if the repository has it. "Not there" is never said of
+//! something that could not be read.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use serde::Deserialize;
+use trow_api_oci::http::page::Page;
+use trow_api_oci::proxy::{PullError, Upstreams};
+use trow_api_oci::registry::referrers::{self, ReferrersPage};
+use trow_api_oci::{Blobs, ByteStream};
+use trow_api_policy::signature::bundle::{BUNDLE, says_that_it_signs};
+use trow_api_policy::signature::signed::{Descriptor, SIGNATURES_MAX};
+use trow_api_policy::signature::simple_signing::ARTIFACT;
+use trow_api_spec::UpstreamName;
+use trow_raft_consensus::Metadata;
+use trow_raft_state::StateError;
+use trow_raft_types::{Digest, Reference, RepoName, Tag};
+
+/// Longest manifest, in bytes.
+const MANIFEST_MAX: u64 = 1 << 20;
+/// How many entries of a list of referrers are looked at.
+const REFERRERS_MAX: usize = 1000;
+/// The artifact types of cosign's signatures.
+const ARTIFACT_TYPES: [&str; 2] = [BUNDLE, ARTIFACT];
+
+/// A repository to read signatures from.
+pub(super) enum SignatureReader {
+    /// One of our own.
+    Own { metadata: Metadata, blobs: Arc<dyn Blobs>, repo: RepoName },
+    /// One of an upstream, read through the cache.
+    Upstream { upstreams: Arc<dyn Upstreams>, name: UpstreamName },
+}
+
+/// Why something could not be read, in words for a user.
+pub(super) type ReadFailure = String;
+
+/// Referrers that may be signatures.
+#[derive(Default)]
+pub(super) struct Referrers {
+    /// Each digest once, the most likely ones first.
+    pub(super) digests: Vec<Digest>,
+    /// Why some may be missing, if so.
+    pub(super) incomplete: Option<ReadFailure>,
+}
+
+/// The beginning of a list of referrers.
+#[derive(Default)]
+struct ReferrerList {
+    manifests: Vec<Referrer>,
+    /// Whether there are more.
+    more: bool,
+    /// Why the list may be old or incomplete, if so.
+    stale: Option<ReadFailure>,
+}
+
+#[derive(Deserialize)]
+struct Index {
+    #[serde(default)]
+    manifests: Vec<Referrer>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Referrer {
+    digest: String,
+    artifact_type: Option<String>,
+    #[serde(default)]
+    annotations: Option<BTreeMap<String, String>>,
+}
+
+impl SignatureReader {
+    /// The manifest of a tag. None if there is no such tag.
+    pub(super) async fn tagged(&self, tag: &Tag) -> Result<Option<Bytes>, ReadFailure> {
+        match self {
+            SignatureReader::Own { metadata, repo, .. } => {
+                let row = metadata.local().tag(repo, tag).map_err(state_failure)?;
+                row.map_or(Ok(None), |row| own_manifest(metadata, repo, &row.digest))
+            }
+            SignatureReader::Upstream { upstreams, name } => {
+                upstream_manifest(upstreams.as_ref(), name, Reference::Tag(tag.clone())).await
+            }
+        }
+    }
+
+    /// The manifest of this digest. None if it is not there.
+    pub(super) async fn manifest(&self, digest: &Digest) -> Result<Option<Bytes>, ReadFailure> {
+        match self {
+            SignatureReader::Own { metadata, repo, .. } => own_manifest(metadata, repo, digest),
+            SignatureReader::Upstream { upstreams, name } => {
+                upstream_manifest(upstreams.as_ref(), name, Reference::Digest(*digest)).await
+            }
+        }
+    }
+
+    /// The referrers of an image that may be its signatures.
+    pub(super) async fn referrers(&self, image: &Digest) -> Result<Referrers, ReadFailure> {
+        let ReferrerList { mut manifests, more, stale } = self.list(image, None).await?;
+        let mut incomplete = stale.or_else(|| more.then(too_many));
+        if more {
+            // The list was cut off, and signatures may come later in it. Ask for them by type.
+            for kind in ARTIFACT_TYPES {
+                match self.list(image, Some(kind)).await {
+                    Ok(list) => manifests.extend(list.manifests),
+                    Err(why) => incomplete = Some(why),
+                }
+            }
+        }
+        Ok(Referrers { digests: signature_candidates(&manifests), incomplete })
+    }
+
+    /// The first referrers: all, or those of one type.
+    async fn list(&self, image: &Digest, kind: Option<&str>) -> Result<ReferrerList, ReadFailure> {
+        match self {
+            SignatureReader::Own { metadata, repo, .. } => {
+                let page = Page { limit: REFERRERS_MAX, after: None };
+                let page = referrers::read_page(&metadata.local(), repo, image, kind, &page);
+                let ReferrersPage { shown, next } = page.map_err(state_failure)?;
+                let manifests = shown.iter().filter_map(|one| serde_json::from_slice(one).ok()).collect();
+                Ok(ReferrerList { manifests, more: next.is_some(), stale: None })
+            }
+            SignatureReader::Upstream { upstreams, name } => {
+                let relayed = match upstreams.referrers(name, image, kind).await {
+                    Ok(relayed) => relayed,
+                    Err(PullError::NotFound) => return Ok(ReferrerList::default()),
+                    Err(error) => return Err(failure(name, &error)),
+                };
+                let index: Index = serde_json::from_slice(&relayed.json)
+                    .map_err(|_| format!("failed to parse the signature list of {name}"))?;
+                let mut manifests = index.manifests;
+                let more = relayed.next.is_some() || manifests.len() > REFERRERS_MAX;
+                manifests.truncate(REFERRERS_MAX);
+                Ok(ReferrerList { manifests, more, stale: relayed.stale })
+            }
+        }
+    }
+
+    /// A blob of a manifest. None if it is not there or has another size.
+    pub(super) async fn blob(&self, descriptor: &Descriptor) -> Result<Option<Bytes>, ReadFailure> {
+        let size = descriptor.size;
+        let body = match self {
+            SignatureReader::Own { metadata, blobs, repo } => {
+                let here = {
+                    let view = metadata.local();
+                    let linked = view.link(repo, &descriptor.digest).map_err(state_failure)?.is_some();
+                    let row = view.blob(&descriptor.digest).map_err(state_failure)?;
+                    linked && row.is_some_and(|row| row.size == size)
+                };
+                if !here {
+                    return Ok(None);
+                }
+                blobs.open(&descriptor.digest, size, 0..size).await.map_err(|error| error.to_string())?
+            }
+            SignatureReader::Upstream { upstreams, name } => {
+                // If the size differs no range is wanted, and the answer is `PullError::Range`.
+                let all = |is: u64| (is == size).then_some(0..size);
+                match upstreams.blob(name, &descriptor.digest, &all).await {
+                    Ok(content) => content.body,
+                    Err(PullError::NotFound | PullError::Range { .. }) => return Ok(None),
+                    Err(error) => return Err(failure(name, &error)),
+                }
+            }
+        };
+        whole(body, size).await
+    }
+}
+
+fn own_manifest(metadata: &Metadata, repo: &RepoName, digest: &Digest) -> Result<Option<Bytes>, ReadFailure> {
+    let view = metadata.local();
+    match view.manifest(repo, digest).map_err(state_failure)? {
+        Some(row) if row.size <= MANIFEST_MAX => view.body(digest).map_err(state_failure),
+        Some(_) => Err(too_long()),
+        None => Ok(None),
+    }
+}
+
+async fn upstream_manifest(
+    upstreams: &dyn Upstreams,
+    name: &UpstreamName,
+    reference: Reference,
+) -> Result<Option<Bytes>, ReadFailure> {
+    match upstreams.manifest(name, &reference, false).await {
+        Ok(pulled) if pulled.size > MANIFEST_MAX => Err(too_long()),
+        Ok(pulled) => Ok(pulled.bytes),
+        Err(PullError::NotFound) => Ok(None),
+        Err(error) => Err(failure(name, &error)),
+    }
+}
+
+/// The digests of all referrers but attestations, the most likely signatures first. The artifact type is no proof: it
+/// depends on the tool that wrote the list, and cosign 3.0 writes that of the empty configuration. So referrers of
+/// other types come last instead of being left out.
+fn signature_candidates(list: &[Referrer]) -> Vec<Digest> {
+    let says = |one: &Referrer| one.annotations.as_ref().and_then(says_that_it_signs);
+    let unlikely = |one: &Referrer| match one.artifact_type.as_deref() {
+        _ if says(one) == Some(true) => 0,
+        Some(kind) if ARTIFACT_TYPES.contains(&kind) => 0,
+        None | Some("" | "application/vnd.oci.empty.v1+json") => 1,
+        Some(_) => 2,
+    };
+    let mut candidates: Vec<&Referrer> = list.iter().filter(|one| says(one) != Some(false)).collect();
+    candidates.sort_by_key(|one| unlikely(one));
+    let mut seen = HashSet::new();
+    let digests = candidates.iter().filter_map(|one| one.digest.parse().ok());
+    digests.filter(|digest| seen.insert(*digest)).collect()
+}
+
+/// The whole body. None if it does not have `size` bytes.
+async fn whole(mut body: ByteStream, size: u64) -> Result<Option<Bytes>, ReadFailure> {
+    let mut whole = Vec::new();
+    while let Some(chunk) = body.next().await {
+        let chunk = chunk.map_err(|_| "a signature download was interrupted".to_owned())?;
+        if (whole.len() + chunk.len()) as u64 > size {
+            return Ok(None);
+        }
+        whole.extend_from_slice(&chunk);
+    }
+    Ok((whole.len() as u64 == size).then(|| whole.into()))
+}
+
+pub(super) fn too_many() -> ReadFailure {
+    format!("the image exceeds the limit of {SIGNATURES_MAX} signatures")
+}
+
+fn too_long() -> ReadFailure {
+    "the signature manifest is too large".to_owned()
+}
+
+fn failure(name: &UpstreamName, error: &PullError) -> ReadFailure {
+    match error {
+        PullError::Unavailable { why, .. } => why.clone(),
+        error => format!("{name}: {error}"),
+    }
+}
+
+fn state_failure(error: StateError) -> ReadFailure {
+    tracing::error!(cause = %error, "failed to read image signatures from the metadata store");
+    "internal error; see the node's log".to_owned()
+}

@@ -1,0 +1,293 @@
+//! The listener that API servers ask: `POST /validate-image` and `POST /mutate-image`.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::response::{IntoResponse, Response};
+use axum::routing::post;
+use bytes::Bytes;
+use http::{HeaderMap, header};
+use serde_json::Value;
+use tracing::Span;
+use trow_api_oci::audit::{RequestEvent, RequestKind, Trail};
+use trow_api_oci::http::body::RequestBody;
+use trow_api_oci::http::memory_budget::MemoryBudget;
+use trow_api_oci::http::middleware::{Common, RouteLabel};
+use trow_api_oci::http::query::Query;
+use trow_api_oci::proxy::Upstreams;
+use trow_api_oci::{Blobs, HttpMetrics};
+use trow_api_spec::{Error, Prefixes, Problem};
+use trow_raft_consensus::Metadata;
+
+use super::current_policy::{CurrentPolicy, NoPolicy};
+use super::facts::Sources;
+use super::image_names::ImageNames;
+use super::images::{ToJudge, images_to_judge};
+use super::judge_image::{ImageJudge, ReviewContext};
+use super::judge_review::{self, ReviewToJudge, brief};
+use super::metrics::AdmissionMetrics;
+use super::mutate;
+use super::namespaces::Namespaces;
+use super::reply::Answer;
+use super::review::{self, AdmissionRequest};
+use super::seen::SeenImages;
+use crate::signature::{Purpose, Verifier};
+
+/// Largest review, in bytes. A request to an API server has at most 3 MiB, and a stored object 1.5 MiB, of which the
+/// review of an update has two.
+const REVIEW_MAX: usize = 4 << 20;
+/// Memory for the bodies of reviews.
+const BODY_MEMORY: usize = 64 << 20;
+/// Memory for parsed reviews. A crafted body can take two hundred times its size.
+const PARSED_MEMORY: usize = 128 << 20;
+/// A review with more bytes than this is parsed on a blocking thread.
+const SHORT: usize = 256 << 10;
+/// How long a review waits for memory.
+const MEMORY_WAIT: Duration = Duration::from_secs(2);
+/// How long facts are looked up at most. API servers wait 10 s unless they are told otherwise.
+const FACTS_TIME: Duration = Duration::from_secs(5);
+/// How often a review is judged at most, if the policy changes while it is judged.
+const ATTEMPTS: usize = 3;
+
+/// What the webhooks need.
+pub struct Admission {
+    /// The metadata of the cluster.
+    pub metadata: Metadata,
+    /// The bytes of blobs.
+    pub blobs: Arc<dyn Blobs>,
+    /// The content of upstream registries.
+    pub upstreams: Arc<dyn Upstreams>,
+    /// The namespaces that reviews are about.
+    pub namespaces: Arc<dyn Namespaces>,
+    /// The name of this node, for `Trow-Node`.
+    pub node: String,
+    /// `server.hostnames`: images of these registries are ours.
+    pub hostnames: Vec<String>,
+    /// `prefixes`: below each of these are the images of an upstream registry.
+    pub prefixes: Prefixes,
+    /// `webhook.max_staleness`: how long the policy is in force without a quorum.
+    pub max_staleness: Duration,
+    /// Counts requests.
+    pub requests: HttpMetrics,
+    /// Counts decisions.
+    pub metrics: AdmissionMetrics,
+    /// Records what is denied.
+    pub trail: Arc<dyn Trail>,
+    /// Remembers the images that are judged.
+    pub seen: SeenImages,
+    /// Joins a request's span to the trace in its headers.
+    pub adopt: fn(&Span, &HeaderMap),
+}
+
+/// The router of the listener for webhooks. Needs a Tokio runtime.
+pub fn router(admission: Admission) -> Router {
+    let Admission { metadata, blobs, upstreams, namespaces, .. } = admission;
+    let Admission { node, hostnames, prefixes, max_staleness, .. } = admission;
+    let signatures = Verifier::new(metadata.clone(), blobs.clone(), upstreams.clone());
+    let sources = Sources { metadata: metadata.clone(), blobs, upstreams, signatures, namespaces };
+    let memory = |bytes| MemoryBudget::new("review", Problem::ReviewTooLarge, bytes, MEMORY_WAIT);
+    let webhooks = Arc::new(Webhooks {
+        policy: CurrentPolicy::new(metadata, max_staleness),
+        judge: ImageJudge { names: ImageNames::new(&hostnames, &prefixes), sources },
+        metrics: admission.metrics,
+        trail: admission.trail,
+        seen: admission.seen,
+        body_memory: memory(BODY_MEMORY),
+        parsed_memory: memory(PARSED_MEMORY),
+    });
+    let other_method =
+        |request: Request| async move { Error::method_not_allowed("POST", request.method()).into_response() };
+    let other_path = || async { Error::new(Problem::NoSuchPath, "path not found").into_response() };
+    let router = Router::new()
+        .route("/validate-image", post(validate_image).fallback(other_method))
+        .route("/mutate-image", post(mutate_image).fallback(other_method))
+        .fallback(other_path)
+        .with_state(webhooks);
+    Common::new(&node, admission.requests, admission.adopt).around(router)
+}
+
+struct Webhooks {
+    policy: Arc<CurrentPolicy>,
+    judge: ImageJudge,
+    metrics: AdmissionMetrics,
+    trail: Arc<dyn Trail>,
+    seen: SeenImages,
+    body_memory: MemoryBudget,
+    parsed_memory: MemoryBudget,
+}
+
+/// Which webhook is asked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Webhook {
+    Validate,
+    Mutate,
+}
+
+async fn validate_image(State(webhooks): State<Arc<Webhooks>>, request: Request) -> Response {
+    webhooks.serve(Webhook::Validate, request).await
+}
+
+async fn mutate_image(State(webhooks): State<Arc<Webhooks>>, request: Request) -> Response {
+    webhooks.serve(Webhook::Mutate, request).await
+}
+
+impl Webhooks {
+    async fn serve(&self, webhook: Webhook, request: Request) -> Response {
+        let began = Instant::now();
+        let answer = self.answer(webhook, request).await;
+        let label = match webhook {
+            Webhook::Validate => "validate",
+            Webhook::Mutate => "mutate",
+        };
+        self.metrics.reviewed(label, began.elapsed());
+        let mut response = answer.unwrap_or_else(IntoResponse::into_response);
+        response.extensions_mut().insert(RouteLabel(label));
+        response
+    }
+
+    async fn answer(&self, webhook: Webhook, request: Request) -> Result<Response, Error> {
+        let (head, body) = request.into_parts();
+        let body = RequestBody::new(&head.headers, body);
+        if !is_json(&head.headers) {
+            let why = "Content-Type must be application/json";
+            return Err(Error::new(Problem::MediaTypeUnsupported, why));
+        }
+        let patience = patience(&Query::parse(head.uri.query())?);
+        let (bytes, _body_memory) = body.read_all(REVIEW_MAX, &self.body_memory).await?;
+        let mut parsed_memory = Some(self.parsed_memory.reserve(review::weight(&bytes)).await?);
+        let review = parse(webhook, bytes).await?;
+        if webhook == Webhook::Validate {
+            // Only the mutating webhook still has the object.
+            parsed_memory.take();
+        }
+        let answer = match review.to_judge {
+            Ok((ToJudge::Nothing, _)) => Answer::default(),
+            // Images of templates are rewritten when their Pods are made.
+            Ok((ToJudge::Images { is_pod: false, .. }, _)) if webhook == Webhook::Mutate => Answer::default(),
+            Ok((ToJudge::Images { images, .. }, request)) => {
+                let review = ReviewToJudge { uid: &review.uid, request: &request, images: &images, patience };
+                self.judged(webhook, review).await?
+            }
+            // The validating webhook gets the same review and denies it.
+            Err(_) if webhook == Webhook::Mutate => Answer::default(),
+            Err(why) => {
+                tracing::info!(
+                    target: "trow_api::admission",
+                    uid = review.uid,
+                    why = brief(&why),
+                    "denied malformed admission review"
+                );
+                let why = format!("request denied because the admission review is malformed: {why}");
+                let event = RequestEvent::of(RequestKind::AdmissionDenied);
+                self.trail.record(&RequestEvent { reason: Some(&why), ..event });
+                Answer::deny(why)
+            }
+        };
+        Ok(answer.reply(&review.uid))
+    }
+
+    async fn judged(&self, webhook: Webhook, review: ReviewToJudge<'_>) -> Result<Answer, Error> {
+        if webhook == Webhook::Validate {
+            let images = review.images.iter().map(|named| named.image.as_str());
+            self.seen.note(review.request.namespace(), images, Instant::now());
+        }
+        match self.judge_by_current_policy(webhook, &review).await {
+            Ok(answer) => Ok(answer),
+            Err(NoPolicy::State(cause)) => Err(Error::internal(&cause)),
+            Err(NoPolicy::Because(_)) if webhook == Webhook::Mutate => Ok(Answer::default()),
+            Err(NoPolicy::Because(why)) => {
+                self.metrics.decided("deny", "noQuorum".to_owned());
+                let (uid, user) = (review.uid, brief(&review.request.user_info.username));
+                let namespace = brief(review.request.namespace());
+                tracing::warn!(
+                    target: "trow_api::admission",
+                    uid, user, namespace, why,
+                    "denied admission review without evaluating it"
+                );
+                judge_review::audit_unjudged(&*self.trail, &review, &why);
+                Ok(Answer::deny(why))
+            }
+        }
+    }
+
+    /// Judges the images by the current policy. If the policy changes while facts are looked up, they are
+    /// judged again. Even the last attempt uses a policy that was in force after the review arrived.
+    async fn judge_by_current_policy(
+        &self,
+        webhook: Webhook,
+        review: &ReviewToJudge<'_>,
+    ) -> Result<Answer, NoPolicy> {
+        let until = Instant::now() + review.patience;
+        let mut snapshot = self.policy.snapshot(until).await?;
+        let mut attempts = 1;
+        loop {
+            let in_force = &snapshot.in_force;
+            let other_hosts = self.judge.other_hosts(&in_force.policy).map_err(NoPolicy::State)?;
+            let (policy, namespace) = (&in_force.policy, review.request.namespace());
+            let labels = self.judge.sources.labels(policy, namespace, until.into()).await;
+            let context = ReviewContext {
+                in_force,
+                scope: &policy.scope(namespace, &labels),
+                other_hosts: &other_hosts,
+                purpose: if review.request.is_dry_run() { Purpose::DryRun } else { Purpose::Run },
+                deadline: until.into(),
+            };
+            if webhook == Webhook::Mutate {
+                let pod = &review.request.object;
+                let patch = mutate::patch(&self.judge, context, pod, review.images).await;
+                return Ok(Answer { patch, ..Answer::default() });
+            }
+            let decisions = self.judge.decide(context, review.images).await;
+            if self.policy.is_still_current(&snapshot)? || attempts == ATTEMPTS {
+                judge_review::record(&self.metrics, review, in_force, &decisions);
+                judge_review::audit(&*self.trail, review, in_force, &decisions);
+                return Ok(judge_review::answer(in_force, review.images, &decisions));
+            }
+            snapshot = self.policy.snapshot(until).await?;
+            attempts += 1;
+        }
+    }
+}
+
+/// A parsed review: its uid, and what is to be judged or why that cannot be told.
+struct ParsedReview {
+    uid: String,
+    to_judge: Result<(ToJudge, AdmissionRequest), String>,
+}
+
+async fn parse(webhook: Webhook, bytes: Bytes) -> Result<ParsedReview, Error> {
+    if bytes.len() <= SHORT {
+        return parse_now(webhook, &bytes);
+    }
+    let parsed = tokio::task::spawn_blocking(move || parse_now(webhook, &bytes));
+    parsed.await.unwrap_or_else(|cause| Err(Error::internal(&cause)))
+}
+
+fn parse_now(webhook: Webhook, bytes: &[u8]) -> Result<ParsedReview, Error> {
+    let review = review::parse(bytes)?;
+    let to_judge = review.request.and_then(|mut request| {
+        let to_judge = images_to_judge(&request)?;
+        // The objects are large. Only the mutating webhook needs one of them further on, for its annotations.
+        request.old_object = Value::Null;
+        if webhook == Webhook::Validate {
+            request.object = Value::Null;
+        }
+        Ok((to_judge, request))
+    });
+    Ok(ParsedReview { uid: review.uid, to_judge })
+}
+
+fn is_json(headers: &HeaderMap) -> bool {
+    let value = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let media_type = value.split(';').next().unwrap_or_default().trim();
+    media_type.eq_ignore_ascii_case("application/json")
+}
+
+/// How long facts are looked up: half of the time that the API server waits, which it sends as `timeout=10s`.
+fn patience(query: &Query) -> Duration {
+    let seconds = query.get("timeout").and_then(|text| text.strip_suffix('s')?.parse::<u32>().ok());
+    let half = seconds.map(|seconds| Duration::from_secs(seconds.into()) / 2);
+    half.map_or(FACTS_TIME, |half| half.min(FACTS_TIME))
+}

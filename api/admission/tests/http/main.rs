@@ -1,0 +1,19 @@
+//! The webhooks over real HTTP on a loopback port, with one node's metadata and in-memory blobs.
+
+#[allow(dead_code, reason = "shared with the tests of the OCI API")]
+#[path = "../../../oci/tests/http/peers.rs"]
+mod peers;
+mod reviews;
+#[allow(dead_code, reason = "shared with the tests of the OCI API")]
+#[path = "../../../oci/tests/http/support.rs"]
+mod support;
+mod webhook;
+
+mod admission;
+mod bad_reviews;
+mod facts;
+mod labels;
+mod policy_changes;
+mod review_log;
+mod signature_searches;
+mod signatures;

@@ -1,0 +1,94 @@
+//! What all requests and replies have in common, whichever endpoint answers.
+//!
+//! Every reply, errors included, has `Trow-Node`, `X-Request-Id` and `nosniff`, and is counted and logged.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::middleware::{self, Next};
+use axum::response::{IntoResponse, Response};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
+use tracing::{Instrument, Span};
+use trow_api_spec::{Error, Problem};
+
+use crate::http::access_log::{AccessLine, LoggedBody, printable};
+use crate::http::metrics::HttpMetrics;
+use crate::http::request_id::{self, RequestId};
+
+/// The header with the name of the node that answered.
+pub const NODE: HeaderName = HeaderName::from_static("trow-node");
+
+/// What a listener adds to requests and replies.
+pub struct Common {
+    node: HeaderValue,
+    metrics: HttpMetrics,
+    adopt: fn(&Span, &HeaderMap),
+}
+
+impl Common {
+    /// `node` is the name of this node. `adopt` joins a request's span to the trace in its headers.
+    pub fn new(node: &str, metrics: HttpMetrics, adopt: fn(&Span, &HeaderMap)) -> Common {
+        let node = HeaderValue::from_str(node).unwrap_or(HeaderValue::from_static("unnamed"));
+        Common { node, metrics, adopt }
+    }
+
+    /// Applies the middleware to all routes of `router`.
+    pub fn around(self, router: Router) -> Router {
+        router.layer(middleware::from_fn_with_state(Arc::new(self), observe))
+    }
+}
+
+/// Marks a request that the listener could not read. It gets this error, whatever its path.
+#[derive(Clone, Copy, Debug)]
+pub struct Refused(pub Problem, pub &'static str);
+
+/// Answers a [`Refused`] request, and passes on all others.
+pub async fn refuse(request: Request, next: Next) -> Response {
+    match request.extensions().get::<Refused>() {
+        Some(Refused(problem, message)) => Error::new(*problem, *message).into_response(),
+        None => next.run(request).await,
+    }
+}
+
+/// The name of the endpoint in metrics, as an extension of its replies.
+#[derive(Clone, Copy)]
+pub struct RouteLabel(pub &'static str);
+
+async fn observe(State(common): State<Arc<Common>>, request: Request, next: Next) -> Response {
+    let began = Instant::now();
+    let id = RequestId::accept(request.headers());
+    let method = request.method().clone();
+    let other_label = match request.uri().path() {
+        path if path.starts_with("/-/") => "admin",
+        path if path.starts_with("/ui/") => "console",
+        _ => "other",
+    };
+    let (caller, registry) = (tracing::field::Empty, tracing::field::Empty);
+    let path_shown = printable(request.uri().path());
+    let span =
+        tracing::info_span!("request", request_id = %id, %method, path = &*path_shown, registry, caller);
+    (common.adopt)(&span, request.headers());
+    let under = span.clone();
+    let work = async {
+        let mut response = id.clone().scope(refuse(request, next)).await;
+        let took = began.elapsed();
+        let status = response.status();
+        let label = match response.extensions().get::<RouteLabel>() {
+            Some(RouteLabel(label)) => label,
+            None => other_label,
+        };
+        common.metrics.observe(label, &method, status.as_u16(), took);
+        let headers = response.headers_mut();
+        headers.insert(NODE, common.node.clone());
+        headers.insert(request_id::HEADER, id.to_header());
+        headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+        let length =
+            headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+        let (status, has_body) = (status.as_u16(), method != Method::HEAD);
+        let line = AccessLine { span: under, began, status, has_body, length };
+        response.map(|body| LoggedBody::wrap(body, line))
+    };
+    work.instrument(span).await
+}

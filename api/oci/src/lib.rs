@@ -1,0 +1,25 @@
+//! The OCI distribution API, with authentication and authorization.
+//!
+//! [`router`](mod@router) authenticates a request with [`auth`], and passes it to [`registry`] for local repositories or to
+//! [`proxy`] for the pull-through cache.
+//!
+//! This crate neither touches files nor contacts other nodes. It reaches blobs through [`Blobs`], upstream registries
+//! through [`proxy::Upstreams`], and metadata through [`trow_raft_consensus::Metadata`].
+
+pub mod audit;
+pub mod auth;
+pub mod current_rules;
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod fuzzing;
+pub mod http;
+pub mod proxy;
+pub mod registry;
+pub mod router;
+
+pub use auth::{AdminToken, Auth, AuthSettings};
+pub use http::drain_on_drop;
+pub use http::metrics::HttpMetrics;
+pub use registry::manifest::cache::ManifestCache;
+pub use registry::metadata_reader::WithoutQuorum;
+pub use registry::storage::{Blobs, ByteStream, ReadBlobError, UploadError, UploadToken};
+pub use router::{Api, Settings, router, router_with};

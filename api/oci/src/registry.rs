@@ -1,0 +1,22 @@
+//! This registry's own content: manifests, blobs, uploads, tags and referrers.
+//!
+//! `endpoints` routes a request. `metadata_reader` reads the cluster's metadata and `propose` changes it.
+//! Blob bytes go through the trait in [`storage`].
+
+mod attachments;
+pub(crate) mod blob;
+pub(crate) mod endpoints;
+mod errors;
+pub(crate) mod link_grace;
+pub mod manifest;
+pub mod memory_cache;
+pub mod metadata_reader;
+pub(crate) mod mount;
+mod propose;
+pub mod pulls;
+pub mod quota;
+pub mod recount;
+pub mod referrers;
+pub mod storage;
+mod tags;
+pub(crate) mod upload;

@@ -1,0 +1,170 @@
+//! The manifests that refer to a manifest, as an image index (end-12).
+//!
+//! A subject that nobody knows has no referrers, so this is never 404. Clients of registries without this API keep a
+//! list under the tag `sha256-<digest>` instead. We do not read that list: the manifests on it have a `subject` and are
+//! found by it, as the distribution-spec wants, and tools give such a tag to copies of the image as well.
+
+#[cfg(test)]
+mod tests;
+
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use http::HeaderValue;
+use http::header::CONTENT_TYPE;
+use serde::Deserialize;
+use trow_api_spec::Error;
+use trow_api_spec::manifest::media_type::INDEX;
+use trow_raft_state::{StateError, View};
+use trow_raft_types::{Algorithm, Digest, RepoName};
+
+use crate::http::headers;
+use crate::http::page::Page;
+use crate::http::query::Query;
+use crate::registry::metadata_reader::MetadataReader;
+
+/// Bytes of descriptors in one reply; clients accept an index of 4 MiB.
+const PAGE_BYTES: usize = 4_000_000;
+/// Bytes that are read for one reply, with descriptors that the filter leaves out.
+const READ_BYTES: usize = 16 << 20;
+/// How many descriptors the filter may leave out for one reply. The reply then has fewer descriptors than asked for, or
+/// none, and links to the next page.
+const SKIPPED_MAX: usize = 10_000;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Descriptor {
+    artifact_type: Option<String>,
+}
+
+/// The descriptors of one page, ascending by their digests' text.
+#[derive(Default)]
+pub struct ReferrersPage {
+    /// The JSON descriptors of the referrers on this page.
+    pub shown: Vec<Bytes>,
+    /// The `last` of the next page, if there may be one.
+    pub next: Option<String>,
+}
+
+/// Collects one page while the rows are read, so that a subject with many referrers is never in memory as a whole.
+struct PageBuilder<'a> {
+    limit: usize,
+    wanted: Option<&'a str>,
+    shown: Vec<Bytes>,
+    /// The last row that was looked at, whether it is on the page or not. The next page goes on after it.
+    last: Option<String>,
+    /// Whether there may be more.
+    more: bool,
+    skipped: usize,
+    /// Bytes on the page.
+    bytes: usize,
+    /// Bytes that the filter has read.
+    read: usize,
+}
+
+/// GET.
+pub(crate) async fn list(
+    reader: &MetadataReader,
+    repo: &RepoName,
+    subject: &Digest,
+    query: &Query,
+) -> Result<Response, Error> {
+    let page = Page::parse(query)?;
+    let wanted = query.get("artifactType").filter(|text| !text.is_empty());
+    let found = reader.by_name(|view| read_page(view, repo, subject, wanted, &page).map(Some)).await?;
+    let ReferrersPage { shown, next } = found.value.unwrap_or_default();
+
+    let mut body = format!("{{\"schemaVersion\":2,\"mediaType\":\"{INDEX}\",\"manifests\":[").into_bytes();
+    for (index, descriptor) in shown.iter().enumerate() {
+        if index > 0 {
+            body.push(b',');
+        }
+        body.extend_from_slice(descriptor);
+    }
+    body.extend_from_slice(b"]}");
+    let mut response = body.into_response();
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(INDEX));
+    if let Some(last) = next {
+        let limit = page.limit.to_string();
+        let mut parameters = vec![("n", limit.as_str()), ("last", last.as_str())];
+        parameters.extend(wanted.map(|wanted| ("artifactType", wanted)));
+        headers::next_page(&mut response, &format!("/v2/{repo}/referrers/{subject}"), &parameters);
+    }
+    if wanted.is_some() {
+        headers::put(&mut response, headers::FILTERS, "artifactType");
+    }
+    headers::log_id(&mut response, found.log_index);
+    headers::warning(&mut response, found.warning);
+    Ok(response)
+}
+
+/// The page that begins after `page.after`.
+pub fn read_page(
+    view: &View,
+    repo: &RepoName,
+    subject: &Digest,
+    wanted: Option<&str>,
+    page: &Page<'_>,
+) -> Result<ReferrersPage, StateError> {
+    let limit = page.limit;
+    let (shown, last) = (Vec::new(), None);
+    let mut builder = PageBuilder { limit, wanted, shown, last, more: false, skipped: 0, bytes: 0, read: 0 };
+    if limit == 0 {
+        return Ok(ReferrersPage::default());
+    }
+    view.referrers(repo, subject, page.after.and_then(seek).as_ref(), &mut |digest, descriptor| {
+        let text = digest.to_string();
+        Ok(page.after.is_some_and(|after| *text <= *after) || builder.row(text, descriptor))
+    })?;
+    let PageBuilder { shown, last, more, .. } = builder;
+    Ok(ReferrersPage { shown, next: last.filter(|_| more) })
+}
+
+/// Where to begin reading the rows for what comes after `text`, or a little earlier: a client may send any text.
+fn seek(text: &str) -> Option<Digest> {
+    let (algorithm, hex) = [Algorithm::Sha512, Algorithm::Sha256].into_iter().find_map(|algorithm| {
+        let rest = text.strip_prefix(algorithm.as_str())?;
+        Some((algorithm, rest.strip_prefix(':')?))
+    })?;
+    let is_hex = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+    let mut digits: Vec<u8> = hex.bytes().take_while(|byte| is_hex(byte)).collect();
+    let beyond = hex.as_bytes().get(digits.len()).is_some_and(|byte| *byte > b'f');
+    digits.resize(2 * algorithm.size(), if beyond { b'f' } else { b'0' });
+    let digits = String::from_utf8(digits).ok()?;
+    format!("{}:{digits}", algorithm.as_str()).parse().ok()
+}
+
+impl PageBuilder<'_> {
+    /// Takes the next row. False ends the page.
+    fn row(&mut self, text: String, descriptor: &[u8]) -> bool {
+        if let Some(wanted) = self.wanted {
+            self.read += descriptor.len();
+            let read = serde_json::from_slice::<Descriptor>(descriptor).ok();
+            if read.and_then(|read| read.artifact_type).as_deref() != Some(wanted) {
+                return self.skip(text);
+            }
+        }
+        self.show(text, Bytes::copy_from_slice(descriptor))
+    }
+
+    /// Leaves a row out. A page that has read too much ends here, even if it shows nothing.
+    fn skip(&mut self, text: String) -> bool {
+        self.last = Some(text);
+        self.skipped += 1;
+        self.more = self.skipped >= SKIPPED_MAX || self.read > READ_BYTES;
+        !self.more
+    }
+
+    /// Puts a row on the page if there is room.
+    fn show(&mut self, text: String, descriptor: Bytes) -> bool {
+        self.bytes += descriptor.len() + 1;
+        // At least one, however large, or the client would never get past it.
+        let full = self.bytes > PAGE_BYTES || self.read > READ_BYTES;
+        if self.shown.len() == self.limit || (full && !self.shown.is_empty()) {
+            self.more = true;
+            return false;
+        }
+        self.shown.push(descriptor);
+        self.last = Some(text);
+        true
+    }
+}

@@ -1,0 +1,258 @@
+//! Handles a request for `/v2`: parses the path, resolves the repository, authorizes the caller, and calls
+//! the endpoint.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::{Request, State};
+use axum::response::{IntoResponse, Response};
+use http::request::Parts;
+use http::{HeaderName, HeaderValue, Method, StatusCode};
+use serde_json::json;
+use trow_api_policy::access::Caller;
+use trow_api_spec::repository_resolver::RepositoryResolver;
+use trow_api_spec::route::{self, Route};
+use trow_api_spec::{Error, Problem, UpstreamName};
+use trow_raft_types::{Reference, RepoName};
+
+use crate::audit::{RequestEvent, RequestKind};
+use crate::auth::{self, AccessRequest, Authenticator, Sender, token_endpoint};
+use crate::http::body::RequestBody;
+use crate::http::memory_budget::MemoryBudget;
+use crate::http::middleware::RouteLabel;
+use crate::http::{headers, task};
+use crate::proxy::{self, UpstreamRequest, Upstreams};
+use crate::registry::endpoints::{self, Endpoints};
+use crate::registry::link_grace::LinkGrace;
+use crate::registry::metadata_reader::MetadataReader;
+use crate::registry::mount::MountSources;
+use crate::registry::pulls::Pulls;
+use crate::registry::quota::Quotas;
+use crate::router::api::{Api, LoopCheck};
+use crate::router::target::{ParsedRequest, Target, WrittenPath, required_right, required_scope};
+
+const API_VERSION: HeaderName = HeaderName::from_static("docker-distribution-api-version");
+
+/// How long `/v2/token` waits for a quorum to say whether all nodes know tokens.
+const LEVEL_WAIT: Duration = Duration::from_secs(2);
+
+/// Handles requests for `/v2`.
+pub(super) struct Handler {
+    is_loop: LoopCheck,
+    authenticator: Authenticator,
+    form_memory: MemoryBudget,
+    resolver: RepositoryResolver,
+    upstreams: Arc<dyn Upstreams>,
+    endpoints: Endpoints,
+}
+
+/// Answers every request that no other route takes.
+pub(super) async fn serve(State(handler): State<Arc<Handler>>, request: Request) -> Response {
+    let (head, body) = request.into_parts();
+    let body = RequestBody::new(&head.headers, body);
+    // Clients of a mirror whose URL has a path ask for `/hub/v2/…`.
+    let rewritten = match head.uri.path() {
+        path if path == "/v2" || path.starts_with("/v2/") => None,
+        path => handler.resolver.without_path_prefix(path),
+    };
+    let path = rewritten.as_deref().unwrap_or(head.uri.path());
+    let route = match Route::parse(&head.method, path) {
+        Err(error) if !path.starts_with("/v2/") => return error.into_response(),
+        route => route,
+    };
+    let label = route.as_ref().ok().map(|route| RouteLabel(route.label()));
+    let repo = |route: &Result<Route, Error>| route.as_ref().ok().and_then(|route| route.repo().cloned());
+    let repo = match head.uri.path().split_once("/v2/") {
+        Some((_, rest)) if rewritten.is_some() => repo(&Route::parse(&head.method, &format!("/v2/{rest}"))),
+        _ => repo(&route),
+    };
+    let written = WrittenPath { repo, has_registry: rewritten.is_some() };
+    let is_version_check = matches!(route, Ok(Route::Base));
+    let answer = match route {
+        Ok(Route::Token) => Box::pin(handler.token(written, head, body)).await,
+        route => handler.answer(route, written, head, body).await,
+    };
+    let mut response = answer.unwrap_or_else(IntoResponse::into_response);
+    if let Some(label) = label {
+        response.extensions_mut().insert(label);
+    }
+    if is_version_check {
+        response.headers_mut().insert(API_VERSION, HeaderValue::from_static("registry/2.0"));
+    }
+    response
+}
+
+impl Handler {
+    pub(super) fn new(api: Api) -> Self {
+        let settings = api.settings;
+        let resolver = RepositoryResolver::new(&settings.hostnames, &settings.prefixes);
+        Handler {
+            is_loop: api.is_loop,
+            authenticator: Authenticator::new(api.auth),
+            form_memory: token_endpoint::form_memory(),
+            resolver: resolver.clone(),
+            upstreams: api.upstreams.clone(),
+            endpoints: Endpoints {
+                reader: MetadataReader::new(api.metadata.clone(), settings.without_quorum),
+                manifests: api.manifest_cache,
+                link_grace: LinkGrace::new(api.metadata.clone(), settings.gc_grace),
+                pulls: Pulls::start(api.metadata.clone(), settings.gc_grace),
+                quotas: Quotas::new(),
+                metadata: api.metadata,
+                blobs: api.blobs,
+                mount_sources: MountSources { resolver, upstreams: api.upstreams },
+                metrics: api.metrics,
+                manifest_memory: endpoints::manifest_memory(),
+                sparse: settings.sparse,
+                delete: settings.delete,
+            },
+        }
+    }
+
+    /// Answers `/v2/token`. The path does not exist until all nodes know tokens.
+    async fn token(
+        self: Arc<Self>,
+        written: WrittenPath,
+        head: Parts,
+        body: RequestBody,
+    ) -> Result<Response, Error> {
+        let auth = &self.authenticator.auth;
+        if !auth.all_nodes_know_tokens() {
+            // Another node may have sent the client here after an upgrade that this node has not applied yet.
+            self.endpoints.reader.confirm(LEVEL_WAIT, |_| Ok(Some(()))).await?;
+        }
+        if !auth.all_nodes_know_tokens() {
+            let no_such_path = Err(route::no_such_path(head.uri.path()));
+            return self.answer(no_such_path, written, head, body).await;
+        }
+        match head.method {
+            Method::GET | Method::HEAD | Method::POST => {
+                token_endpoint::answer(auth, &self.resolver, &self.form_memory, &head, body).await
+            }
+            _ => Err(Error::method_not_allowed(Route::Token.methods(), &head.method)),
+        }
+    }
+
+    async fn answer(
+        self: Arc<Self>,
+        route: Result<Route, Error>,
+        written: WrittenPath,
+        head: Parts,
+        body: RequestBody,
+    ) -> Result<Response, Error> {
+        if (self.is_loop)(&head.headers) {
+            let why = "request loop detected: an upstream endpoint points to this registry";
+            return Err(Error::new(Problem::Loop, why));
+        }
+        let parsed = route.and_then(|route| ParsedRequest::new(route, head.uri.query(), &self.resolver));
+        if let Some(host) = parsed.as_ref().ok().and_then(ParsedRequest::upstream) {
+            tracing::Span::current().record("registry", host.as_str());
+        }
+        // The caller is let in before it learns anything about the content, even that its request is malformed, and
+        // before the body is read.
+        let need = required_right(&parsed, &head.method, self.endpoints.delete);
+        let scope = required_scope(&parsed, written, &head.method);
+        let access = self.authenticator.access_request(&head, need, scope)?;
+        let streams = body.is_some() && [Method::PUT, Method::PATCH, Method::POST].contains(&head.method);
+        let sender = self.authenticator.authorize(&access, &head, streams).await?;
+        let request = parsed?;
+        if head.method == Method::GET || head.method == Method::HEAD {
+            return Ok(self.dispatch(&access, &sender, request, &head, body).await);
+        }
+        // A change is completed even if the client goes away.
+        let origin = self.authenticator.auth.origin(&access.client);
+        let work = async move { Ok(self.dispatch(&access, &sender, request, &head, body).await) };
+        Box::pin(task::to_the_end(origin.scope(work), |cause| Error::internal(&cause))).await
+    }
+
+    async fn dispatch(
+        &self,
+        access: &AccessRequest,
+        sender: &Sender,
+        request: ParsedRequest,
+        head: &Parts,
+        body: RequestBody,
+    ) -> Response {
+        let pulled = match &request.route {
+            Route::Manifest(_, reference) if head.method == Method::GET => Some(reference.clone()),
+            _ => None,
+        };
+        let namespace = match (&request.target, request.upstream()) {
+            (Target::Own(namespace), _) => namespace.clone(),
+            (_, host) => host.map(ToString::to_string),
+        };
+        let reads = head.method == Method::GET || head.method == Method::HEAD;
+        let answer = match (&request.route, &request.target) {
+            (Route::Base, _) if reads => Ok(Json(json!({})).into_response()),
+            (Route::Extensions, _) if reads => Ok(Json(json!({ "extensions": [] })).into_response()),
+            (_, Target::Own(_)) => {
+                self.endpoints.answer(sender, request.route, head, &request.query, body).await
+            }
+            (_, Target::UpstreamRepository(name)) => Box::pin(self.pull(sender, name, &request, head)).await,
+            (Route::Catalog | Route::Attachments, Target::UpstreamRegistry(_)) if reads => {
+                let why = "upstream repositories cannot be listed";
+                Err(Error::new(Problem::NoSuchPath, why))
+            }
+            (other, Target::UpstreamRegistry(_)) => {
+                Err(Error::method_not_allowed(other.methods(), &head.method))
+            }
+        };
+        match (&answer, pulled) {
+            (Ok(response), Some(reference)) if response.status() == StatusCode::OK => {
+                self.record_pull(access, sender, &reference, response);
+            }
+            (Err(error), _) if error.problem() == Problem::Denied => {
+                self.authenticator.record_refusal(access, sender, error.message());
+            }
+            _ => {}
+        }
+        let mut response = answer.unwrap_or_else(IntoResponse::into_response);
+        if let Some(namespace) = namespace {
+            headers::put(&mut response, headers::NAMESPACE, &namespace);
+        }
+        self.authenticator.add_headers(access, sender, &mut response);
+        response
+    }
+
+    fn record_pull(
+        &self,
+        access: &AccessRequest,
+        sender: &Sender,
+        reference: &Reference,
+        response: &Response,
+    ) {
+        let digest = response.headers().get(headers::CONTENT_DIGEST).and_then(|sent| sent.to_str().ok());
+        let tag = match reference {
+            Reference::Tag(tag) => Some(tag.as_str()),
+            Reference::Digest(_) => None,
+        };
+        let (who, repository) = (Some(sender.name.as_str()), access.need.repo().map(RepoName::as_str));
+        let event = RequestEvent { who, repository, tag, digest, ..access.client.event(RequestKind::Pulled) };
+        self.authenticator.auth.parts().trail.record(&event);
+    }
+
+    async fn pull(
+        &self,
+        sender: &Sender,
+        name: &UpstreamName,
+        request: &ParsedRequest,
+        head: &Parts,
+    ) -> Result<Response, Error> {
+        let (upstreams, Endpoints { reader, metrics, .. }) = (&self.upstreams, &self.endpoints);
+        if !sender.rights.has_name() && upstreams.needs_user(name) {
+            let why = "authentication required for this private upstream registry";
+            return Err(match sender.rights.caller() {
+                Caller::Anonymous => {
+                    auth::unauthorized(format!("{why}: log in with a username and password"))
+                }
+                other => {
+                    Error::new(Problem::Denied, format!("{why}, and no access rule matches {}", other.name()))
+                }
+            });
+        }
+        let (path, query, headers) = (head.uri.path(), &request.query, &head.headers);
+        let upstream_request = UpstreamRequest { upstreams, reader, metrics, name, path, query, headers };
+        proxy::endpoints::answer(&upstream_request, &request.route, &head.method).await
+    }
+}

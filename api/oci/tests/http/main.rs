@@ -1,0 +1,30 @@
+//! The API over real HTTP on a loopback port, above one node's metadata and blobs in memory.
+
+mod peers;
+mod support;
+
+mod attachments;
+mod blobs;
+mod conditional;
+mod deletes;
+mod errors;
+mod foreign_layers;
+mod hostile;
+mod kinds;
+mod link_grace;
+mod lists;
+mod manifest_cache;
+mod manifests;
+mod model;
+mod names;
+mod pages;
+mod push_order;
+mod ranges;
+mod referrers_tag;
+mod retention;
+mod rights;
+mod sha512;
+mod stale;
+mod tokens;
+mod uploads;
+mod upstreams;
