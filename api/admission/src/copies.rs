@@ -1,4 +1,4 @@
-//! Whether an image that was pushed here has the copies that it should have.
+//! Checks whether an image that was pushed to this registry is sufficiently replicated.
 
 use std::collections::BTreeSet;
 
@@ -10,15 +10,15 @@ use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, NodeId, Reference, RepoName};
 
-/// How many blobs are looked for at the same time.
+/// Maximum number of blobs checked concurrently.
 const BLOBS_AT_ONCE: usize = 16;
-/// The most manifests that are read for one index. Users control how many there are and how often they are
-/// read, so there must be a limit.
+/// Maximum number of manifests read for one index. A limit is needed because users control both the number of
+/// manifests and how often they are read.
 const MANIFESTS_MAX: usize = 1000;
-/// Most blobs of an image whose copies are looked for.
+/// Maximum number of blobs checked for one image.
 const BLOBS_MAX: usize = 10_000;
 
-/// Whether every blob of the image is on all its owners that answer, and on at least a write quorum.
+/// Checks that every blob of the image is stored on all its reachable owners, and on at least a write quorum.
 pub(super) async fn of(
     metadata: &Metadata,
     blobs: &dyn Blobs,
@@ -26,7 +26,7 @@ pub(super) async fn of(
     reference: Reference,
 ) -> Result<Copies, String> {
     let (state, repo) = (metadata.clone(), repo.clone());
-    // This may read many rows without a pause, so it runs on a thread where it holds up nothing else.
+    // The traversal may read many rows without yielding, so it runs on the blocking thread pool.
     let walk = tokio::task::spawn_blocking(move || blobs_of(&state.local(), &repo, &reference));
     let digests = match walk.await.map_err(|_| "this node is shutting down".to_owned())? {
         Ok(Some(digests)) => digests,
@@ -63,8 +63,8 @@ async fn copies(metadata: &Metadata, blobs: &dyn Blobs, digest: Digest) -> Resul
     Ok(enough(&owners, &blobs.holders(&digest).await?, needed))
 }
 
-/// Whether all owners that answer hold a blob, and at least `needed` of them. Owners that do not answer are ignored, so
-/// that no image is denied only because one node is down.
+/// Checks that all reachable owners, and at least `needed` owners, store a blob. Unreachable owners are
+/// ignored, so that a single node failure does not cause an image to be denied.
 fn enough(owners: &[(NodeId, String)], held: &Held, needed: usize) -> Copies {
     let names = |among: &dyn Fn(&NodeId) -> bool| {
         let names = owners.iter().filter(|(id, _)| among(id)).map(|(_, name)| name.as_str());
@@ -87,7 +87,7 @@ fn enough(owners: &[(NodeId, String)], held: &Held, needed: usize) -> Copies {
     ))
 }
 
-/// The digest of a manifest in one of our repositories, if it is there.
+/// Resolves `reference` to a manifest digest in a local repository. Returns `None` if there is no such manifest.
 pub(super) fn manifest_digest(
     view: &View,
     repo: &RepoName,
@@ -101,7 +101,7 @@ pub(super) fn manifest_digest(
     Ok(view.manifest(repo, &digest)?.map(|_| digest))
 }
 
-/// Why the blobs of an image are not known.
+/// An error from listing the blobs of an image.
 #[derive(Debug, thiserror::Error)]
 enum BlobsUnknown {
     #[error(
@@ -114,7 +114,7 @@ enum BlobsUnknown {
     State(#[from] StateError),
 }
 
-/// The blobs of a manifest and of its children that are stored here. None if the manifest itself is missing.
+/// Returns the blobs of a manifest and of its stored children, or `None` if the manifest itself is missing.
 fn blobs_of(
     view: &View,
     repo: &RepoName,
@@ -124,7 +124,7 @@ fn blobs_of(
     let (mut seen, mut blobs) = (BTreeSet::from([root]), BTreeSet::new());
     let mut ahead = vec![root];
     while let Some(digest) = ahead.pop() {
-        // A child manifest that is not here cannot be pulled, so it needs no copies.
+        // A missing child manifest cannot be pulled, so it needs no replicas.
         let Some(row) = view.manifest(repo, &digest)? else { continue };
         blobs.extend(trow_api_spec::image::blobs(view, repo, &digest, &row)?);
         if blobs.len() > BLOBS_MAX {
@@ -138,7 +138,7 @@ fn blobs_of(
     Ok(Some(blobs))
 }
 
-/// The metadata could not be read; the cause is logged.
+/// Logs a metadata read error and returns a generic message for the user.
 pub(super) fn state_failure(cause: StateError) -> String {
     tracing::error!(%cause, "failed to read image metadata, denying the image");
     "internal error; see the node's log".to_owned()

@@ -1,13 +1,13 @@
-//! The policy that is in force now, and whether this node may still rely on it.
+//! Tracks the active image policy and bounds its staleness.
 //!
-//! For each review a quorum is asked whether this node's metadata is up to date. Without an answer the node goes by the
-//! policy it has, as long as the last confirmation is younger than `webhook.max_staleness`; after that it denies
-//! everything and says what to do.
+//! For each review, the node confirms with a quorum that its metadata is current. If that fails, it uses its
+//! local policy as long as the last confirmation is more recent than `webhook.max_staleness`. After that, it
+//! denies all images with a message that explains how to recover.
 //!
-//! - The age counts from when the last confirmed question was asked, by a clock that nobody sets and that goes on while
-//!   the machine sleeps. It is checked again when the decision has been made.
-//! - After a pause of this process it gets [`AFTER_PAUSE_WAIT`] to find the quorum again.
-//! - Heartbeats of the leader do not count as confirmation, since a leader without a quorum sends them too.
+//! - Staleness is measured from when the last confirmed request was sent, on a monotonic clock that keeps
+//!   running during system suspend. It is checked again after the decision is made.
+//! - After a process pause, the node has [`AFTER_PAUSE_WAIT`] to reach a quorum again.
+//! - Leader heartbeats do not count as confirmation, because a leader that lost its quorum still sends them.
 
 #[cfg(test)]
 mod tests;
@@ -23,16 +23,16 @@ use super::pause::{Moment, PauseDetector};
 
 /// How long a review waits for a quorum.
 const CONFIRM_WAIT: Duration = Duration::from_millis(200);
-/// How long a review waits for a quorum after this process was paused. Other nodes may have closed their
-/// connections and changed the policy meanwhile, so it is worth waiting. This is longer than an election and
+/// How long a review waits for a quorum after a process pause. The longer wait is worthwhile because peers may
+/// have closed their connections and changed the policy during the pause. It is longer than an election and
 /// shorter than the API server's timeout.
 const AFTER_PAUSE_WAIT: Duration = Duration::from_secs(3);
-/// How often a node without reviews asks for a confirmation: the longest and the shortest interval.
+/// Maximum and minimum interval between background quorum confirmations.
 const IDLE_INTERVALS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_millis(500));
-/// How long it waits for the answer; no review depends on it.
+/// Timeout of a background confirmation. No review waits for it.
 const IDLE_CONFIRM_WAIT: Duration = Duration::from_secs(1);
 
-/// The current policy of one node.
+/// A node's view of the current image policy.
 pub(super) struct CurrentPolicy {
     metadata: Metadata,
     max_staleness: Duration,
@@ -44,48 +44,49 @@ pub(super) struct CurrentPolicy {
     parsed: tokio::sync::Mutex<Option<Parsed>>,
 }
 
-/// A parsed policy, or why it cannot be parsed.
+/// A cached result of parsing a policy.
 #[derive(Clone)]
 struct Parsed {
     revision: u64,
-    /// How often the state had been replaced when this was parsed. An earlier state may have had a damaged
-    /// policy with the same revision.
+    /// Number of times the metadata store had been replaced when the policy was parsed. A previous store may have
+    /// contained a corrupt policy with the same revision.
     installs: u64,
     policy: Result<Arc<Policy>, String>,
 }
 
-/// The policy that a review is judged by.
+/// The policy against which a review is evaluated.
 #[derive(Clone)]
 pub(super) struct PolicyInForce {
     pub(super) policy: Arc<Policy>,
-    /// None before a policy is set.
+    /// The policy revision, or `None` if no policy has been set.
     pub(super) revision: Option<u64>,
-    /// If no quorum confirmed it: how old it may be.
+    /// Upper bound on the policy's staleness, or `None` if a quorum confirmed it.
     pub(super) stale: Option<Duration>,
 }
 
-/// The policy in force at one moment.
+/// The active policy at a point in time.
 pub(super) struct PolicySnapshot {
     pub(super) in_force: PolicyInForce,
     asked_at: Moment,
 }
 
-/// Why a review cannot be judged.
+/// An error that prevents a review from being evaluated.
 #[derive(Debug)]
 pub(super) enum NoPolicy {
-    /// The reason and what to do, for users and administrators.
+    /// No usable policy is available. The message tells users and administrators why, and how to recover.
     Because(String),
-    /// The metadata cannot be read.
+    /// Reading the metadata store failed.
     State(StateError),
 }
 
-/// What to do when all Pods are denied.
+/// Recovery advice for when all Pods are denied.
 const WHAT_TO_DO: &str = "restore a majority of the Trow nodes. If this blocks Pods that Trow depends on, exempt \
     their namespace in the webhook's namespaceSelector, or delete the webhook configuration (kubectl delete \
     validatingwebhookconfiguration <name>) and recreate it afterwards (`helm upgrade` does so for the chart)";
 
 impl CurrentPolicy {
-    /// Also asks the quorum regularly for as long as the value lives. Needs a Tokio runtime.
+    /// Creates the tracker and spawns a task that periodically confirms with a quorum until the tracker is dropped.
+    /// Requires a Tokio runtime.
     pub(super) fn new(metadata: Metadata, max_staleness: Duration) -> Arc<CurrentPolicy> {
         let current = Arc::new(CurrentPolicy::with(PauseDetector::new(), metadata, max_staleness));
         tokio::spawn(confirm_regularly(
@@ -107,12 +108,12 @@ impl CurrentPolicy {
         }
     }
 
-    /// The policy that is in force now. Waits [`CONFIRM_WAIT`] for a quorum; right after a pause of this process longer,
-    /// until `until` at most.
+    /// Returns the active policy. Waits [`CONFIRM_WAIT`] for a quorum. Immediately after a process pause it waits
+    /// longer, up to `until`.
     pub(super) async fn snapshot(&self, until: Instant) -> Result<PolicySnapshot, NoPolicy> {
         let mut asked_at = self.pauses.now();
         let mut confirmed = self.confirm(self.confirm_wait(until)).await;
-        // If the process was paused while it waited, it may have missed the answer. Ask again.
+        // A process pause during the wait may have caused the response to be missed, so retry.
         if !confirmed && self.pauses.paused_since(asked_at) {
             asked_at = self.pauses.now();
             confirmed = self.confirm(self.confirm_wait(until)).await;
@@ -126,11 +127,11 @@ impl CurrentPolicy {
         Ok(PolicySnapshot { in_force: PolicyInForce { policy, revision: Some(revision), stale }, asked_at })
     }
 
-    /// Whether the policy is still the same once the images have been judged by it. Also false if this process stood
-    /// still meanwhile, since it could have missed a change.
+    /// Returns whether the policy is unchanged since `snapshot` was taken. Also returns `false` if the process was
+    /// paused in the meantime, because it may have missed a change.
     ///
     /// # Errors
-    /// No quorum confirmed the policy, and it has become too old.
+    /// Fails if no quorum confirmed the policy and it is now too stale.
     pub(super) fn is_still_current(&self, snapshot: &PolicySnapshot) -> Result<bool, NoPolicy> {
         if self.pauses.paused_since(snapshot.asked_at) {
             return Ok(false);
@@ -145,14 +146,14 @@ impl CurrentPolicy {
         self.metadata.local().policy_revision().map_err(NoPolicy::State)
     }
 
-    /// How long a review waits for a quorum now.
+    /// Returns how long a review should currently wait for a quorum.
     fn confirm_wait(&self, until: Instant) -> Duration {
         let left = self.pauses.since_pause().map(|ago| self.after_pause_wait.saturating_sub(ago));
         left.unwrap_or_default().min(until.saturating_duration_since(Instant::now())).max(CONFIRM_WAIT)
     }
 
     async fn confirm(&self, wait: Duration) -> bool {
-        // Take the time first: the answer only vouches for what happened before the request.
+        // Read the clock first: the confirmation only covers changes made before the request was sent.
         let asked = self.pauses.now();
         let confirmed = self.metadata.confirm(wait).await.is_ok();
         if confirmed {
@@ -162,7 +163,7 @@ impl CurrentPolicy {
         confirmed
     }
 
-    /// How old this node's policy may be, if that is still acceptable.
+    /// Returns the upper bound on the local policy's staleness, or an error if it is not within the limit.
     fn staleness(&self) -> Result<Duration, NoPolicy> {
         let last = *self.confirmed.lock().unwrap_or_else(PoisonError::into_inner);
         match last.map(|last| self.pauses.now().since(last)) {
@@ -178,7 +179,7 @@ impl CurrentPolicy {
         }
     }
 
-    /// The current policy, parsed once for each revision.
+    /// Returns the current policy, which is parsed once per revision.
     async fn parsed(&self, revision: u64) -> Result<Arc<Policy>, NoPolicy> {
         let mut parsed = self.parsed.lock().await;
         let installs = *self.metadata.installed().borrow();
@@ -207,7 +208,7 @@ impl CurrentPolicy {
                 "the policy is missing from this node's metadata store".to_owned(),
             ));
         };
-        // Parsing a large policy takes too long for a thread that serves requests.
+        // Parsing a large policy would block a runtime worker thread for too long.
         let policy = tokio::task::spawn_blocking(move || {
             let text = std::str::from_utf8(&row.document).map_err(|_| "not valid UTF-8".to_owned())?;
             Policy::parse(text).map(Arc::new).map_err(|errors| match errors.first() {
@@ -220,12 +221,13 @@ impl CurrentPolicy {
     }
 }
 
-/// Asks the quorum regularly, so that an idle node has a recent confirmation if the quorum is lost.
+/// Periodically confirms with a quorum, so that an idle node has a recent confirmation if the quorum is lost.
 async fn confirm_regularly(current: Weak<CurrentPolicy>, every: Duration) {
     while let Some(alive) = current.upgrade() {
         let is_confirmed = alive.confirm(IDLE_CONFIRM_WAIT).await;
         drop(alive);
-        // A new cluster has no quorum at first, and until one confirms, a single slow answer denies a Pod.
+        // Retry quickly after a failure. A new cluster starts without a quorum, and until the first confirmation a
+        // single slow response denies a Pod.
         tokio::time::sleep(if is_confirmed { every } else { IDLE_INTERVALS.1 }).await;
     }
 }

@@ -1,7 +1,7 @@
-//! Explains what a policy would decide about images, for the administration API.
+//! Explains a policy's decisions about images, for the admin API.
 //!
-//! The decisions are made like those of a dry run, facts included, by the policy that is given. They are not counted
-//! and not logged.
+//! Images are evaluated against the given policy as in a dry run, including fact lookups. The decisions are
+//! neither counted in metrics nor logged.
 
 use std::sync::Arc;
 
@@ -26,51 +26,52 @@ use super::namespaces::Namespaces;
 use super::policy_warnings;
 use crate::signature::{Purpose, Verifier};
 
-/// Images to decide about.
+/// A request to explain the decisions for a list of images.
 #[derive(Clone, Copy)]
 pub struct Question<'a> {
-    /// Where they would run.
+    /// The namespace in which the images would run.
     pub namespace: &'a str,
-    /// The labels of the namespace. They are looked up if they are not given.
+    /// The namespace's labels. If `None`, they are looked up.
     pub labels: Option<&'a Labels>,
-    /// As a Pod names them.
+    /// The image references, as written in a Pod spec.
     pub images: &'a [String],
-    /// Nothing is looked up about images that this caller may not pull. None if the caller may know of all.
+    /// The caller's permissions. No lookups are made for images that the caller may not pull. `None` means that the
+    /// caller is unrestricted.
     pub only_for: Option<&'a Rights>,
-    /// Whether other registries are asked for the digest of an image that is denied for the lack of one.
+    /// Whether to query upstream registries for the digest of an image that is denied because it has no digest.
     pub resolve: bool,
-    /// What is not found out by then is unknown.
+    /// The deadline for lookups. Facts that are not determined by then are unknown.
     pub deadline: Instant,
 }
 
 /// The decisions about images in a namespace.
 #[derive(Clone, Debug)]
 pub struct Explained {
-    /// In the order of the question.
+    /// The decisions, in request order.
     pub images: Vec<ExplainedImage>,
-    /// The labels of the namespace. None if the policy does not depend on them, or they are not known.
+    /// The namespace's labels, or `None` if they are unknown or the policy does not depend on them.
     pub labels: Option<Labels>,
-    /// The place in the policy's `namespaces` that applies, if one does.
+    /// The index of the matching entry in the policy's `namespaces`, if any.
     pub entry: Fact<Option<usize>>,
 }
 
 /// The decision about one image.
 #[derive(Clone, Debug)]
 pub struct ExplainedImage {
-    /// As a review would get it.
+    /// The decision that an admission review would receive.
     pub decision: Decision,
-    /// Facts that its rule requires and that were not looked up, in words. It is allowed if all of them are true.
+    /// Descriptions of the required facts that were not looked up. The image is allowed if all of them are true.
     pub unchecked: Vec<String>,
-    /// The digest that its tag stands for, if that was found out.
+    /// The digest that the image's tag resolves to, if it was determined.
     pub resolved: Option<Digest>,
 }
 
-/// Decides about images outside of a review. Cheap to clone.
+/// Evaluates images outside of an admission review. Cheap to clone.
 #[derive(Clone)]
 pub struct Explainer(Arc<ImageJudge>);
 
 impl Explainer {
-    /// Uses the same sources as the webhooks, and the same names of this registry.
+    /// Creates an explainer that uses the same fact sources and registry names as the webhooks.
     pub fn new(
         metadata: Metadata,
         blobs: Arc<dyn Blobs>,
@@ -84,10 +85,10 @@ impl Explainer {
         Explainer(Arc::new(ImageJudge { names: ImageNames::new(hostnames, prefixes), sources }))
     }
 
-    /// What is odd about `policy`, also with regard to the names of this registry.
+    /// Returns the warnings for `policy`, including warnings that depend on this registry's names.
     ///
     /// # Errors
-    /// The metadata cannot be read.
+    /// Fails if the metadata store cannot be read.
     pub fn warnings(&self, policy: &Policy) -> Result<Vec<String>, StateError> {
         let about_names = policy_warnings::warnings(&self.0.names, policy, &self.0.other_hosts(policy)?);
         let unavailable = self.0.sources.namespaces.unavailable().filter(|_| policy.uses_labels());
@@ -99,10 +100,10 @@ impl Explainer {
         Ok(policy.warnings().iter().cloned().chain(about_names).chain(about_labels).collect())
     }
 
-    /// What `policy` decides about each image. A policy that is not set has no revision.
+    /// Evaluates each image against `policy`. `revision` is `None` for a policy that has not been set.
     ///
     /// # Errors
-    /// The metadata cannot be read.
+    /// Fails if the metadata store cannot be read.
     pub async fn decide(
         &self,
         policy: &Arc<Policy>,
@@ -119,7 +120,7 @@ impl Explainer {
         let (scope, purpose) = (&policy.scope(namespace, &labels), Purpose::DryRun);
         let context =
             ReviewContext { in_force: &in_force, scope, other_hosts: &other_hosts, purpose, deadline };
-        // By index, since the compiler does not accept a closure over the references here.
+        // Iterate by index, because the compiler rejects a closure over the references here.
         let each = (0..images.len()).map(|at| self.explain(context, question, &images[at]));
         let images = stream::iter(each).buffered(IMAGES_AT_ONCE).collect().await;
         let labels = if let Fact::Known(labels) = labels { Some(labels) } else { None };

@@ -1,7 +1,7 @@
-//! Looks up the facts that a rule requires of an image, in the same places as a pull would.
+//! Looks up the facts that a rule requires for an image, using the same sources as a pull.
 //!
-//! A fact that is not found in time is unknown, and the image is denied. Blobs are not fetched, and only
-//! required facts are looked up.
+//! A fact that is not determined before the deadline is unknown, and the image is denied. Only required facts
+//! are looked up, and the image's blobs are not fetched.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,10 +20,10 @@ use super::image_names::ResolvedImage;
 use super::namespaces::Namespaces;
 use crate::signature::{Purpose, Verifier};
 
-/// How long the labels of a namespace are looked up. Facts about images come after them.
+/// Timeout for looking up a namespace's labels, which precedes the lookup of image facts.
 const LABELS_TIME: Duration = Duration::from_secs(2);
 
-/// Where facts come from.
+/// The data sources for fact lookups.
 #[derive(Clone)]
 pub(super) struct Sources {
     pub(super) metadata: Metadata,
@@ -34,7 +34,7 @@ pub(super) struct Sources {
 }
 
 impl Sources {
-    /// Finds what `needs` asks for, until `deadline`.
+    /// Looks up the facts in `needs` concurrently, until `deadline`.
     pub(super) async fn find(
         &self,
         purpose: Purpose,
@@ -53,13 +53,13 @@ impl Sources {
         Facts { exists, digest, replicated, signed_by }
     }
 
-    /// The labels of a namespace, if the policy depends on them.
+    /// Looks up a namespace's labels, if the policy depends on them.
     pub(super) async fn labels(&self, policy: &Policy, namespace: &str, deadline: Instant) -> Fact<Labels> {
         let deadline = deadline.min(Instant::now() + LABELS_TIME);
         look_up(policy.needs_labels(namespace), deadline, self.namespaces.labels(namespace)).await
     }
 
-    /// The digest of the manifest that a pull gets.
+    /// Looks up the digest of the manifest that a pull of `image` would return.
     pub(super) async fn pulled(&self, image: &ResolvedImage, deadline: Instant) -> Fact<Option<Digest>> {
         look_up(true, deadline, async {
             match reference(&image.name) {
@@ -77,7 +77,7 @@ impl Sources {
         }
     }
 
-    /// Which of these keys of the policy signed the manifest that a pull gets.
+    /// Returns the policy keys among `names` that signed the manifest that a pull would return.
     async fn signed_by(
         &self,
         purpose: Purpose,
@@ -102,7 +102,7 @@ impl Sources {
         }
     }
 
-    /// What the tag points to, even if a digest is written beside it.
+    /// Resolves the image's tag to a digest, even if the reference also includes a digest.
     async fn tag(&self, image: &ResolvedImage) -> Result<Option<Digest>, String> {
         match &image.name.tag {
             Some(tag) => self.resolve(image, &Reference::Tag(tag.clone())).await,
@@ -110,7 +110,7 @@ impl Sources {
         }
     }
 
-    /// The digest of the manifest that a pull of `reference` gets.
+    /// Returns the digest of the manifest that a pull of `reference` would return.
     async fn resolve(&self, image: &ResolvedImage, reference: &Reference) -> Result<Option<Digest>, String> {
         match &image.repository {
             Some(Repository::Own(repo)) => {
@@ -134,7 +134,7 @@ impl Sources {
         }
     }
 
-    /// Whether the image has all its copies.
+    /// Checks whether the image is sufficiently replicated.
     async fn replicated(&self, image: &ResolvedImage) -> Result<Copies, String> {
         let Some(Repository::Own(repo)) = &image.repository else {
             let why = "cached upstream images have no replication guarantee: require `replicated` only for images \
@@ -152,7 +152,7 @@ fn too_long() -> String {
     "the name is too long for the pull-through cache".to_owned()
 }
 
-/// What a pull by this name asks for: the digest if there is one, otherwise the tag.
+/// Returns the reference that a pull would request: the digest if present, otherwise the tag.
 fn reference(image: &ImageName) -> Option<Reference> {
     match (&image.digest, &image.tag) {
         (Some(digest), _) => Some(Reference::Digest(*digest)),
@@ -160,7 +160,7 @@ fn reference(image: &ImageName) -> Option<Reference> {
     }
 }
 
-/// Runs `find` if the fact is needed, until the deadline.
+/// Runs `find` until `deadline`, if the fact is needed.
 async fn look_up<T>(
     needed: bool,
     deadline: Instant,
@@ -170,7 +170,7 @@ async fn look_up<T>(
         return Fact::NotAsked;
     }
     let late = || Fact::Unknown("timed out; try again".to_owned());
-    // Polling `find` even once could start work for which nobody waits.
+    // Polling `find` even once could start work whose result is never used.
     if Instant::now() >= deadline {
         return late();
     }

@@ -1,12 +1,12 @@
-//! Finds out which image a name means, and under which names it is judged.
+//! Resolves an image reference to the names under which the policy evaluates it.
 //!
 //! An image can have several names: `trow.example.com/f/docker.io/library/nginx` is Docker Hub's nginx.
 //!
-//! - An image that comes from an upstream is judged by its name there, so that a rule for our own names does not
-//!   allow it.
-//! - A rule that denies an image denies it under each of its names: as it was written, with the port 443, with
-//!   another of our host names, or as the upstream's image is named here.
-//! - If it is not certain that a host is this registry, rules for the upstream do not allow the image.
+//! - An upstream image is evaluated under its upstream name, so that a rule for this registry's names does
+//!   not allow it.
+//! - A deny rule applies to every name of an image: the name as written, with port 443, with another of this
+//!   registry's hostnames, or the local name of an upstream image.
+//! - Unless the host is definitely this registry, rules for the upstream do not allow the image.
 
 mod local;
 
@@ -15,29 +15,29 @@ pub(super) use local::LocalName;
 use trow_api_spec::repository_resolver::{Namespace, RepositoryResolver};
 use trow_api_spec::{Error, Host, ImageName, InvalidImage, Prefixes, Repository, UpstreamName};
 
-/// How many names of this registry may be nested in one image name.
+/// Maximum number of times this registry's names may be nested in one image name.
 const NESTED_MAX: usize = 8;
-/// The port of a host that names none.
+/// The implied port of a host that has no explicit port.
 const DEFAULT_PORT: &str = ":443";
 
-/// The names of this registry, and what the names in it mean.
+/// Resolves image names, given this registry's hostnames and prefixes.
 #[derive(Clone, Debug)]
 pub(super) struct ImageNames {
     resolver: RepositoryResolver,
     hostnames: Vec<String>,
 }
 
-/// The image that a name means.
+/// The image that a name resolves to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ResolvedImage {
-    /// The name by which it is judged.
+    /// The canonical name, under which the image is evaluated.
     pub(super) name: ImageName,
-    /// Other ways to write the name. A rule that denies one of them denies the image.
+    /// Other names for the same image. A rule that denies any of them denies the image.
     pub(super) spellings: Vec<ImageName>,
-    /// The names under which an upstream's image could be pulled through this registry. A rule that denies
-    /// one of them denies the image, if the rule names that upstream.
+    /// The names under which an upstream image can be pulled through this registry. A rule that denies any of them
+    /// denies the image, provided that the rule names that upstream.
     pub(super) local_names: Vec<LocalName>,
-    /// The repository that it is pulled from. None if the name is too long to be pulled through this registry.
+    /// The repository to pull from, or `None` if the name is too long to be pulled through this registry.
     pub(super) repository: Option<Repository>,
 }
 
@@ -46,8 +46,8 @@ impl ImageNames {
         ImageNames { resolver: RepositoryResolver::new(hostnames, prefixes), hostnames: hostnames.to_vec() }
     }
 
-    /// Reads a name: as it is written, and the image that it means. `other_hosts` are names of this registry that the
-    /// settings do not have.
+    /// Parses an image reference, and returns both the name as written and the resolved image. `other_hosts` are
+    /// additional hostnames of this registry that are not in the configuration.
     pub(super) fn parse(
         &self,
         text: &str,
@@ -58,10 +58,12 @@ impl ImageNames {
         Ok((written, image))
     }
 
-    /// The image that `written` means. `other_hosts` are names of this registry that the settings do not have.
+    /// Resolves `written`. `other_hosts` are additional hostnames of this registry that are not in the
+    /// configuration.
     ///
     /// # Errors
-    /// The name lies below `f/` or a prefix and means nothing there, or it is too long once the port 443 is left out.
+    /// Fails if the name is under `f/` or a prefix but identifies no repository there, or if it is too long after
+    /// port 443 is removed.
     pub(super) fn resolve(
         &self,
         written: &ImageName,
@@ -72,8 +74,9 @@ impl ImageNames {
         };
         let (mut spellings, mut local_names) = (Vec::new(), Vec::new());
         let mut name = written.clone();
-        // Each round removes one of our names from the front, so the name gets shorter. Only `library/` can be added to
-        // names of Docker Hub: if Docker Hub is itself among our names this could go on for ever.
+        // Each iteration strips one of this registry's names from the front, which shortens the name. The exception is
+        // Docker Hub, whose names can gain `library/`. If Docker Hub is listed as one of this registry's names, the
+        // loop would never end without a limit.
         let mut rounds = 0;
         let repository = loop {
             if !is_ours(may_be, &name.host) {
@@ -99,7 +102,7 @@ impl ImageNames {
             spellings.extend(self.aliases(&name, other_hosts));
             let at_upstream = image_at(&name, &upstream);
             if !is_ours(is_exactly, &name.host) && !self.has_port(&name.host, other_hosts) {
-                // Whoever listens at that port can serve anything, so rules that allow the upstream's images must not
+                // An unknown server on that port could serve any content, so rules that allow the upstream's images must not
                 // apply.
                 let image = self.resolve(&at_upstream, other_hosts)?;
                 spellings.extend(image.spellings.into_iter().chain([image.name]));
@@ -123,15 +126,15 @@ impl ImageNames {
         self.hosts(other_hosts).filter_map(|host| host.parse().ok()).collect()
     }
 
-    /// Whether one of our names has this host's port.
+    /// Returns whether any of this registry's hostnames has the same explicit port as `host`.
     fn has_port(&self, host: &Host, other_hosts: &[String]) -> bool {
         let port = host.as_str().split_once(':').map(|(_, port)| port);
         port.is_some()
             && self.hosts(other_hosts).any(|ours| ours.rsplit_once(':').map(|(_, port)| port) == port)
     }
 
-    /// Checks that `name` means the same repository at its registry and through this one. The two can differ:
-    /// with `ns=`, a leading `f/<registry>` or prefix of that registry is removed from the name.
+    /// Checks that `name` identifies the same repository at its own registry and through this one. They can differ
+    /// because, with `ns=`, a leading `f/<registry>` or a prefix for that registry is stripped from the name.
     fn check_mirrored_name(&self, name: &ImageName) -> Result<(), String> {
         let Some(direct) = UpstreamName::new(name.host.clone(), &name.path) else { return Ok(()) };
         match self.resolver.resolve(&name.path, &Namespace::Other(name.host.clone())).map_err(message)? {
@@ -144,7 +147,7 @@ impl ImageNames {
         }
     }
 
-    /// A name of ours with each of our host names.
+    /// Returns `name` and its equivalent under each of this registry's hostnames.
     fn aliases(&self, name: &ImageName, other_hosts: &[String]) -> Vec<ImageName> {
         let by_host =
             self.parsed_hosts(other_hosts).into_iter().map(|host| ImageName { host, ..name.clone() });
@@ -152,13 +155,14 @@ impl ImageNames {
     }
 }
 
-/// Whether `host` may be `ours`, one of our names. A name without a port is on any port.
+/// Returns whether `host` may refer to `ours`, a hostname of this registry. A hostname without a port matches
+/// any port.
 fn may_be(ours: &str, host: &Host) -> bool {
     let without_port = host.as_str().split(':').next().unwrap_or_default();
     is_exactly(ours, host) || ours.eq_ignore_ascii_case(without_port)
 }
 
-/// Whether `host` is `ours` with the same port.
+/// Returns whether `host` matches `ours`, including the port.
 fn is_exactly(ours: &str, host: &Host) -> bool {
     fn bare(text: &str) -> &str {
         text.strip_suffix(DEFAULT_PORT).unwrap_or(text)
@@ -170,7 +174,7 @@ fn upstream_repository(name: &ImageName) -> Option<Repository> {
     UpstreamName::new(name.host.clone(), &name.path).map(Repository::Upstream)
 }
 
-/// The image of the upstream that `name` asks for.
+/// Returns the upstream name of the image that `name` refers to.
 fn image_at(name: &ImageName, upstream: &UpstreamName) -> ImageName {
     ImageName { host: upstream.host().clone(), path: upstream.repo().clone(), ..name.clone() }
 }

@@ -1,8 +1,8 @@
-//! Finds the images in a Kubernetes object that are to be judged.
+//! Extracts the images to evaluate from a Kubernetes object.
 //!
-//! Every image that a kubelet would run or mount for the object is found, or else the object counts as not
-//! understood. On an update an image is left out if the same container had the same image before. Names of images are
-//! not parsed here.
+//! Either every image that a kubelet would run or mount for the object is found, or the object is treated as
+//! malformed. On an update, an image is skipped if the same container already had that image. Image
+//! references are not parsed here.
 
 use std::collections::HashSet;
 
@@ -11,24 +11,25 @@ use trow_api_spec::text::excerpt;
 
 use super::review::{AdmissionRequest, Operation};
 
-/// The most images in an object. Anybody who may create a Pod can cause a review, so its work is limited.
+/// Maximum number of images in an object. Any user who can create a Pod can trigger a review, so the work per
+/// review must be bounded.
 pub(super) const IMAGES_MAX: usize = 1000;
 
 /// An image in the spec of a Pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct PodImage {
-    /// What the image is for.
+    /// The kind of container or volume that uses the image.
     pub(super) part: PodPart,
     /// The name of the container or volume.
     pub(super) name: String,
-    /// The image as it is written.
+    /// The image reference as written.
     pub(super) image: String,
-    /// The place of that text in the object, as a JSON Pointer.
+    /// The JSON Pointer to the image reference within the object.
     pub(super) pointer: String,
 }
 
 impl PodImage {
-    /// The container or volume, as `containers/web`.
+    /// Returns an identifier for the container or volume, such as `containers/web`.
     pub(super) fn place(&self) -> String {
         format!("{}/{}", self.part.list(), self.name)
     }
@@ -38,7 +39,7 @@ impl PodImage {
     }
 }
 
-/// What an image is for.
+/// The part of a Pod that uses an image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum PodPart {
     Container,
@@ -51,7 +52,7 @@ impl PodPart {
     const ALL: [PodPart; 4] =
         [PodPart::Container, PodPart::InitContainer, PodPart::EphemeralContainer, PodPart::Volume];
 
-    /// The list in a Pod's spec that has them.
+    /// Returns the name of the Pod spec field that lists this kind of part.
     pub(super) fn list(self) -> &'static str {
         match self {
             PodPart::Container => "containers",
@@ -61,7 +62,7 @@ impl PodPart {
         }
     }
 
-    /// Where in an entry of that list the name of the image is.
+    /// Returns the path to the image reference within an entry of that list.
     fn image(self) -> &'static [&'static str] {
         match self {
             PodPart::Volume => &["image", "reference"],
@@ -70,21 +71,21 @@ impl PodPart {
     }
 }
 
-/// The part of an object that is to be judged.
+/// The images of an object that need evaluation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ToJudge {
-    /// Nothing: the object is allowed.
+    /// No image needs evaluation, so the object is allowed.
     Nothing,
-    /// These images, of a Pod or of a template for Pods.
+    /// The images of a Pod or Pod template.
     Images { is_pod: bool, images: Vec<PodImage> },
 }
 
-/// Finds the images that are to be judged.
+/// Returns the images in `request` that need evaluation.
 ///
 /// # Errors
-/// The object cannot be understood; the text says why.
+/// Returns a description of the problem if the object is malformed.
 pub(super) fn images_to_judge(request: &AdmissionRequest) -> Result<ToJudge, String> {
-    // Kubernetes ignores changes of the spec in requests for `status`.
+    // Kubernetes ignores spec changes in requests for the `status` subresource.
     let changes_no_image = matches!(request.operation, Operation::Delete | Operation::Connect);
     if changes_no_image || request.sub_resource() == "status" {
         return Ok(ToJudge::Nothing);
@@ -108,32 +109,32 @@ pub(super) fn images_to_judge(request: &AdmissionRequest) -> Result<ToJudge, Str
     let is_pod = path.len() == 1;
     let mut images = images_in(&request.object, path)?;
     if request.operation == Operation::Update && request.old_object.is_object() {
-        // If the old object cannot be understood, all images of the new one are judged.
+        // If the old object is malformed, all images of the new object are evaluated.
         let old = images_in(&request.old_object, path).unwrap_or_default();
         let old: HashSet<_> = old.iter().map(PodImage::identity).collect();
         images.retain(|new| !old.contains(&new.identity()));
     }
-    // A template may leave an image open, for a controller or another webhook to fill in. It is judged when the Pod is
-    // made.
+    // A template may contain a placeholder for a controller or another webhook to fill in. The actual image is
+    // evaluated when the Pod is created.
     images.retain(|named| is_pod || !is_left_open(&named.image));
     Ok(if images.is_empty() { ToJudge::Nothing } else { ToJudge::Images { is_pod, images } })
 }
 
-/// Istio's gateways have this as their image until its injector puts in that of the proxy.
+/// The placeholder image of Istio gateways, which Istio's injector replaces with the proxy image.
 const ISTIO_PLACEHOLDER: &str = "auto";
 
-/// Whether a template leaves the image open. Kubernetes accepts white space around a name in templates but not in Pods;
-/// OpenShift writes `" "` until an image stream says which image it is.
+/// Returns whether a template's image is a placeholder. Kubernetes accepts surrounding whitespace in templates
+/// but not in Pods, and OpenShift uses `" "` until an image stream provides the image.
 fn is_left_open(image: &str) -> bool {
     image.is_empty() || image != image.trim() || image == ISTIO_PLACEHOLDER
 }
 
-/// Every image of a Pod. Empty if the Pod cannot be understood.
+/// Returns all images of a Pod, or an empty list if the Pod is malformed.
 pub(super) fn of_pod(pod: &Value) -> Vec<PodImage> {
     images_in(pod, &["spec"]).unwrap_or_default()
 }
 
-/// Where a kind of object has the spec of its Pods. None for kinds without Pods.
+/// Returns the path to the Pod spec within an object of this kind, or `None` if the kind has no Pods.
 fn pod_spec(group: &str, kind: &str) -> Option<&'static [&'static str]> {
     Some(match (group, kind) {
         ("", "Pod") => &["spec"],
@@ -145,7 +146,7 @@ fn pod_spec(group: &str, kind: &str) -> Option<&'static [&'static str]> {
     })
 }
 
-/// Every image in the spec at `path`, in the order in which they are written.
+/// Returns all images in the Pod spec at `path`, in spec order.
 fn images_in(object: &Value, path: &[&str]) -> Result<Vec<PodImage>, String> {
     let (mut spec, mut at) = (object, String::new());
     for key in path {
@@ -174,7 +175,7 @@ fn images_in(object: &Value, path: &[&str]) -> Result<Vec<PodImage>, String> {
     Ok(images)
 }
 
-/// The image of a container or volume. Other volumes have none.
+/// Returns the image of a container or image volume, or `None` for other volume types.
 fn image_of(part: PodPart, entry: &Value, at: String) -> Result<Option<PodImage>, String> {
     let name = match field(entry, "name", &at)? {
         Some(Value::String(name)) => name.clone(),
@@ -198,7 +199,7 @@ fn image_of(part: PodPart, entry: &Value, at: String) -> Result<Option<PodImage>
     Ok(Some(PodImage { part, name, image, pointer }))
 }
 
-/// The value under a key; `null` counts as missing.
+/// Returns the value of `key`, treating `null` as missing.
 fn field<'v>(value: &'v Value, key: &str, at: &str) -> Result<Option<&'v Value>, String> {
     match value {
         Value::Object(fields) => Ok(fields.get(key).filter(|value| !value.is_null())),

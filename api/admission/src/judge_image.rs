@@ -1,8 +1,8 @@
-//! Decides about each image of a review.
+//! Evaluates each image of a review against the image policy.
 //!
-//! An image is judged by what its name means, and a different spelling does not escape a rule that denies it. For one
-//! of our images, everything is required that the rules for any of its names require. All facts are looked up at the
-//! same time and until one deadline.
+//! An image is evaluated under its resolved name, and an alias cannot bypass a deny rule. An image pushed to
+//! this registry must meet the requirements of the rules for all its names. Facts are looked up concurrently,
+//! with a shared deadline.
 
 use std::collections::BTreeSet;
 
@@ -18,37 +18,37 @@ use super::image_names::{ImageNames, ResolvedImage};
 use super::images::PodImage;
 use crate::signature::Purpose;
 
-/// Images of a review whose facts are looked up at the same time.
+/// Maximum number of images per review whose facts are looked up concurrently.
 pub(super) const IMAGES_AT_ONCE: usize = 8;
 
-/// Decides about images.
+/// Evaluates images against a policy.
 pub(super) struct ImageJudge {
     pub(super) names: ImageNames,
     pub(super) sources: Sources,
 }
 
-/// What the images of a review have in common.
+/// The context shared by all images of a review.
 #[derive(Clone, Copy)]
 pub(super) struct ReviewContext<'a> {
     pub(super) in_force: &'a PolicyInForce,
-    /// What the policy says of the namespace.
+    /// The parts of the policy that apply to the namespace.
     pub(super) scope: &'a Scope<'a>,
-    /// Names of this registry that the settings do not have.
+    /// Additional hostnames of this registry that are not in the configuration.
     pub(super) other_hosts: &'a [String],
     pub(super) purpose: Purpose,
     pub(super) deadline: Instant,
 }
 
 impl ImageJudge {
-    /// Decides about every image, in the order given.
+    /// Evaluates all images and returns the decisions in the same order.
     pub(super) async fn decide(&self, context: ReviewContext<'_>, images: &[PodImage]) -> Vec<Decision> {
-        // Each future is made when it is its turn. The index is needed because the compiler does not accept a closure
-        // over the references here.
+        // The futures are created lazily. Iterate by index, because the compiler rejects a closure over the
+        // references here.
         let decisions = (0..images.len()).map(|at| self.decide_one(context, &images[at].image));
         stream::iter(decisions).buffered(IMAGES_AT_ONCE).collect().await
     }
 
-    /// Decides about the image that `text` names.
+    /// Evaluates the image reference `text`.
     pub(super) async fn decide_one(&self, context: ReviewContext<'_>, text: &str) -> Decision {
         let mut decision = self.decide_by(context.scope.plain, context, text).await;
         for possible in &context.scope.others {
@@ -65,7 +65,7 @@ impl ImageJudge {
             Err(invalid) => return policy.decide_unreadable(&invalid),
         };
         let (decision, required) = decide_by_names(policy, &image);
-        // Names with the same needs have the same facts, since they mean the same image.
+        // All names refer to the same image, so names with equal requirements can share their facts.
         let mut found: Option<(&Needs, Facts)> = None;
         for (name, needs) in &required {
             let facts = match found.take().filter(|(of, _)| *of == needs) {
@@ -81,17 +81,17 @@ impl ImageJudge {
         with_written_name(decision, &written)
     }
 
-    /// Whether the image can be allowed at all, as far as its name tells. Otherwise it need not be looked up.
+    /// Returns whether the image could be allowed, based on its names alone. If not, no lookup is needed.
     pub(super) fn may_run(&self, context: ReviewContext<'_>, image: &ResolvedImage) -> bool {
         context.scope.possible().any(|policy| {
             let (decision, _) = decide_by_names(policy, image);
-            // A missing digest is no obstacle, since the mutation adds it.
+            // A missing digest does not count as a denial, because the mutation adds it.
             decision.verdict == Verdict::Allow || matches!(decision.rule, DecidedBy::RequireDigest(_))
         })
     }
 
-    /// Names of this registry that the settings do not have: the addresses at which clients reach its members, and the
-    /// mirror of the policy.
+    /// Returns this registry's hostnames that are not in the configuration: the members' client addresses and the
+    /// policy's mirror.
     pub(super) fn other_hosts(&self, policy: &Policy) -> Result<Vec<String>, StateError> {
         let mirror = policy.mutate().mirror.iter().map(ToString::to_string);
         let members = self.sources.metadata.local().members()?;
@@ -100,12 +100,12 @@ impl ImageJudge {
     }
 }
 
-/// Decides as far as the names of an image allow. Also returns which facts must be looked up for which name.
+/// Evaluates an image based on its names alone. Also returns the facts to look up for each name.
 ///
-/// - A rule that denies any of the names denies the image. A local name of an upstream's image, which the Pod
+/// - A rule that denies any of the names denies the image. A local name of an upstream image, which the Pod
 ///   does not use, counts only if the rule names that upstream.
-/// - One of our own images must meet the requirements for all its names. A name that no rule allows does not
-///   deny the image.
+/// - An image pushed to this registry must meet the requirements for all its names. An alias that no rule
+///   allows does not cause a denial.
 pub(super) fn decide_by_names<'i>(
     policy: InNamespace<'_>,
     image: &'i ResolvedImage,
@@ -117,9 +117,8 @@ pub(super) fn decide_by_names<'i>(
         match decision.rule {
             DecidedBy::Deny(_) => return (decision, Vec::new()),
             _ if !matches!(image.repository, Some(Repository::Own(_))) => {}
-            // The rule for the image's main name may exempt it from a general `requireDigest`. It cannot
-            // exempt it from the requirements of another name's rule, which cannot be checked without a
-            // digest.
+            // The rule for the canonical name may exempt the image from a general `requireDigest`. It cannot exempt the
+            // image from the requirements of an alias's rule, and checking those needs a digest.
             DecidedBy::RequireDigest(_) if policy.rule_requires(name) => {
                 without_digest.get_or_insert(decision);
             }
@@ -148,7 +147,7 @@ pub(super) fn decide_by_names<'i>(
     (decision, required)
 }
 
-/// What [`decide_by_names`] wants looked up, for people, each once.
+/// Describes the facts that [`decide_by_names`] requires in human-readable form, without duplicates.
 pub(super) fn in_words(required: &[(&ImageName, Needs)]) -> Vec<String> {
     let mut words: Vec<String> = required.iter().flat_map(|(_, needs)| needs.words()).collect();
     let mut told = BTreeSet::new();
@@ -156,7 +155,7 @@ pub(super) fn in_words(required: &[(&ImageName, Needs)]) -> Vec<String> {
     words
 }
 
-/// Adds to a denial how the image was written, if it was judged by another name.
+/// Appends the name as written to a denial, if the image was evaluated under a different name.
 pub(super) fn with_written_name(decision: Decision, written: &ImageName) -> Decision {
     let written = written.to_string();
     if decision.verdict == Verdict::Allow || decision.image == written {

@@ -1,4 +1,6 @@
-//! Denies a Pod or other object if one of its images is denied. Logs and counts the decisions.
+//! Combines per-image decisions into a response, and records them in logs, metrics and the audit log.
+//!
+//! An object is denied if any of its images is denied.
 
 use std::time::Duration;
 
@@ -11,21 +13,21 @@ use super::metrics::{self, AdmissionMetrics};
 use super::reply::{self, Answer};
 use super::review::AdmissionRequest;
 
-/// How many characters of a text in a review are logged.
+/// Maximum number of characters logged for a string from a review.
 const LOGGED_MAX: usize = 256;
-/// Images of a review that have an event of their own in the log.
+/// Maximum number of per-image log events for one review.
 const EVENTS_MAX: usize = 100;
 
-/// A review that is to be judged.
+/// A review awaiting evaluation.
 pub(super) struct ReviewToJudge<'a> {
     pub(super) uid: &'a str,
     pub(super) request: &'a AdmissionRequest,
     pub(super) images: &'a [PodImage],
-    /// How long facts may be looked up.
+    /// The time allowed for fact lookups.
     pub(super) patience: Duration,
 }
 
-/// What finally happens to an image. A denial is not enforced in every mode.
+/// The effect of a decision once the policy mode is applied. Not every mode enforces a denial.
 #[derive(Clone, Copy)]
 enum Effect {
     Allow,
@@ -54,7 +56,7 @@ impl Effect {
     }
 }
 
-/// The answer to a review: a denial if any of its images is denied.
+/// Builds the response to a review, which is a denial if any of its images is denied.
 pub(super) fn answer(in_force: &PolicyInForce, images: &[PodImage], decisions: &[Decision]) -> Answer {
     let mut answer = Answer::default();
     let mut audited = Vec::new();
@@ -85,8 +87,8 @@ pub(super) fn answer(in_force: &PolicyInForce, images: &[PodImage], decisions: &
     answer
 }
 
-/// Counts the decisions and logs an event for each. The events have a target of their own, by which they can be
-/// selected.
+/// Counts the decisions and logs an event for each. The events use a dedicated target so that they can be
+/// filtered.
 pub(super) fn record(
     metrics: &AdmissionMetrics,
     review: &ReviewToJudge<'_>,
@@ -128,7 +130,7 @@ pub(super) fn record(
     }
 }
 
-/// Adds the images that the policy denies to the audit trail, also if its mode lets them run.
+/// Records denied images in the audit log, even if the policy mode allows them to run.
 pub(super) fn audit(
     trail: &dyn Trail,
     review: &ReviewToJudge<'_>,
@@ -143,7 +145,7 @@ pub(super) fn audit(
     }
 }
 
-/// Adds a review to the audit trail that is denied because there is no policy to judge it by.
+/// Records in the audit log that a review was denied because no policy was available.
 pub(super) fn audit_unjudged(trail: &dyn Trail, review: &ReviewToJudge<'_>, why: &str) {
     denial(trail, review.request, None, why);
 }
@@ -160,7 +162,7 @@ fn denial(trail: &dyn Trail, request: &AdmissionRequest, judged: Option<Judged<'
     });
 }
 
-/// Shortens a text from a review for the log.
+/// Truncates a string from a review for logging.
 pub(super) fn brief(text: &str) -> &str {
     text.char_indices().nth(LOGGED_MAX).map_or(text, |(end, _)| &text[..end])
 }

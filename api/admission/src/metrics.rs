@@ -1,6 +1,6 @@
-//! Metrics of admission: decisions by verdict and rule, and the time that reviews take.
+//! Admission metrics: decisions by result and rule, and review latency.
 //!
-//! No label has a value that comes from a review. Rules are named by their place in the policy, up to a limit.
+//! No label value comes from a review. Rules are identified by their index in the policy, up to a limit.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 use trow_api_policy::image_policy::DecidedBy;
 
-/// The metrics of one node. Cheap to clone; clones count together.
+/// A node's admission metrics. Cheap to clone; clones share the same series.
 #[derive(Clone)]
 pub struct AdmissionMetrics {
     decisions: Family<DecisionLabels, Counter>,
@@ -29,9 +29,9 @@ struct ReviewLabels {
     webhook: &'static str,
 }
 
-/// The verdicts on an image.
+/// The values of the `verdict` label.
 pub(super) const VERDICTS: [&str; 4] = ["allow", "deny", "warn", "audit"];
-/// The webhooks.
+/// The values of the `webhook` label.
 pub(super) const WEBHOOKS: [&str; 2] = ["validate", "mutate"];
 
 impl AdmissionMetrics {
@@ -39,10 +39,10 @@ impl AdmissionMetrics {
     pub fn register(registry: &mut Registry) -> Self {
         let metrics = AdmissionMetrics {
             decisions: Family::default(),
-            // 250 µs to about 8 s, doubling: API servers wait 10 s.
+            // Buckets double from 250 µs to about 8 s, because API servers time out after 10 s.
             seconds: Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.00025, 2.0, 16))),
         };
-        // These series exist from the start with value 0.
+        // Initialize these series so that they are exported as 0 from startup.
         let early = VERDICTS
             .map(|verdict| (verdict, DecidedBy::Default))
             .into_iter()
@@ -69,10 +69,10 @@ impl AdmissionMetrics {
     }
 }
 
-/// Rules from this position on share one label, so that a large policy does not create too many series.
+/// Rules from this index onwards share one label value, which bounds the cardinality for large policies.
 const PLACES: usize = 1000;
 
-/// A rule as a label: `allow[3]`, `default`, `forbidTags`.
+/// Returns the label value for a rule, such as `allow[3]`, `default` or `forbidTags`.
 pub(super) fn label(rule: &DecidedBy) -> String {
     match rule {
         DecidedBy::Allow(listed) | DecidedBy::Deny(listed) if listed.index < PLACES => {

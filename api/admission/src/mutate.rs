@@ -1,12 +1,11 @@
-//! Rewrites the images of a Pod: a tag gets the digest that a pull gets now, and an image of another registry the name
-//! that it has in this one.
+//! Rewrites a Pod's images: pins tags to their current digests, and redirects upstream images to this registry.
 //!
-//! - The tag stays beside the digest, so that rules about tags still apply.
-//! - The images as they were written are kept in an annotation. Entries that users put there and that cannot be true
-//!   are removed.
-//! - Only an image that exists and that the policy may allow is rewritten, and none a second time.
-//! - Templates are left as they are, since tools that keep them elsewhere would see a difference. So are mirror Pods,
-//!   which show what a kubelet runs anyway.
+//! - The tag is kept alongside the digest, so that tag rules still apply.
+//! - The original references are saved in an annotation. User-supplied entries that are inconsistent with the
+//!   Pod are removed.
+//! - An image is rewritten only if it exists and the policy may allow it, and is never rewritten twice.
+//! - Templates are not modified, because tools that manage them externally would detect drift. Neither are
+//!   mirror Pods, which only reflect Pods that a kubelet already runs.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -19,12 +18,12 @@ use super::image_names::ResolvedImage;
 use super::images::{self, PodImage};
 use super::judge_image::{IMAGES_AT_ONCE, ImageJudge, ReviewContext};
 
-/// The annotation with the images as they were written: a JSON object by container.
+/// The annotation that stores the original image references, as a JSON object keyed by container.
 pub const ORIGINAL_IMAGES: &str = "trow.io/original-images";
-/// The annotation of mirror Pods.
+/// The annotation that identifies a mirror Pod.
 const MIRROR_POD: &str = "kubernetes.io/config.mirror";
 
-/// The JSON Patch operations that rewrite `images` of `pod`. Empty if there is nothing to rewrite.
+/// Returns the JSON Patch operations that rewrite `images` in `pod`, or an empty list if nothing changes.
 pub(super) async fn patch(
     judge: &ImageJudge,
     context: ReviewContext<'_>,
@@ -49,7 +48,7 @@ pub(super) async fn patch(
     operations
 }
 
-/// The new name of an image. None if it stays as it is written.
+/// Returns the rewritten image reference, or `None` if it is unchanged.
 async fn rewrite(
     judge: &ImageJudge,
     context: ReviewContext<'_>,
@@ -73,10 +72,10 @@ async fn rewrite(
     Some(image.to_string())
 }
 
-/// The name that an image of another registry has at `mirror`.
+/// Returns the name of an upstream image at `mirror`.
 fn at_mirror(mirror: &Host, written: &ImageName, image: &ResolvedImage) -> Option<ImageName> {
     let Some(Repository::Upstream(upstream)) = &image.repository else { return None };
-    // If it is written with a name of ours it is pulled through this registry already.
+    // An image that uses one of this registry's names is already pulled through it.
     let is_direct = UpstreamName::new(written.host.clone(), &written.path).as_ref() == Some(upstream);
     is_direct.then(|| ImageName {
         host: mirror.clone(),
@@ -85,7 +84,7 @@ fn at_mirror(mirror: &Host, written: &ImageName, image: &ResolvedImage) -> Optio
     })
 }
 
-/// The operation that updates the annotation. None if the Pod has the right one.
+/// Returns the operation that updates the annotation, or `None` if it is already correct.
 fn annotate<'n>(
     judge: &ImageJudge,
     context: ReviewContext<'_>,
@@ -97,7 +96,7 @@ fn annotate<'n>(
     let earlier = recorded.and_then(Value::as_str);
     let earlier = earlier.and_then(|text| serde_json::from_str::<BTreeMap<String, String>>(text).ok());
     let mut originals = earlier.clone().unwrap_or_default();
-    // Users can write this annotation too, so entries that cannot be true are dropped.
+    // Users can also write this annotation, so drop entries that are inconsistent with the Pod.
     let images: HashMap<String, String> =
         images::of_pod(pod).into_iter().map(|named| (named.place(), named.image)).collect();
     originals.retain(|place, original| {
@@ -119,8 +118,8 @@ fn annotate<'n>(
     }
 }
 
-/// Whether `image` could be our rewrite of `original`: the same image with a digest added, or under its name
-/// in this registry.
+/// Returns whether `image` could be a rewrite of `original`: the same image with a digest added, or under its
+/// name in this registry.
 fn may_have_been(judge: &ImageJudge, context: ReviewContext<'_>, original: &str, image: &str) -> bool {
     let parse = |text| judge.names.parse(text, context.other_hosts);
     let (Ok((_, before)), Ok((written, now))) = (parse(original), parse(image)) else { return false };

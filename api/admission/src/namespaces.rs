@@ -3,20 +3,20 @@
 use async_trait::async_trait;
 use trow_api_policy::image_policy::Labels;
 
-/// Looks up the labels of a namespace, since a review has only its name.
+/// Looks up namespace labels, because a review contains only the namespace's name.
 #[async_trait]
 pub trait Namespaces: Send + Sync + 'static {
-    /// The labels that a namespace has now.
+    /// Returns the namespace's current labels.
     ///
     /// # Errors
-    /// They cannot be found out: why, for users and administrators.
+    /// Returns a message for users and administrators if the lookup fails.
     async fn labels(&self, namespace: &str) -> Result<Labels, String>;
 
-    /// Why this node can find out no labels at all, if its settings are the reason.
+    /// Returns the reason if this node's configuration prevents all label lookups.
     fn unavailable(&self) -> Option<&str>;
 }
 
-/// For a node that does not use the Kubernetes API.
+/// The implementation for nodes that do not use the Kubernetes API. Every lookup fails.
 pub struct NoNamespaces;
 
 const NO_API: &str = "this node does not use the Kubernetes API (kubernetes.statefulset)";

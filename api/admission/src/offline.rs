@@ -1,7 +1,7 @@
-//! What a policy decides about images when nothing can be looked up, for `trow policy test --file`.
+//! Evaluates an image policy without any lookups, for `trow policy test --file`.
 //!
-//! Names are understood as in a review. Facts are those that the user states; without any, the result lists what would
-//! have to be checked.
+//! Names are resolved as in a review. Facts are supplied by the user. If there are none, the result lists the
+//! facts that would need to be checked.
 
 use trow_api_policy::image_policy::{Copies, Decision, Fact, Facts, Labels, Policy, Verdict};
 use trow_api_spec::{ImageName, Prefixes};
@@ -10,16 +10,16 @@ use trow_raft_types::Digest;
 use super::image_names::ImageNames;
 use super::judge_image::{decide_by_names, in_words, with_written_name};
 
-/// What is assumed about every image. What is not stated is false.
+/// The facts assumed for every image. Unspecified facts are false.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Assumed {
     /// The image exists.
     pub exists: bool,
-    /// Its tag points to a digest, and to the one beside it if there is one.
+    /// The tag resolves to a digest, which matches the digest in the reference if there is one.
     pub resolves: bool,
-    /// All its blobs are on their nodes.
+    /// All the image's blobs are replicated to their owners.
     pub replicated: bool,
-    /// The names of the keys that signed it.
+    /// The names of the keys that signed the image.
     pub signed_by: Vec<String>,
 }
 
@@ -37,7 +37,7 @@ impl Assumed {
     }
 }
 
-/// Decides about images by their names.
+/// Evaluates images by name, without lookups.
 #[derive(Clone, Debug)]
 pub struct Offline {
     policy: Policy,
@@ -47,25 +47,25 @@ pub struct Offline {
 }
 
 impl Offline {
-    /// With this policy and these names of the registry. The addresses of its members are not known.
+    /// Creates an evaluator for `policy` with the registry's hostnames and prefixes. Member addresses are unknown.
     pub fn new(policy: Policy, hostnames: &[String], prefixes: &Prefixes) -> Offline {
         let mirror = policy.mutate().mirror.iter().map(ToString::to_string).collect();
         Offline { policy, names: ImageNames::new(hostnames, prefixes), mirror, assumed: None }
     }
 
-    /// Assumes these facts.
+    /// Sets the facts to assume for every image.
     #[must_use]
     pub fn assuming(self, assumed: Assumed) -> Offline {
         Offline { assumed: Some(assumed), ..self }
     }
 
-    /// Whether decisions in a namespace depend on its labels.
+    /// Returns whether decisions in `namespace` depend on its labels.
     pub fn needs_labels(&self, namespace: &str) -> bool {
         self.policy.needs_labels(namespace)
     }
 
-    /// The decision about an image in a namespace with these labels, and what would have to be true for it to be allowed, in
-    /// words.
+    /// Evaluates an image in a namespace with the given labels. Returns the decision and descriptions of the
+    /// unchecked facts that must be true for the image to be allowed.
     pub fn decide(&self, text: &str, namespace: &str, labels: &Labels) -> (Decision, Vec<String>) {
         let policy = self.policy.in_namespace(namespace, labels);
         let (written, image) = match self.names.parse(text, &self.mirror) {

@@ -1,34 +1,33 @@
-//! Notices when this process stood still: it was stopped by a signal, its virtual machine was paused, or the machine
-//! slept.
+//! Detects process pauses, such as a stop signal, a paused virtual machine or a system suspend.
 //!
-//! Meanwhile the other nodes may have changed the policy without waiting for this one. A pause of [`PAUSE`] or more is
-//! noticed by the first call after it. One in which the machine's clocks stood still as well cannot be noticed, as when
-//! a hypervisor saves a guest and resumes it later.
+//! During a pause, other nodes may change the policy without waiting for this one. The first call after a pause
+//! of at least [`PAUSE_THRESHOLD`] detects it. A pause is undetectable if the system clocks stopped too, for
+//! example when a hypervisor saves a guest and resumes it later.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-/// A gap this long between two readings of the clock counts as a pause. A policy change waits one second for
-/// each reachable member, so after a shorter pause half of that is left to receive it.
+/// Minimum gap between two clock readings that counts as a pause. A policy change waits one second for each
+/// reachable member, so a shorter pause leaves at least half of that time to receive the change.
 pub(super) const PAUSE: Duration = Duration::from_millis(500);
-/// How often the clock is looked at.
+/// Interval between clock readings.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A point in time, counted from the start of the machine.
+/// A point in time, measured from system boot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Moment(Duration);
 
 impl Moment {
-    /// The time from `earlier` to `self`; zero if that is later.
+    /// Returns the time elapsed from `earlier` to `self`, or zero if `earlier` is later.
     pub(super) fn since(self, earlier: Moment) -> Duration {
         self.0.saturating_sub(earlier.0)
     }
 }
 
-/// Returns the time since the machine started.
+/// Returns the time since system boot.
 type Clock = Box<dyn Fn() -> Duration + Send + Sync>;
 
-/// Looks at the clock regularly, and notices gaps.
+/// Detects pauses by looking for gaps between periodic clock readings.
 pub(super) struct PauseDetector {
     clock: Clock,
     seen: Mutex<Seen>,
@@ -36,41 +35,41 @@ pub(super) struct PauseDetector {
 
 struct Seen {
     last: Moment,
-    /// When the process went on after its last pause.
+    /// When the process resumed from its last pause.
     resumed: Option<Moment>,
 }
 
 impl PauseDetector {
-    /// Uses the machine's clock and looks at it for as long as the value lives. Needs a Tokio runtime.
+    /// Creates a detector that polls the system clock until it is dropped. Requires a Tokio runtime.
     pub(super) fn new() -> Arc<PauseDetector> {
         let detector = Arc::new(PauseDetector::with_clock(Box::new(since_boot)));
         tokio::spawn(check_regularly(Arc::downgrade(&detector)));
         detector
     }
 
-    /// Uses another clock, which is only looked at when a method is called.
+    /// Creates a detector with a custom clock, which is read only when a method is called.
     pub(super) fn with_clock(clock: Clock) -> PauseDetector {
         let last = Moment(clock());
         PauseDetector { clock, seen: Mutex::new(Seen { last, resumed: None }) }
     }
 
-    /// The time now.
+    /// Returns the current time.
     pub(super) fn now(&self) -> Moment {
         self.check().0
     }
 
-    /// Whether there was a pause since `then`.
+    /// Returns whether the process was paused since `then`.
     pub(super) fn paused_since(&self, then: Moment) -> bool {
         self.check().1.is_some_and(|resumed| resumed > then)
     }
 
-    /// How long ago the last pause ended, if there was one.
+    /// Returns the time since the last pause ended, if there was one.
     pub(super) fn since_pause(&self) -> Option<Duration> {
         let (now, resumed) = self.check();
         resumed.map(|resumed| now.since(resumed))
     }
 
-    /// The time now, and when the last pause ended.
+    /// Reads the clock, and returns the current time and the end of the last pause.
     fn check(&self) -> (Moment, Option<Moment>) {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Moment((self.clock)());
@@ -90,7 +89,8 @@ async fn check_regularly(detector: Weak<PauseDetector>) {
     }
 }
 
-/// On Linux `Instant` uses CLOCK_MONOTONIC, which stops while the machine sleeps.
+/// Returns the time since boot. `Instant` is unsuitable because on Linux it uses CLOCK_MONOTONIC, which stops
+/// during system suspend.
 fn since_boot() -> Duration {
     #[cfg(target_os = "linux")]
     let clock = rustix::time::ClockId::Boottime;

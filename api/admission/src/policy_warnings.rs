@@ -1,17 +1,19 @@
-//! Warnings about rules that allow nothing, because they name another registry's images by our name.
+//! Warns about allow rules that have no effect because they match upstream images by their local names.
 //!
-//! An image that is pulled through this registry is judged by its own name, so such a rule never applies. The policy
-//! alone cannot tell, since it does not know our names. Rules with a star in the registry's name are not checked.
+//! An image pulled through this registry is evaluated under its upstream name, so such a rule never applies.
+//! The policy alone cannot detect this, because it does not know this registry's names. Rules with a wildcard
+//! in the registry host are not checked.
 
 use trow_api_policy::image_policy::Policy;
 use trow_api_spec::{ImageName, Repository};
 
 use super::image_names::ImageNames;
 
-/// Most warnings.
+/// Maximum number of warnings returned.
 const WARNINGS_MAX: usize = 100;
 
-/// A warning for each such rule of `allow`. `other_hosts` are names of this registry that the settings do not have.
+/// Returns a warning for each such `allow` rule. `other_hosts` are additional hostnames of this registry that
+/// are not in the configuration.
 pub(super) fn warnings(names: &ImageNames, policy: &Policy, other_hosts: &[String]) -> Vec<String> {
     let warnings = policy.allowing().filter_map(|listed| {
         let sample = sample(&listed.pattern)?;
@@ -28,7 +30,8 @@ pub(super) fn warnings(names: &ImageNames, policy: &Policy, other_hosts: &[Strin
     warnings.take(WARNINGS_MAX).collect()
 }
 
-/// An image that the pattern matches, without a tag. None if the pattern has a star in the registry's name.
+/// Returns an example image that matches `pattern`, ignoring the pattern's tag. Returns `None` if the registry
+/// host contains a wildcard.
 fn sample(pattern: &str) -> Option<ImageName> {
     let (host, path) = pattern.split_once('/')?;
     if host.contains('*') {

@@ -1,6 +1,6 @@
-//! The answer to a review, in the form and within the limits of API servers.
+//! Encodes the response to an admission review within the API server's size limits.
 //!
-//! API servers cut off warnings of more than 256 characters, or of more than 4,096 in all, so these are shortened here.
+//! API servers truncate warnings that exceed 256 characters each or 4,096 in total, so they are shortened here.
 
 use axum::Json;
 use axum::response::{IntoResponse, Response};
@@ -10,28 +10,28 @@ use serde_json::{Map, Value, json};
 
 use super::review::{API_VERSION, KIND};
 
-/// Longest warning, in characters.
+/// Maximum length of one warning, in characters.
 const WARNING_MAX: usize = 256;
-/// Longest sum of all warnings, in characters.
+/// Maximum total length of all warnings, in characters.
 const WARNINGS_MAX: usize = 4096;
-/// Longest message or annotation, in characters; a Pod may have thousands of containers.
+/// Maximum length of a message or annotation, in characters. A Pod may have thousands of containers.
 const TEXT_MAX: usize = 16 << 10;
 
-/// The answer to a review.
+/// The response to an admission review.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Answer {
-    /// Why the object is denied, a reason for each image. Without a reason it is allowed.
+    /// The denial reasons, one per denied image. The object is allowed if this is empty.
     pub(super) denied: Vec<String>,
-    /// What the user is warned of though the object is allowed.
+    /// Warnings for the user, which do not deny the object.
     pub(super) warnings: Vec<String>,
-    /// Keys and values for the API server's audit log.
+    /// Annotations for the API server's audit log.
     pub(super) audit: Vec<(&'static str, String)>,
     /// JSON Patch operations.
     pub(super) patch: Vec<Value>,
 }
 
 impl Answer {
-    /// A denial for one reason.
+    /// Creates a denial with a single reason.
     pub(super) fn deny(why: impl Into<String>) -> Answer {
         Answer { denied: vec![why.into()], ..Answer::default() }
     }
@@ -40,7 +40,7 @@ impl Answer {
         self.denied.is_empty()
     }
 
-    /// The HTTP reply to the review with this uid.
+    /// Converts this into the HTTP response for the review with the given uid.
     pub(super) fn reply(self, uid: &str) -> Response {
         Json(self.document(uid)).into_response()
     }
@@ -72,7 +72,7 @@ impl Answer {
     }
 }
 
-/// The reasons in one text: as many as fit, and how many more there are.
+/// Joins as many reasons as fit within the length limit, followed by the number omitted.
 pub(super) fn joined(reasons: &[String], between: &str) -> String {
     let mut all = String::new();
     for (index, reason) in reasons.iter().enumerate() {
@@ -87,7 +87,7 @@ pub(super) fn joined(reasons: &[String], between: &str) -> String {
     all
 }
 
-/// As many warnings as API servers pass on, and how many more there are.
+/// Keeps as many warnings as the API server forwards, followed by the number omitted.
 fn within(warnings: Vec<String>) -> Vec<String> {
     let mut left = WARNINGS_MAX - WARNING_MAX;
     let mut kept = Vec::new();
@@ -105,7 +105,7 @@ fn within(warnings: Vec<String>) -> Vec<String> {
     kept
 }
 
-/// The text in one line and with at most `max` characters.
+/// Replaces control characters with spaces and truncates the text to `max` characters.
 fn cut(text: &str, max: usize) -> String {
     let plain = |c: char| if c.is_control() { ' ' } else { c };
     if text.chars().nth(max).is_none() {

@@ -1,8 +1,7 @@
-//! Reads an `AdmissionReview` of `admission.k8s.io/v1`.
+//! Parses an `admission.k8s.io/v1` `AdmissionReview`.
 //!
-//! A body that is not a review gets an HTTP error. If it is one, but the request in it cannot be understood, it has at
-//! least a uid and is answered with a denial that says why. How much memory the parsed body can take is computed before
-//! it is parsed.
+//! A body that is not a review results in an HTTP error. A review with a malformed request still has a uid, so
+//! it receives a denial that states the reason. The memory needed to parse a body is bounded before parsing.
 
 use std::iter;
 
@@ -11,35 +10,35 @@ use serde_json::Value;
 use trow_api_spec::text::excerpt;
 use trow_api_spec::{Error, Problem};
 
-/// The only version that is supported.
+/// The only supported API version.
 pub(super) const API_VERSION: &str = "admission.k8s.io/v1";
-/// The kind of both question and answer.
+/// The kind of both the request and the response.
 pub(super) const KIND: &str = "AdmissionReview";
-/// Longest uid that is accepted; those of Kubernetes have 36 characters.
+/// Maximum accepted uid length. Kubernetes uids have 36 characters.
 const UID_MAX: usize = 256;
 
-/// A review: its uid, and the request in it or why that cannot be understood.
+/// A parsed admission review, whose request may be malformed.
 #[derive(Debug)]
 pub(super) struct Review {
-    /// Repeated in the answer.
+    /// The uid to echo in the response.
     pub(super) uid: String,
-    /// What the API server asks about.
+    /// The admission request, or the reason why it is malformed.
     pub(super) request: Result<AdmissionRequest, String>,
 }
 
-/// The request in a review: what a user wants to do with which object.
+/// The request in a review, which describes a user's operation on an object.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct AdmissionRequest {
     pub(super) kind: GroupKind,
     pub(super) operation: Operation,
-    /// Empty for the object itself.
+    /// The subresource, or empty for the object itself.
     #[serde(default)]
     pub(super) sub_resource: Option<String>,
-    /// Empty if the kind has no namespaces.
+    /// The namespace, or empty for a cluster-scoped kind.
     #[serde(default)]
     pub(super) namespace: Option<String>,
-    /// Empty if the API server will generate a name.
+    /// The object's name, or empty if the API server will generate one.
     #[serde(default)]
     pub(super) name: Option<String>,
     #[serde(default)]
@@ -52,7 +51,7 @@ pub(super) struct AdmissionRequest {
     pub(super) old_object: Value,
 }
 
-/// The kind of the object. The version does not matter: all have their images in the same places.
+/// The object's API group and kind. The version is ignored, because image fields are the same in all versions.
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct GroupKind {
     #[serde(default)]
@@ -67,7 +66,7 @@ pub(super) struct UserInfo {
     pub(super) username: String,
 }
 
-/// What is done with the object.
+/// The operation performed on the object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub(super) enum Operation {
@@ -90,17 +89,17 @@ impl AdmissionRequest {
         self.sub_resource.as_deref().unwrap_or_default()
     }
 
-    /// Whether nothing will be stored.
+    /// Returns whether this is a dry run, which persists nothing.
     pub(super) fn is_dry_run(&self) -> bool {
         self.dry_run.unwrap_or_default()
     }
 }
 
-/// Most memory for one more value of a document, in bytes: an object has room for four entries as soon as it has one,
-/// and a growing array exists twice for a moment.
+/// Upper bound on the memory for each additional JSON value, in bytes. An object allocates four entries on its
+/// first insert, and a growing array is briefly allocated twice.
 const VALUE: usize = 512;
 
-/// The most memory that a body takes while it is parsed, itself included, in bytes.
+/// Returns an upper bound on the memory needed to parse a body, in bytes, including the body itself.
 pub(super) fn weight(bytes: &[u8]) -> usize {
     let next = bytes.iter().skip(1).chain(iter::once(&b' '));
     let another = |byte: &u8, next: &u8| match byte {
@@ -112,10 +111,10 @@ pub(super) fn weight(bytes: &[u8]) -> usize {
     bytes.len() * 2 + VALUE * bytes.iter().zip(next).filter(|(byte, next)| another(byte, next)).count()
 }
 
-/// Reads the body of a request.
+/// Parses a request body.
 ///
 /// # Errors
-/// `ReviewInvalid`: it is not a review of this version, or has no uid.
+/// Returns `ReviewInvalid` if the body is not a review of the supported version, or has no uid.
 pub(super) fn parse(bytes: &[u8]) -> Result<Review, Error> {
     let whole: Value =
         serde_json::from_slice(bytes).map_err(|why| invalid(format!("the body is not valid JSON: {why}")))?;
@@ -137,7 +136,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Review, Error> {
         Some(Value::String(uid)) if (1..=UID_MAX).contains(&uid.len()) => uid.clone(),
         _ => return Err(invalid("the review request has no uid")),
     };
-    // Moved out instead of parsed again, since they are large.
+    // The objects are large, so move them out instead of deserializing them again.
     let [object, old_object] = ["object", "oldObject"].map(|key| fields.remove(key).unwrap_or_default());
     let request = serde_json::from_value::<AdmissionRequest>(Value::Object(fields));
     let request = request

@@ -1,4 +1,5 @@
-//! The images that the validating webhook was asked about lately. A new policy can be tried on them before it is set.
+//! Tracks the images that the validating webhook recently reviewed, so that a new policy can be tested against
+//! them before it is set.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -6,43 +7,43 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-/// The most pairs of namespace and image that a node remembers.
+/// Maximum number of namespace and image pairs that a node tracks.
 pub const SEEN_MAX: usize = 10_000;
 const KEEP: Duration = Duration::from_secs(7 * 24 * 3600);
-/// No valid namespace and image have more bytes together.
+/// Upper bound on the combined length of a valid namespace and image reference, in bytes.
 const TEXT_MAX: usize = 1024;
 
-/// An image as a Pod named it.
+/// An image that a Pod referenced.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SeenImage {
-    /// That of the Pod.
+    /// The Pod's namespace.
     pub namespace: String,
-    /// As it was written.
+    /// The image reference as written.
     pub image: String,
 }
 
-/// What one node remembers.
+/// The images that one node recently reviewed.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct SeenList {
-    /// In no order.
+    /// The images, in no particular order.
     pub images: Vec<SeenImage>,
-    /// Whether some of the last 7 days were dropped for lack of room.
+    /// Whether any entry from the last 7 days was evicted because the list was full.
     pub has_dropped: bool,
 }
 
-/// Remembers them for 7 days, in memory. Cheap to clone; clones are the same.
+/// An in-memory record of the images reviewed in the last 7 days. Cheap to clone; clones share the record.
 #[derive(Clone, Default)]
 pub struct SeenImages(Arc<Mutex<Memory>>);
 
 #[derive(Default)]
 struct Memory {
     last_seen: HashMap<SeenImage, Instant>,
-    /// When the newest of those that found no room was seen.
+    /// When the most recent of the evicted entries was last seen.
     dropped: Option<Instant>,
 }
 
 impl SeenImages {
-    /// Notes the images of a review.
+    /// Records the images of a review.
     pub(super) fn note<'a>(&self, namespace: &str, images: impl Iterator<Item = &'a str>, now: Instant) {
         let mut memory = self.memory();
         for image in images.filter(|image| namespace.len() + image.len() <= TEXT_MAX).take(SEEN_MAX) {
@@ -54,7 +55,7 @@ impl SeenImages {
         }
     }
 
-    /// Those of the 7 days before `now`.
+    /// Returns the images seen in the 7 days before `now`.
     pub fn list(&self, now: Instant) -> SeenList {
         let is_recent = |at: &Instant| now.saturating_duration_since(*at) < KEEP;
         let memory = self.memory();
@@ -71,7 +72,7 @@ impl SeenImages {
 }
 
 impl Memory {
-    /// Drops a tenth at once, so that few reviews have to look at all.
+    /// Evicts the oldest tenth of the entries in one batch, so that few reviews pay for a full scan.
     fn drop_oldest(&mut self) {
         let mut times: Vec<Instant> = self.last_seen.values().copied().collect();
         let (_, newest_to_go, _) = times.select_nth_unstable(SEEN_MAX / 10);

@@ -1,4 +1,4 @@
-//! The listener that API servers ask: `POST /validate-image` and `POST /mutate-image`.
+//! The webhook endpoints that API servers call: `POST /validate-image` and `POST /mutate-image`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -35,53 +35,53 @@ use super::review::{self, AdmissionRequest};
 use super::seen::SeenImages;
 use crate::signature::{Purpose, Verifier};
 
-/// Largest review, in bytes. A request to an API server has at most 3 MiB, and a stored object 1.5 MiB, of which the
-/// review of an update has two.
+/// Maximum review size, in bytes. An API server accepts requests of up to 3 MiB and stores objects of up to
+/// 1.5 MiB. The review of an update contains two objects.
 const REVIEW_MAX: usize = 4 << 20;
-/// Memory for the bodies of reviews.
+/// Memory budget for review bodies.
 const BODY_MEMORY: usize = 64 << 20;
-/// Memory for parsed reviews. A crafted body can take two hundred times its size.
+/// Memory budget for parsed reviews. A crafted body can expand to two hundred times its size.
 const PARSED_MEMORY: usize = 128 << 20;
-/// A review with more bytes than this is parsed on a blocking thread.
+/// Reviews larger than this many bytes are parsed on a blocking thread.
 const SHORT: usize = 256 << 10;
 /// How long a review waits for memory.
 const MEMORY_WAIT: Duration = Duration::from_secs(2);
-/// How long facts are looked up at most. API servers wait 10 s unless they are told otherwise.
+/// Maximum time for fact lookups. API servers time out after 10 s by default.
 const FACTS_TIME: Duration = Duration::from_secs(5);
-/// How often a review is judged at most, if the policy changes while it is judged.
+/// Maximum number of evaluations of a review, if the policy keeps changing during evaluation.
 const ATTEMPTS: usize = 3;
 
-/// What the webhooks need.
+/// The dependencies and configuration of the webhooks.
 pub struct Admission {
-    /// The metadata of the cluster.
+    /// The cluster's metadata store.
     pub metadata: Metadata,
-    /// The bytes of blobs.
+    /// Blob storage.
     pub blobs: Arc<dyn Blobs>,
-    /// The content of upstream registries.
+    /// Access to upstream registries.
     pub upstreams: Arc<dyn Upstreams>,
-    /// The namespaces that reviews are about.
+    /// The source of namespace labels.
     pub namespaces: Arc<dyn Namespaces>,
-    /// The name of this node, for `Trow-Node`.
+    /// This node's name, for the `Trow-Node` header.
     pub node: String,
-    /// `server.hostnames`: images of these registries are ours.
+    /// `server.hostnames`: the hostnames that identify this registry in image references.
     pub hostnames: Vec<String>,
-    /// `prefixes`: below each of these are the images of an upstream registry.
+    /// `prefixes`: the repository prefixes that map to upstream registries.
     pub prefixes: Prefixes,
-    /// `webhook.max_staleness`: how long the policy is in force without a quorum.
+    /// `webhook.max_staleness`: how long the policy remains usable without a quorum.
     pub max_staleness: Duration,
-    /// Counts requests.
+    /// HTTP request metrics.
     pub requests: HttpMetrics,
-    /// Counts decisions.
+    /// Admission decision metrics.
     pub metrics: AdmissionMetrics,
-    /// Records what is denied.
+    /// The audit log, which records denials.
     pub trail: Arc<dyn Trail>,
-    /// Remembers the images that are judged.
+    /// The record of recently reviewed images.
     pub seen: SeenImages,
-    /// Joins a request's span to the trace in its headers.
+    /// Links a request's span to the trace context in its headers.
     pub adopt: fn(&Span, &HeaderMap),
 }
 
-/// The router of the listener for webhooks. Needs a Tokio runtime.
+/// Builds the router for the webhook listener. Requires a Tokio runtime.
 pub fn router(admission: Admission) -> Router {
     let Admission { metadata, blobs, upstreams, namespaces, .. } = admission;
     let Admission { node, hostnames, prefixes, max_staleness, .. } = admission;
@@ -118,7 +118,7 @@ struct Webhooks {
     parsed_memory: MemoryBudget,
 }
 
-/// Which webhook is asked.
+/// The webhook that a request is addressed to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Webhook {
     Validate,
@@ -159,18 +159,18 @@ impl Webhooks {
         let mut parsed_memory = Some(self.parsed_memory.reserve(review::weight(&bytes)).await?);
         let review = parse(webhook, bytes).await?;
         if webhook == Webhook::Validate {
-            // Only the mutating webhook still has the object.
+            // Only the mutating webhook retains the object.
             parsed_memory.take();
         }
         let answer = match review.to_judge {
             Ok((ToJudge::Nothing, _)) => Answer::default(),
-            // Images of templates are rewritten when their Pods are made.
+            // A template's images are rewritten when its Pods are created.
             Ok((ToJudge::Images { is_pod: false, .. }, _)) if webhook == Webhook::Mutate => Answer::default(),
             Ok((ToJudge::Images { images, .. }, request)) => {
                 let review = ReviewToJudge { uid: &review.uid, request: &request, images: &images, patience };
                 self.judged(webhook, review).await?
             }
-            // The validating webhook gets the same review and denies it.
+            // The validating webhook receives the same review and denies it.
             Err(_) if webhook == Webhook::Mutate => Answer::default(),
             Err(why) => {
                 tracing::info!(
@@ -212,8 +212,8 @@ impl Webhooks {
         }
     }
 
-    /// Judges the images by the current policy. If the policy changes while facts are looked up, they are
-    /// judged again. Even the last attempt uses a policy that was in force after the review arrived.
+    /// Evaluates the images against the current policy, and retries if the policy changes during fact lookups. Even
+    /// the last attempt uses a policy that was active at some point after the review arrived.
     async fn judge_by_current_policy(
         &self,
         webhook: Webhook,
@@ -251,7 +251,7 @@ impl Webhooks {
     }
 }
 
-/// A parsed review: its uid, and what is to be judged or why that cannot be told.
+/// A parsed review: its uid, and either the images to evaluate or the reason why the request is malformed.
 struct ParsedReview {
     uid: String,
     to_judge: Result<(ToJudge, AdmissionRequest), String>,
@@ -269,7 +269,7 @@ fn parse_now(webhook: Webhook, bytes: &[u8]) -> Result<ParsedReview, Error> {
     let review = review::parse(bytes)?;
     let to_judge = review.request.and_then(|mut request| {
         let to_judge = images_to_judge(&request)?;
-        // The objects are large. Only the mutating webhook needs one of them further on, for its annotations.
+        // The objects are large, so drop them early. Only the mutating webhook needs the new one, for its annotations.
         request.old_object = Value::Null;
         if webhook == Webhook::Validate {
             request.object = Value::Null;
@@ -285,7 +285,8 @@ fn is_json(headers: &HeaderMap) -> bool {
     media_type.eq_ignore_ascii_case("application/json")
 }
 
-/// How long facts are looked up: half of the time that the API server waits, which it sends as `timeout=10s`.
+/// Returns the timeout for fact lookups: half the API server's timeout, which it sends as `timeout=10s`, up to
+/// [`LOOKUP_TIMEOUT_MAX`].
 fn patience(query: &Query) -> Duration {
     let seconds = query.get("timeout").and_then(|text| text.strip_suffix('s')?.parse::<u32>().ok());
     let half = seconds.map(|seconds| Duration::from_secs(seconds.into()) / 2);

@@ -1,27 +1,28 @@
-//! What requests give to the audit trail. Changes get there another way: each node records them as it applies the log.
+//! Request events for the audit log. Metadata changes are recorded separately, by each node as it applies
+//! the Raft log.
 
 use std::net::IpAddr;
 
 use trow_api_policy::image_policy::{Decision, Mode};
 
-/// Records requests.
+/// A sink for request audit events.
 pub trait Trail: Send + Sync {
-    /// Never waits and never fails: what cannot be written becomes a gap in the trail. The id of the request is
-    /// [`request_id::current`](crate::http::request_id::current).
+    /// Records `event` without blocking or failing. An event that cannot be written becomes a gap in the audit
+    /// log. The request ID comes from [`request_id::current`](crate::http::request_id::current).
     fn record(&self, event: &RequestEvent<'_>);
 }
 
-/// A trail that records nothing.
+/// An audit sink that discards all events.
 pub struct NoTrail;
 
 impl Trail for NoTrail {
     fn record(&self, _: &RequestEvent<'_>) {}
 }
 
-/// What happened in a request.
+/// The type of a request event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestKind {
-    /// `image.pulled`: a manifest was sent.
+    /// `image.pulled`: a manifest was served.
     Pulled,
     /// `login.done`.
     LoggedIn,
@@ -33,66 +34,67 @@ pub enum RequestKind {
     AdmissionDenied,
 }
 
-/// A request as the trail records it. Its texts come from clients: they may be long, and have any characters.
+/// A request event for the audit log. Its strings are client input, and may be long or contain any characters.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestEvent<'a> {
-    /// What happened.
+    /// The event type.
     pub kind: RequestKind,
-    /// Who sent it. None for a failed login under a name that is nobody's: it may be a password in the wrong field.
+    /// The caller's name. `None` for a failed login with an unknown name, which may be a password typed into
+    /// the wrong field.
     pub who: Option<&'a str>,
     /// The client's address.
     pub from: Option<IpAddr>,
-    /// Its `User-Agent`.
+    /// The client's `User-Agent`.
     pub agent: Option<&'a str>,
-    /// The host by which it reached this registry.
+    /// The host name that the client used to reach this registry.
     pub registry: Option<&'a str>,
-    /// The repository; one of another registry as `f/<host>/<repository>`.
+    /// The repository. Upstream repositories have the form `f/<host>/<repository>`.
     pub repository: Option<&'a str>,
     /// The tag.
     pub tag: Option<&'a str>,
     /// The digest of the manifest.
     pub digest: Option<&'a str>,
-    /// Why it was refused, in a sentence.
+    /// The reason for a denial, as a sentence.
     pub reason: Option<&'a str>,
-    /// What an API server asked about.
+    /// The object of a denied admission review.
     pub reviewed: Option<Reviewed<'a>>,
 }
 
-/// An object of Kubernetes that the admission policy denies.
+/// A Kubernetes object denied by the image policy.
 #[derive(Clone, Copy, Debug)]
 pub struct Reviewed<'a> {
-    /// Such as `Pod`.
+    /// The object's kind, such as `Pod`.
     pub kind: &'a str,
-    /// Its namespace.
+    /// The object's namespace.
     pub namespace: &'a str,
-    /// Its name.
+    /// The object's name.
     pub name: &'a str,
-    /// The image for which it is denied. None if it could not be judged.
+    /// The image that caused the denial. `None` if the object could not be evaluated.
     pub judged: Option<Judged<'a>>,
-    /// Whether the API server only tried the request.
+    /// Whether the request was a dry run.
     pub is_dry_run: bool,
 }
 
-/// An image that the admission policy denies.
+/// An image denied by the image policy.
 #[derive(Clone, Copy, Debug)]
 pub struct Judged<'a> {
-    /// The container that names it.
+    /// The container that references the image.
     pub container: &'a str,
-    /// By which rule, and why.
+    /// The deciding rule and the reason.
     pub decision: &'a Decision,
-    /// That of the policy.
+    /// The revision of the image policy.
     pub revision: Option<u64>,
 }
 
 impl Reviewed<'_> {
-    /// Whether the denial is enforced.
+    /// Returns the enforcement mode of the denial.
     pub fn mode(&self) -> Mode {
         self.judged.map_or(Mode::Enforce, |judged| judged.decision.mode)
     }
 }
 
 impl RequestEvent<'_> {
-    /// An event of which only the kind is known.
+    /// Creates an event of type `kind` with all other fields unset.
     pub fn of(kind: RequestKind) -> Self {
         RequestEvent {
             kind,

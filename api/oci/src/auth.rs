@@ -1,10 +1,10 @@
-//! Who sends a request. What that caller may do is decided in [`trow_api_policy::access`].
+//! Authentication of requests. Authorization is in [`crate::access`].
 //!
-//! [`Auth`] checks passwords, secrets and tokens; it is all that administration needs. `Authenticator` adds scopes and
-//! the ways in which clients of `/v2` are asked to log in.
+//! [`Auth`] verifies passwords, secrets and tokens, which is all that the admin API needs. `Authenticator` adds
+//! token scopes and the authentication challenges for `/v2` clients.
 //!
-//! - Wrong credentials are refused, even where none are needed.
-//! - A caller without the right gets the same answer whatever is stored.
+//! - Invalid credentials are rejected, even where none are required.
+//! - The response to an unauthorized caller does not depend on the stored content.
 //! - Secrets are compared in constant time, and are never logged or sent.
 
 mod admin_token;

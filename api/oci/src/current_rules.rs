@@ -1,4 +1,4 @@
-//! The rules that are in force on this node: those of the metadata as it is applied here, with or without a quorum.
+//! The access rules in effect on this node. They come from the locally applied metadata and need no quorum.
 
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
@@ -8,7 +8,7 @@ use trow_raft_consensus::Metadata;
 use trow_raft_state::{AccessVersions, StateError};
 use trow_raft_types::{Digest, RepoName};
 
-/// The rules that are in force. Cheap to clone and to ask.
+/// A handle to the access rules in effect. Cheap to clone and to query.
 #[derive(Clone)]
 pub struct CurrentRules(Arc<Inner>);
 
@@ -17,20 +17,20 @@ struct Inner {
     applied: watch::Receiver<u64>,
     limits: AnonymousLimits,
     known: RwLock<Known>,
-    /// Held while the state is read, so that a document is parsed once.
+    /// Held while reading the metadata store, so that each policy is parsed only once.
     reading: Mutex<()>,
 }
 
 #[derive(Clone)]
 struct Known {
-    /// The log index as of which this is right.
+    /// The applied index at which these rules were last known to be current.
     applied: Option<u64>,
     versions: AccessVersions,
     rules: Arc<AccessRules>,
 }
 
 impl CurrentRules {
-    /// By this node's metadata and settings.
+    /// Creates a handle that follows this node's metadata and settings.
     pub fn new(metadata: Metadata, limits: AnonymousLimits) -> CurrentRules {
         let rules = Arc::new(AccessRules::of_settings(limits));
         let known = RwLock::new(Known { applied: None, versions: AccessVersions::default(), rules });
@@ -38,18 +38,19 @@ impl CurrentRules {
         CurrentRules(Arc::new(Inner { metadata, applied, limits, known, reading: Mutex::default() }))
     }
 
-    /// The rules now.
+    /// Returns the current rules.
     ///
     /// # Errors
-    /// The state cannot be read.
+    /// Fails if the metadata store cannot be read.
     pub fn get(&self) -> Result<Arc<AccessRules>, StateError> {
         Ok(self.with_versions()?.0)
     }
 
-    /// Whether all who may pull from `asked` may pull the blob anyway: from `origin`, or from a repository that links it.
+    /// Returns whether every caller who can pull from `asked` can already pull the blob, either from `origin` or
+    /// from a repository that links it.
     ///
     /// # Errors
-    /// The state cannot be read.
+    /// Fails if the metadata store cannot be read.
     pub fn may_share(
         &self,
         asked: &RepoName,
@@ -63,12 +64,12 @@ impl CurrentRules {
             || self.0.metadata.local().repos_of(blob)?.iter().any(is_open_to_them))
     }
 
-    /// What the settings let callers without a name do.
+    /// Returns the configured limits on anonymous callers.
     pub fn limits(&self) -> AnonymousLimits {
         self.0.limits
     }
 
-    /// The text of the document that holds until one is set.
+    /// Returns the text of the default policy, which applies until a policy is set.
     pub fn default_text(&self) -> String {
         AccessRules::default_text(self.0.limits)
     }
@@ -87,7 +88,7 @@ impl CurrentRules {
 
     fn read(&self) -> Result<Known, StateError> {
         let _reading = self.0.reading.lock().unwrap_or_else(PoisonError::into_inner);
-        // The index first: the view is then at least as new.
+        // Read the index first, so that the view is at least as recent as the index.
         let applied = Some(*self.0.applied.borrow());
         let (view, before) = (self.0.metadata.local(), self.known());
         let versions = view.access_versions()?;

@@ -1,8 +1,7 @@
-//! The functions that fuzz targets call. They take any bytes and check what must always be true.
+//! Entry points for the fuzz targets. Each accepts arbitrary bytes and asserts invariants.
 //!
-//! Each function returns whether the bytes were valid input. They are compiled for tests too, which run the
-//! committed corpus (`chaos-tests/fuzz/corpus`), and for the fuzz targets beside it. Never does:
-//! anything that a running node does.
+//! Each function returns whether the input was valid. The module is compiled for the fuzz targets, and for
+//! tests, which replay the committed corpus (`chaos-tests/fuzz/corpus`). A running node never calls it.
 
 use axum::body::Body;
 use axum::response::Response;
@@ -20,8 +19,8 @@ use crate::http::range::{self, ByteRanges};
 use crate::registry::storage::UploadToken;
 use crate::registry::upload;
 
-/// The path of a request, after a byte for the method. What is read from it must be the same when it is written
-/// as a path and read again.
+/// Fuzzes the route parser. The input is one byte that selects the method, followed by a request path. A parsed
+/// route must round-trip through its path.
 pub fn references(bytes: &[u8]) -> bool {
     let Some((method, path)) = bytes.split_first() else { return false };
     let method = if method & 1 == 0 { Method::GET } else { Method::PUT };
@@ -63,7 +62,8 @@ fn path_of(route: &Route) -> String {
     }
 }
 
-/// A blob's size in eight bytes, then a header as `Range` and as `Content-Range`.
+/// Fuzzes the range parsers. The input is an eight-byte blob size, followed by a header value that is parsed
+/// both as `Range` and as `Content-Range`.
 pub fn ranges(bytes: &[u8]) -> bool {
     let Some((size, header)) = bytes.split_first_chunk::<8>() else { return false };
     let size = u64::from_be_bytes(*size);
@@ -71,7 +71,7 @@ pub fn ranges(bytes: &[u8]) -> bool {
     let wanted = ByteRanges::parse(Some(header), size);
     if let ByteRanges::One(part) = &wanted {
         assert!(part.start < part.end && part.end <= size, "{header:?} of {size} is {part:?}");
-        // Written as a full range it is the same.
+        // The range must round-trip through its explicit `first-last` form.
         let full = format!("bytes={}-{}", part.start, part.end - 1);
         assert_eq!(ByteRanges::parse(Some(&full), size), wanted);
     }
@@ -89,7 +89,7 @@ pub fn ranges(bytes: &[u8]) -> bool {
     wanted != ByteRanges::Whole || chunk.is_some()
 }
 
-/// A second reader of RFC 9110's `ranges-specifier`, with wider numbers.
+/// An independent reference parser for RFC 9110's `ranges-specifier`, which uses wider integers.
 fn wanted_plainly(header: &str, size: u64) -> ByteRanges {
     let Some((unit, ranges)) = header.split_once('=') else { return ByteRanges::Whole };
     let mut ranges: Vec<&str> = ranges.split(',').map(str::trim).collect();
@@ -120,7 +120,7 @@ fn one_plainly(range: &str, size: u128) -> Result<Option<std::ops::Range<u64>>, 
     if bounds.len() != 2 || !bounds.iter().all(digits) {
         return Err(ByteRanges::Whole);
     }
-    // Longer numbers are cut so that they fit: 10^37 is more than any size.
+    // Truncate longer numbers to fit. This is safe because 10^37 exceeds any size.
     let number = |text: &str| -> u128 {
         let number: u128 = text.trim_start_matches('0').get(..38).unwrap_or(text).parse().unwrap_or(0);
         number.min(u64::MAX.into())
@@ -136,7 +136,7 @@ fn one_plainly(range: &str, size: u128) -> Result<Option<std::ops::Range<u64>>, 
     Ok(part.filter(|part| part.start < part.end))
 }
 
-/// The query part of a URI, and the `Link` to a next page that is made of its values.
+/// Fuzzes the query string parser, and the next-page `Link` header built from the parsed values.
 pub fn queries(bytes: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(bytes) else { return false };
     let Ok(query) = Query::parse(Some(text)) else { return false };
@@ -160,7 +160,7 @@ pub fn queries(bytes: &[u8]) -> bool {
     true
 }
 
-/// Reads a `Link` of one target as RFC 8288 says: its path and its query.
+/// Parses a single-target RFC 8288 `Link` header into its path and query.
 fn followed(link: &str) -> (&str, Query) {
     let (target, parameters) =
         link.strip_prefix('<').and_then(|rest| rest.split_once('>')).expect("<target>");
@@ -170,8 +170,8 @@ fn followed(link: &str) -> (&str, Query) {
     (path, Query::parse(Some(query)).expect("our own query"))
 }
 
-/// A manifest, after its `Content-Type` and a line feed. An accepted one must have one meaning only and
-/// fit into the log.
+/// Fuzzes the manifest parser. The input is a `Content-Type`, a line feed and a manifest. An accepted manifest
+/// must be unambiguous and fit in a Raft log entry.
 pub fn manifests(bytes: &[u8]) -> bool {
     let line = bytes.iter().position(|byte| *byte == b'\n').unwrap_or(0);
     let (kind, document) = bytes.split_at(line);
@@ -211,13 +211,13 @@ pub fn manifests(bytes: &[u8]) -> bool {
         request: Default::default(),
     };
     let entry = trow_raft_types::codec::encode_envelope(&envelope);
-    // Digest lists are shorter than the JSON they come from; a type and annotations come again.
+    // Digest lists are smaller than their JSON source, but the type and annotations are stored again.
     assert!(entry.len() <= 3 * document.len() + 1024, "{} bytes become {}", document.len(), entry.len());
     assert_eq!(trow_raft_types::codec::decode_envelope(entry).ok(), Some(envelope));
     true
 }
 
-/// Checks that reading the JSON without types finds the same as the parser.
+/// Asserts that an untyped JSON parse agrees with the manifest parser.
 fn reads_one_way(parsed: &Parsed, document: &[u8]) {
     let value: serde_json::Value = serde_json::from_slice(document).expect("it was parsed before");
     let lists = ["layers", "manifests", "blobs"].map(|key| value[key].as_array().into_iter().flatten());

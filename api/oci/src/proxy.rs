@@ -1,9 +1,9 @@
-//! Repositories of other registries ("upstreams"), which clients read through this one.
+//! The pull-through cache API, which lets clients read the repositories of upstream registries.
 //!
-//! This module has the names of upstream registries, repositories and images, and their endpoints. The node
-//! fetches and caches their content behind the trait [`Upstreams`]. Upstream repositories are read only.
+//! This module defines the names of upstream registries, repositories and images, and their endpoints. The node
+//! fetches and caches their content behind the [`Upstreams`] trait. Upstream repositories are read-only.
 //!
-//! A name is only ever a key: the node looks up which address belongs to it, and never connects to the name itself.
+//! A name is only a lookup key: the node maps it to an address, and never connects to the name itself.
 
 pub mod fake;
 pub mod upstreams;

@@ -1,7 +1,7 @@
-//! This registry's own content: manifests, blobs, uploads, tags and referrers.
+//! Endpoints for this registry's own content: manifests, blobs, uploads, tags and referrers.
 //!
-//! `endpoints` routes a request. `metadata_reader` reads the cluster's metadata and `propose` changes it.
-//! Blob bytes go through the trait in [`storage`].
+//! `endpoints` routes requests. `metadata_reader` reads the cluster's metadata and `propose` changes it.
+//! Blob data goes through the trait in [`storage`].
 
 mod attachments;
 pub(crate) mod blob;

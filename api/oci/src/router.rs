@@ -1,4 +1,4 @@
-//! The router of the listener for clients: `/v2`, and beside it administration.
+//! The router of the client listener, which serves `/v2` and the admin API.
 
 mod api;
 mod handler;
@@ -12,13 +12,13 @@ pub use api::{Api, LoopCheck, Settings};
 
 use crate::http::middleware::Common;
 
-/// The router of the listener for clients. Needs a Tokio runtime.
+/// Builds the router of the client listener. Requires a Tokio runtime.
 pub fn router(api: Api) -> Router {
     router_with(api, |_| Router::new())
 }
 
-/// The same with the routes of `pages`. That is given `/v2` and administration to ask within the process; such requests
-/// are not counted or logged on their own.
+/// Like [`router`], but adds the routes that `pages` returns. `pages` receives a router for in-process calls to
+/// `/v2` and the admin API. Those calls are not counted or logged separately.
 pub fn router_with(api: Api, pages: impl FnOnce(Router) -> Router) -> Router {
     let common = Common::new(&api.node, api.metrics.clone(), api.adopt);
     let admin = api.admin.clone();

@@ -1,8 +1,8 @@
-//! Who may do what: the access document, and the one decision by it.
+//! Authorization: the access policy and its evaluation.
 //!
-//! [`AccessDocument`] is what people write. [`AccessRules`] adds the Roles of Kubernetes and this node's settings, and
-//! gives the [`Rights`] of a caller. Requests, lists, mounts and `trow access` all ask [`Rights::decide`], which reads
-//! nothing else. Rights add up and nothing denies.
+//! [`AccessPolicy`] is the policy as users write it. [`AccessRules`] adds the Kubernetes Roles and this node's
+//! settings, and computes a caller's [`Permissions`]. Requests, listings, mounts and `trow access` all call
+//! [`Permissions::decide`], which reads no other state. Permissions are additive: there are no deny rules.
 
 mod caller;
 pub mod check;
@@ -34,36 +34,36 @@ use crate::yaml::{self, Position};
 use pattern::RepoPattern;
 use who::Who;
 
-/// What a caller does to a repository.
+/// An action on a repository.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verb {
-    /// Reads content, tag lists and referrers.
+    /// Read content, tag lists and referrers.
     Pull,
-    /// Uploads, and sets tags that are not there.
+    /// Upload content and create new tags.
     Create,
-    /// Moves tags too.
+    /// Upload content, create tags and overwrite existing tags.
     Push,
-    /// Removes tags, manifests and blobs.
+    /// Delete tags, manifests and blobs.
     Delete,
 }
 
-/// What a caller does to the cluster.
+/// A cluster-wide permission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ClusterRight {
-    /// Reads its status and documents.
+    /// Read the cluster's status and policies.
     View,
-    /// Reads the audit trail.
+    /// Read the audit log.
     Audit,
-    /// Everything, in all repositories too.
+    /// All permissions, including those on every repository.
     Admin,
 }
 
-/// An access document that was read.
+/// A parsed access policy.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AccessDocument {
-    /// Whose tokens are believed.
+    /// The trusted OIDC providers.
     pub issuers: Vec<Issuer>,
     groups: Vec<Group>,
     rules: Vec<Rule>,
@@ -79,9 +79,9 @@ struct Group {
 
 #[derive(Clone, Debug, PartialEq)]
 struct Rule {
-    /// As `rules[2]`, or the binding in Kubernetes.
+    /// The rule's path, such as `rules[2]`, or the name of its Kubernetes binding.
     name: String,
-    /// None for one that is not written in the document.
+    /// The line in the policy, or `None` for a rule derived from a Kubernetes binding.
     line: Option<u64>,
     who: Vec<Who>,
     can: Vec<Verb>,
@@ -97,28 +97,29 @@ struct Immutable {
 }
 
 impl AccessDocument {
-    /// Reads YAML or JSON.
+    /// Parses a policy from YAML or JSON.
     ///
     /// # Errors
-    /// All mistakes, each with its place.
+    /// Returns all validation errors, each with its position.
     pub fn parse(text: &str) -> Result<AccessDocument, Vec<Invalid>> {
         read::document(&yaml::root(text)?)
     }
 }
 
 impl Verb {
-    /// All of them, with the words for them.
+    /// All verbs, with their names in a policy.
     pub const ALL: [(&str, Verb); 4] =
         [("pull", Verb::Pull), ("create", Verb::Create), ("push", Verb::Push), ("delete", Verb::Delete)];
 
-    /// Whether who may do this may do `other`. Clients read before they push or delete.
+    /// Returns whether permission for this verb implies permission for `other`. Every verb implies `Pull`,
+    /// because clients read before they push or delete.
     pub fn includes(self, other: Verb) -> bool {
         self == other || other == Verb::Pull || (self, other) == (Verb::Push, Verb::Create)
     }
 }
 
 impl ClusterRight {
-    /// All of them, with the words for them.
+    /// All cluster permissions, with their names in a policy.
     pub const ALL: [(&str, ClusterRight); 3] =
         [("view", ClusterRight::View), ("audit", ClusterRight::Audit), ("admin", ClusterRight::Admin)];
 }

@@ -1,10 +1,11 @@
-//! The policy: which images may run.
+//! The image policy, which determines which images may run.
 //!
-//! A policy is one YAML document in the language that `docs/reference/image-policy.md` describes. `read` reads it, `warn` finds what is
-//! odd in it, `scope` says what holds in a namespace, `rules` finds the rule for an image, and `decide` decides.
+//! A policy is one YAML document in the format described in `docs/reference/image-policy.md`. `parse` parses it,
+//! `lint` reports warnings, `scope` selects the settings for a namespace, `rules` finds the rule for an image,
+//! and `decide` evaluates it.
 //!
-//! A decision depends on the policy, the image's name, the namespace with its labels and the facts that were found out.
-//! Nothing is looked up here. If a rule requires something that is not known, the image is denied.
+//! A decision depends only on the policy, the image name, the namespace and its labels, and the supplied facts.
+//! This module performs no lookups. If a rule requires a fact that is unknown, the image is denied.
 
 pub mod decision;
 mod denial;
@@ -45,38 +46,39 @@ use namespace::{NamespacePolicy, PolicySettings};
 use read::Document;
 use selectors::Selectors;
 
-/// Why every image is allowed before the first policy.
+/// The reason given for allowing an image before a policy is set.
 const NOT_SET: &str = "all images are allowed until a policy is set with `trow policy set FILE`";
 
-/// A policy that has been read.
+/// A parsed image policy.
 #[derive(Clone, Debug)]
 pub struct Policy {
-    /// False if no policy was set yet.
+    /// False if no policy has been set yet.
     set: bool,
     top: NamespacePolicy,
     overrides: Vec<NamespacePolicy>,
-    /// Finds the override that applies to a namespace.
+    /// The index for finding the override that applies to a namespace.
     selectors: Selectors,
-    /// The feature level from which on every node can read it.
+    /// The minimum feature level at which every node can parse this policy.
     level: u32,
     keys: Vec<(String, PublicKey)>,
     mutate: Mutate,
     warnings: Vec<String>,
 }
 
-/// Converts the `image_validation` block of Trow before version 1 into a policy. None if the text has no such block.
+/// Converts the `image_validation` block used before Trow 1.0 into a policy. Returns `None` if the text has no
+/// such block.
 ///
 /// # Errors
-/// The mistakes in the block; or the text is not YAML.
+/// Fails if the block is invalid or the text is not YAML.
 pub fn convert(text: &str) -> Result<Option<String>, Vec<Invalid>> {
     convert::converted(&root(text)?).transpose()
 }
 
 impl Policy {
-    /// Reads a policy in YAML or JSON. An `image_validation` block is converted first.
+    /// Parses a policy from YAML or JSON. An `image_validation` block is converted first.
     ///
     /// # Errors
-    /// All mistakes.
+    /// Returns all validation errors.
     pub fn parse(text: &str) -> Result<Policy, Vec<Invalid>> {
         let written = root(text)?;
         match convert::converted(&written) {
@@ -85,7 +87,7 @@ impl Policy {
         }
     }
 
-    /// The policy before one is set: every image is allowed.
+    /// Returns the default policy, which allows every image until a policy is set.
     pub fn allow_all() -> Policy {
         let settings = PolicySettings { default: Some(Verdict::Allow), ..PolicySettings::default() };
         Policy { set: false, ..Policy::of(Document { top: settings, ..Document::default() }) }
@@ -110,42 +112,42 @@ impl Policy {
         }
     }
 
-    /// What is odd: rules that never match or have no effect, and unused keys.
+    /// Returns warnings about rules that never match or have no effect, and about unused keys.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
 
-    /// The rules of all `allow` lists, each once.
+    /// Returns the rules of all `allow` lists, each once.
     pub fn allowing(&self) -> impl Iterator<Item = &ListedRule> {
         let mut seen = HashSet::new();
         let policies = std::iter::once(&self.top).chain(&self.overrides);
-        // An override without a list of its own shares the list for all namespaces.
+        // An override without its own list shares the top-level list.
         let lists = policies.map(|policy| &policy.allow).filter(move |list| seen.insert(Arc::as_ptr(list)));
         lists.flat_map(|list| list.written())
     }
 
-    /// How images are rewritten.
+    /// Returns the settings for rewriting image references.
     pub fn mutate(&self) -> &Mutate {
         &self.mutate
     }
 
-    /// The public keys, by name.
+    /// Returns the public keys with their names.
     pub fn keys(&self) -> impl Iterator<Item = (&str, &PublicKey)> {
         self.keys.iter().map(|(name, key)| (name.as_str(), key))
     }
 
-    /// Whether it enforces denials in at least one namespace.
+    /// Returns whether the policy enforces denials in at least one namespace.
     pub fn denies(&self) -> bool {
         self.set
             && std::iter::once(&self.top).chain(&self.overrides).any(|policy| policy.mode == Mode::Enforce)
     }
 
-    /// Whether it asks for labels of namespaces.
+    /// Returns whether any override selects namespaces by label.
     pub fn uses_labels(&self) -> bool {
         self.selectors.use_labels()
     }
 
-    /// The feature level that a cluster must have for all its nodes to understand this policy.
+    /// Returns the minimum feature level at which every node can parse this policy.
     pub fn level(&self) -> u32 {
         self.level
     }

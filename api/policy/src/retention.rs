@@ -1,7 +1,8 @@
-//! Retention and quotas: which old tags and manifests go, and how much repositories may hold.
+//! The retention policy: deletion of old tags and manifests, and storage quotas.
 //!
-//! The rules are one YAML document, see `docs/reference/retention-policy.md`. Only what a `delete` rule names is deleted. An
-//! image stays if `keep` names it, if it runs, or if something that stays refers to it.
+//! The policy is one YAML document, described in `docs/reference/retention-policy.md`. Only images that a
+//! `delete` rule selects are deleted. An image is kept if a `keep` rule selects it, if it is in use, or if a
+//! kept manifest refers to it.
 
 mod order;
 pub mod plan;
@@ -16,10 +17,10 @@ use trow_raft_types::{RepoName, Tag};
 
 use crate::image_policy::Invalid;
 
-/// The rules. By default there are none.
+/// A parsed retention policy. The default has no rules.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Rules {
-    /// False if the rules only report what they would delete.
+    /// False for a dry run, in which the rules only report what they would delete.
     pub deletes: bool,
     delete: Vec<DeleteRule>,
     keep: Vec<KeepRule>,
@@ -32,14 +33,14 @@ struct DeleteRule {
     repos: Repos,
     tags: Tags,
     untagged: bool,
-    /// It names caches of BuildKit only.
+    /// Whether the rule selects only BuildKit caches.
     build_cache: bool,
     unless: Unless,
-    /// How long something is listed before it goes.
+    /// The time between listing an image for deletion and deleting it.
     notice: Duration,
 }
 
-/// Any one of these saves an image from its rule.
+/// The `unless` conditions of a rule. Meeting any one of them exempts an image.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Unless {
     newest: Option<usize>,
@@ -51,47 +52,47 @@ struct Unless {
 #[derive(Clone, Debug, PartialEq)]
 struct KeepRule {
     repos: Repos,
-    /// None keeps all, untagged manifests too.
+    /// `None` keeps everything, including untagged manifests.
     tags: Option<Tags>,
 }
 
-/// How much some repositories may hold together.
+/// A limit on the combined size of a set of repositories.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Limit {
-    /// Which.
+    /// The repositories that share the quota.
     pub repos: Repos,
-    /// In bytes.
+    /// The maximum size in bytes.
     pub size: u64,
 }
 
-/// Patterns of repositories.
+/// A list of repository patterns.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Repos(Vec<Pattern>);
 
-/// Patterns of tags.
+/// A list of tag patterns.
 #[derive(Clone, Debug, PartialEq)]
 struct Tags(Vec<String>);
 
 impl Rules {
-    /// Reads the document.
+    /// Parses a policy from YAML or JSON.
     ///
     /// # Errors
-    /// All mistakes.
+    /// Returns all validation errors.
     pub fn parse(text: &str) -> Result<Rules, Vec<Invalid>> {
         read::rules(&crate::yaml::root(text)?)
     }
 
-    /// The rules that are set. Those that this version cannot read count as none, and so delete nothing.
+    /// Loads the current policy. A policy that this version cannot parse is treated as empty, and deletes nothing.
     ///
     /// # Errors
-    /// The state cannot be read.
+    /// Fails if the metadata store cannot be read.
     pub fn in_state(view: &View) -> Result<Rules, StateError> {
         let rules =
             view.retention()?.and_then(|row| Rules::parse(&String::from_utf8_lossy(&row.document)).ok());
         Ok(rules.unwrap_or_default())
     }
 
-    /// Whether `keep` names the tag, or without one the untagged manifests.
+    /// Returns whether a `keep` rule selects `tag`, or the untagged manifests if `tag` is `None`.
     fn keeps(&self, repo: &RepoName, tag: Option<&Tag>) -> bool {
         let names = |tags: &Tags| tag.is_some_and(|tag| tags.matches(tag));
         self.keep.iter().any(|rule| rule.tags.as_ref().is_none_or(names) && rule.repos.matches(repo))
@@ -109,7 +110,7 @@ impl Repos {
         self.0.iter().any(|pattern| pattern.matches(repo.as_str()))
     }
 
-    /// The patterns as they were written.
+    /// Returns the patterns as written.
     pub fn written(&self) -> Vec<String> {
         self.0.iter().map(Pattern::to_string).collect()
     }
@@ -120,7 +121,7 @@ impl Tags {
         self.0.iter().any(|pattern| within(pattern, tag.as_str()))
     }
 
-    /// Whether a pattern other than a bare `*` matches.
+    /// Returns whether a pattern other than a bare `*` matches.
     fn matches_explicitly(&self, tag: &Tag) -> bool {
         self.0.iter().any(|pattern| pattern.contains(|c| c != '*') && within(pattern, tag.as_str()))
     }

@@ -1,6 +1,6 @@
-//! Sizes as people write them in settings and documents.
+//! Parses human-readable sizes in settings and policies.
 
-/// The bytes of a size such as `64MiB` or `2GB`.
+/// Parses a size such as `64MiB` or `2GB` into bytes.
 pub fn bytes(text: &str) -> Option<u64> {
     const UNITS: &[(&str, u64)] = &[
         ("KiB", 1 << 10),

@@ -1,6 +1,6 @@
-//! Reads YAML or JSON into a tree in which each node knows its line and column.
+//! Parses YAML or JSON into a tree in which each node has its line and column.
 //!
-//! Time and memory are bounded by the length of the text, also when aliases repeat parts of it.
+//! Time and memory are bounded by the length of the input, even if aliases repeat parts of it.
 
 pub(crate) mod reader;
 
@@ -13,18 +13,18 @@ use serde_saphyr::{Error, Location, Options, Spanned};
 
 use reader::Invalid;
 
-/// Longest document, in bytes.
+/// The maximum length of a document, in bytes.
 pub const LENGTH_MAX: usize = 1024 * 1024;
 
-/// Most levels; the language has 4.
+/// The maximum nesting depth, which is well above the depth of any valid policy.
 const DEPTH_MAX: usize = 16;
-/// Most nodes.
+/// The maximum number of nodes.
 const NODES_MAX: usize = 200_000;
-/// Most aliases, and most nodes that they repeat.
+/// The maximum number of aliases, and of nodes that they expand to.
 const ALIASES_MAX: usize = 100;
 const REPEATED_MAX: usize = 10_000;
 
-/// A place in the text, counted from 1.
+/// A one-based position in the text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Position {
     pub(crate) line: u64,
@@ -46,7 +46,7 @@ pub(crate) enum Value {
     Number(f64),
     Text(String),
     List(Vec<Node>),
-    /// In the order in which they are written; a key may be there twice.
+    /// A mapping, in source order. It can contain duplicate keys.
     Fields(Vec<Field>),
 }
 
@@ -59,7 +59,7 @@ pub(crate) struct Field {
 }
 
 impl Value {
-    /// The same as JSON.
+    /// Converts the value to JSON.
     pub(crate) fn to_json(&self) -> serde_json::Value {
         match self {
             Value::Nothing => serde_json::Value::Null,
@@ -71,7 +71,7 @@ impl Value {
         }
     }
 
-    /// What it is, for error messages.
+    /// Returns a description of the value's type, for error messages.
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             Value::Nothing => "nothing",
@@ -84,7 +84,7 @@ impl Value {
     }
 }
 
-/// Reads a document of at most [`LENGTH_MAX`] bytes.
+/// Parses a document of at most [`LENGTH_MAX`] bytes.
 pub(crate) fn root(text: &str) -> Result<Node, Vec<Invalid>> {
     let document = |why: String, line, column| vec![Invalid { field: String::new(), line, column, why }];
     if text.len() > LENGTH_MAX {
@@ -93,10 +93,10 @@ pub(crate) fn root(text: &str) -> Result<Node, Vec<Invalid>> {
     read(text).map_err(|(at, why)| document(why, at.line, at.column))
 }
 
-/// Reads one document.
+/// Parses one document.
 ///
 /// # Errors
-/// It is not YAML, or too large: where and why.
+/// Returns the position and a message if the text is not valid YAML or exceeds a limit.
 pub(crate) fn read(text: &str) -> Result<Node, (Position, String)> {
     let options = serde_saphyr::options! {
         budget: serde_saphyr::budget! {
@@ -122,7 +122,7 @@ pub(crate) fn read(text: &str) -> Result<Node, (Position, String)> {
     })
 }
 
-/// What is wrong, without the position, which is reported separately.
+/// Returns the error message without the position, which is reported separately.
 fn message(error: &Error) -> String {
     let repeated = || format!("aliases expand to more than {REPEATED_MAX} YAML nodes: write the values out");
     let deep = || format!("nested deeper than {DEPTH_MAX} levels");
@@ -163,14 +163,14 @@ fn message(error: &Error) -> String {
 
 const TOO_MANY_DOCUMENTS: &str = "the file has more than one YAML document";
 
-/// Finds a line that begins with a tab near the place of an error: YAML does not allow that, and the parser reports
-/// something else.
+/// Finds a line near the error that is indented with a tab. YAML forbids this, but the parser reports it as a
+/// different error.
 fn tab_error(text: &str, at: Position, error: &Error) -> Option<(Position, String)> {
     let blank = |line: &str| line.bytes().take_while(|b| b" \t".contains(b)).position(|b| b == b'\t');
     let met = usize::try_from(at.line).ok()?;
     let flow = text.trim_start().starts_with(['{', '[']);
     let told = error.without_snippet().to_string().contains("tab");
-    // The parser names this line or one beside it.
+    // The parser reports either that line or an adjacent one.
     let lines = text.lines().enumerate().map(|(number, line)| (number + 1, line));
     let near = lines.filter(|(number, _)| *number == met || told && number.abs_diff(met) == 1);
     let (line, column) =

@@ -1,7 +1,7 @@
-//! Errors as clients get them: the distribution-spec's "Error Codes".
+//! Error responses, as defined in the distribution-spec's "Error Codes".
 //!
-//! Each [`Problem`] has its status and its code here. The cause of an internal failure is logged and never sent: the
-//! client reads what it can do.
+//! Each [`Problem`] maps to a status and an error code. The cause of an internal error is logged and never
+//! sent. The message tells the client what it can do.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -14,18 +14,18 @@ use trow_raft_state::StateError;
 
 macro_rules! problems {
     ($($(#[$doc:meta])* $name:ident = $status:literal $code:literal;)*) => {
-        /// The errors that a client can tell apart.
+        /// The kinds of error that a client can distinguish.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Problem { $($(#[$doc])* $name,)* }
 
         impl Problem {
-            /// The status of the reply.
+            /// Returns the HTTP status.
             pub fn status(self) -> StatusCode {
                 let code: u16 = match self { $(Problem::$name => $status,)* };
                 StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
             }
 
-            /// The code in the reply's body.
+            /// Returns the error code for the response body.
             pub fn code(self) -> &'static str {
                 match self { $(Problem::$name => $code,)* }
             }
@@ -36,17 +36,17 @@ macro_rules! problems {
 problems! {
     /// The blob is not in the repository.
     BlobUnknown = 404 "BLOB_UNKNOWN";
-    /// The upload request contradicts itself.
+    /// The upload request is malformed or inconsistent.
     UploadInvalid = 400 "BLOB_UPLOAD_INVALID";
-    /// The chunk does not begin where the session ends.
+    /// The chunk does not start at the current upload offset.
     UploadOutOfOrder = 416 "BLOB_UPLOAD_INVALID";
-    /// There is no such session.
+    /// The upload session does not exist.
     UploadUnknown = 404 "BLOB_UPLOAD_UNKNOWN";
-    /// Not a digest, of an unsupported algorithm, or not the digest of the bytes.
+    /// The digest is malformed, uses an unsupported algorithm, or does not match the content.
     DigestInvalid = 400 "DIGEST_INVALID";
     /// The range lies outside the blob.
     RangeInvalid = 416 "RANGE_INVALID";
-    /// The manifest names something that is not in the repository.
+    /// The manifest references content that is not in the repository.
     ManifestBlobUnknown = 404 "MANIFEST_BLOB_UNKNOWN";
     /// The manifest, its tag or its condition is malformed.
     ManifestInvalid = 400 "MANIFEST_INVALID";
@@ -54,57 +54,57 @@ problems! {
     ManifestUnknown = 404 "MANIFEST_UNKNOWN";
     /// The manifest is larger than the limit.
     ManifestTooLarge = 413 "SIZE_INVALID";
-    /// More tags in one request than the limit.
+    /// The request has too many tags.
     TooManyTags = 414 "MANIFEST_INVALID";
-    /// The tag does not point to the digest that the condition names.
+    /// The tag does not match the precondition.
     ConditionFailed = 412 "PRECONDITION_FAILED";
-    /// Not a review, or none that could be answered.
+    /// The admission review is malformed or cannot be handled.
     ReviewInvalid = 400 "UNSUPPORTED";
-    /// The review is larger than the limit.
+    /// The admission review is larger than the limit.
     ReviewTooLarge = 413 "SIZE_INVALID";
     /// The request has the wrong `Content-Type`.
     MediaTypeUnsupported = 415 "UNSUPPORTED";
-    /// Not a repository name.
+    /// The repository name is invalid.
     NameInvalid = 400 "NAME_INVALID";
     /// There is no such repository.
     NameUnknown = 404 "NAME_UNKNOWN";
-    /// A size that differs from the blob's.
+    /// A declared size does not match the blob.
     SizeInvalid = 400 "SIZE_INVALID";
-    /// `n` is no number.
+    /// `n` is not a number.
     PaginationInvalid = 400 "PAGINATION_NUMBER_INVALID";
     /// The query string cannot be decoded.
     QueryInvalid = 400 "UNSUPPORTED";
-    /// The request contradicts HTTP.
+    /// The HTTP request is malformed.
     RequestInvalid = 400 "UNSUPPORTED";
     /// The request's headers are larger than the limit.
     HeadTooLarge = 431 "UNSUPPORTED";
-    /// Credentials are missing or wrong.
+    /// Credentials are missing or invalid.
     Unauthorized = 401 "UNAUTHORIZED";
-    /// The caller is known but lacks the right.
+    /// The caller is authenticated but lacks the permission.
     Denied = 403 "DENIED";
-    /// The image runs in Kubernetes.
+    /// The image is in use in Kubernetes.
     Running = 409 "DENIED";
     /// No such path.
     NoSuchPath = 404 "UNSUPPORTED";
-    /// The endpoint does not have this method, or it is switched off.
+    /// The endpoint does not support this method, or the method is disabled.
     Unsupported = 405 "UNSUPPORTED";
-    /// A manifest uses it.
+    /// The content is referenced by a manifest.
     InUse = 405 "UNSUPPORTED";
-    /// The client does too much at once.
+    /// The client has exceeded a rate or concurrency limit.
     TooManyRequests = 429 "TOOMANYREQUESTS";
-    /// No leader, no quorum, or no node that has the blob; try again.
+    /// There is no leader, no quorum or no reachable replica of the blob. The client should retry.
     Unavailable = 503 "UNAVAILABLE";
     /// An upstream registry sent something other than what was requested.
     BadUpstream = 502 "UPSTREAM_INVALID";
     /// The disk is full.
     NoSpace = 507 "NO_SPACE";
-    /// The request came from this registry itself: an upstream's address leads back here.
+    /// The request came from this registry itself, because an upstream's address points back to it.
     Loop = 508 "UNSUPPORTED";
-    /// This node failed; its log has the cause.
+    /// An internal error. The cause is in this node's log.
     Internal = 500 "UNKNOWN";
 }
 
-/// An error reply.
+/// An error response.
 #[derive(Debug)]
 pub struct Error {
     problem: Problem,
@@ -113,13 +113,13 @@ pub struct Error {
     headers: Vec<(HeaderName, HeaderValue)>,
 }
 
-/// `Retry-After` of 503, in seconds: an election takes less.
+/// `Retry-After` for 503, in seconds. An election takes less.
 const RETRY_SECONDS: HeaderValue = HeaderValue::from_static("1");
-/// `Retry-After` of 429, in seconds: uploads take longer than elections.
+/// `Retry-After` for 429, in seconds. Uploads take longer than elections.
 const BACK_OFF_SECONDS: HeaderValue = HeaderValue::from_static("10");
 
 impl Error {
-    /// `message` is a sentence that says what is wrong and what to do.
+    /// Creates an error. `message` is a sentence that says what is wrong and what to do.
     pub fn new(problem: Problem, message: impl Into<Cow<'static, str>>) -> Self {
         let headers = match problem {
             Problem::Unavailable => vec![(RETRY_AFTER, RETRY_SECONDS)],
@@ -129,45 +129,45 @@ impl Error {
         Error { problem, message: message.into(), detail: None, headers }
     }
 
-    /// A failure of this node. The cause goes to the log, and the client is only told that the node failed.
+    /// Logs `cause` and returns an internal error that does not reveal it.
     pub fn internal(cause: &(dyn std::error::Error + 'static)) -> Self {
         tracing::error!(cause = %chain(cause), "request failed with an internal error");
         Error::node_failed()
     }
 
-    /// A failure of this node whose cause has been logged.
+    /// Returns an internal error whose cause has already been logged.
     pub fn node_failed() -> Self {
         Error::new(Problem::Internal, "internal error; search the node's log for this request ID")
     }
 
-    /// The client's body broke off before its end.
+    /// Returns the error for an interrupted request body.
     pub fn broken_body(cause: &std::io::Error) -> Self {
         tracing::debug!(%cause, "client disconnected");
         Error::new(Problem::UploadInvalid, "the request body was interrupted")
     }
 
-    /// 405 with the methods that the endpoint has.
+    /// Returns a 405 error that lists the allowed methods.
     pub fn method_not_allowed(allow: &'static str, method: &Method) -> Self {
         Error::new(Problem::Unsupported, format!("method {method} is not allowed for this endpoint"))
             .detail(json!({ "method": method.as_str(), "allow": allow }))
             .header(ALLOW, HeaderValue::from_static(allow))
     }
 
-    /// Adds details for programs.
+    /// Adds machine-readable details.
     #[must_use]
     pub fn detail(mut self, detail: Value) -> Self {
         self.detail = Some(Box::new(detail));
         self
     }
 
-    /// Adds a header to the reply.
+    /// Adds a response header.
     #[must_use]
     pub fn header(mut self, name: HeaderName, value: impl Into<HeaderValue>) -> Self {
         self.headers.push((name, value.into()));
         self
     }
 
-    /// Says when to try again: in whole seconds, and at least one.
+    /// Sets `Retry-After`, rounded up to whole seconds and at least one.
     #[must_use]
     pub fn retry_after(mut self, after: Duration) -> Self {
         self.headers.retain(|(name, _)| *name != RETRY_AFTER);
@@ -175,32 +175,32 @@ impl Error {
         self.header(RETRY_AFTER, HeaderValue::from(seconds.max(1)))
     }
 
-    /// Replaces the challenge, the way in which the client is asked to log in.
+    /// Replaces the `WWW-Authenticate` challenge.
     #[must_use]
     pub fn challenge(mut self, challenge: HeaderValue) -> Self {
         self.headers.retain(|(name, _)| *name != WWW_AUTHENTICATE);
         self.header(WWW_AUTHENTICATE, challenge)
     }
 
-    /// The same error with another code.
+    /// Replaces the kind of error.
     #[must_use]
     pub fn with_problem(mut self, problem: Problem) -> Self {
         self.problem = problem;
         self
     }
 
-    /// What kind of problem it is.
+    /// Returns the kind of error.
     pub fn problem(&self) -> Problem {
         self.problem
     }
 
-    /// What the client reads.
+    /// Returns the message for the client.
     pub fn message(&self) -> &str {
         &self.message
     }
 }
 
-/// An error and its causes, joined by colons.
+/// Formats an error and its causes, separated by colons.
 pub(crate) fn chain(error: &(dyn std::error::Error + 'static)) -> String {
     let mut text = error.to_string();
     let mut next = error.source();

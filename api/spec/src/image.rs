@@ -1,15 +1,16 @@
-//! The definition of what an image consists of.
+//! Defines the parts of an image.
 //!
-//! | Part | What it is | Where |
+//! | Part | Definition | See |
 //! |---|---|---|
-//! | blobs | the config and all layers; a foreign layer is optional, and counts if the repository has it | [`blobs`] |
-//! | child manifests | what an index lists, at any depth | [`parts`] |
-//! | attachments | manifests that name an image, a child or another attachment as their subject, by a `subject` field or by their tag, in any repository | [`attachment`] |
+//! | blobs | the config and all layers; an optional foreign layer counts if the repository has it | [`blobs`] |
+//! | child manifests | the manifests that an index lists, at any depth | [`with_descendants`] |
+//! | attachments | manifests in any repository whose `subject` field or tag refers to an image, a child or another attachment | [`attachment`] |
 //!
-//! A push records blobs and children as references in the metadata. Garbage collection, quotas, backups and the check
-//! of immutable tags follow those references. Retention, purge, undelete and export call this module.
+//! A push records blobs and children as references in the metadata store. Garbage collection, quotas, backups
+//! and the tag immutability check follow those references. Retention, purge, undelete and export use this
+//! module.
 //!
-//! Attachments only widen what is kept and copied. They are never a reason to delete something, or to grant access.
+//! Attachments only extend the content that is kept and copied. They never cause a deletion or grant access.
 
 pub mod attachment;
 pub mod contents;
@@ -22,10 +23,10 @@ use trow_raft_types::{Digest, RepoName};
 
 pub use layers::{blobs, is_listed_as_foreign, unreferenced_layers, users_of};
 
-/// The manifests `roots` and all that they list, as far as the repository has them or can restore them.
+/// Returns the `roots` and all their descendants, limited to manifests that the repository has or can undelete.
 ///
 /// # Errors
-/// The state cannot be read.
+/// Fails if the metadata store cannot be read.
 pub fn parts(
     view: &View,
     repo: &RepoName,
@@ -48,10 +49,10 @@ pub fn parts(
     Ok(parts)
 }
 
-/// The manifest, followed by every index of the repository that it is a part of.
+/// Returns `digest`, followed by every index in the repository that contains it, directly or indirectly.
 ///
 /// # Errors
-/// The state cannot be read.
+/// Fails if the metadata store cannot be read.
 pub fn with_parents(view: &View, repo: &RepoName, digest: Digest) -> Result<Vec<Digest>, StateError> {
     let (mut next, mut seen, mut found) = (vec![digest], BTreeSet::new(), Vec::new());
     while let Some(digest) = next.pop() {

@@ -1,11 +1,11 @@
-//! Patterns of repositories that respect the boundaries of segments.
+//! Glob patterns for repository names, matched segment by segment.
 //!
-//! A pattern consists of segments between slashes; the first is the host where hosts are matched. `*` matches
-//! any part of one segment. `**` as a whole segment matches one or more segments at the end, and zero or more
-//! elsewhere.
+//! A pattern consists of slash-separated segments. Where hosts are matched, the first segment is the host. `*`
+//! matches any part of one segment. `**` as a whole segment matches one or more segments at the end of a
+//! pattern, and zero or more elsewhere.
 //!
-//! Text without `*` matches only itself: `docker.io` does not match `docker.io.example.com`. The time to
-//! match is proportional to the product of the two lengths.
+//! A pattern without `*` matches only itself: `docker.io` does not match `docker.io.example.com`. Matching time
+//! is proportional to the product of the pattern length and the name length.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,14 +13,14 @@ use std::sync::Arc;
 
 pub use trow_raft_types::request::within;
 
-/// The longest pattern there is.
+/// Maximum pattern length, in bytes.
 const LENGTH_MAX: usize = 512;
 
-/// A pattern of repositories.
+/// A glob pattern for repository names.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Pattern(Arc<str>);
 
-/// The text is no pattern.
+/// The error for an invalid pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "expected a pattern such as docker.io/library/* or ghcr.io/acme/**: segments may contain lowercase letters, \
@@ -51,16 +51,16 @@ impl fmt::Display for Pattern {
 }
 
 impl Pattern {
-    /// `**`.
+    /// Returns the pattern `**`, which matches every name.
     pub fn anything() -> Pattern {
         Pattern("**".into())
     }
 
-    /// Whether the pattern matches `name`.
+    /// Returns whether the pattern matches `name`.
     pub fn matches(&self, name: &str) -> bool {
         let pattern: Vec<&str> = self.0.split('/').collect();
         let name: Vec<&str> = name.split('/').collect();
-        // Whether what follows in the pattern matches the name from each position; filled from the end.
+        // `rest[i]` is whether the remaining pattern matches the name from segment `i`. It is computed back to front.
         let mut rest: Vec<bool> = (0..=name.len()).map(|at| at == name.len()).collect();
         for (segment, is_last) in
             pattern.iter().rev().zip(std::iter::once(true).chain(std::iter::repeat(false)))

@@ -1,5 +1,4 @@
-//! Prefixes: names in this registry below which the repositories of an upstream can be read. They can be changed while
-//! the node runs.
+//! Repository name prefixes that map to upstream registries. They can be changed at runtime.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -8,7 +7,7 @@ use trow_raft_types::RepoName;
 
 use crate::upstream_name::Host;
 
-/// The configured prefixes, each with its registry. Cheap to clone; clones share them.
+/// The configured prefixes and their registries. Cheap to clone; clones share the same map.
 #[derive(Clone, Debug, Default)]
 pub struct Prefixes(Arc<RwLock<BTreeMap<RepoName, Host>>>);
 
@@ -18,12 +17,12 @@ impl Prefixes {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = prefixes;
     }
 
-    /// The registry that `text` stands for, if it is a prefix. It need not be a valid name.
+    /// Returns the registry that `text` maps to, if it is a prefix. `text` does not have to be a valid name.
     pub fn get(&self, text: &str) -> Option<Host> {
         self.0.read().unwrap_or_else(PoisonError::into_inner).get(text).cloned()
     }
 
-    /// The prefixes that stand for this registry.
+    /// Returns the prefixes that map to `host`.
     pub(crate) fn of(&self, host: &Host) -> Vec<RepoName> {
         let prefixes = self.0.read().unwrap_or_else(PoisonError::into_inner);
         prefixes.iter().filter(|(_, of)| *of == host).map(|(name, _)| name.clone()).collect()

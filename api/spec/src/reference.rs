@@ -1,7 +1,7 @@
-//! Names of images as people and Kubernetes write them. This is the only place that reads them.
+//! The only parser for image references as users and Kubernetes write them.
 //!
-//! They mean what they mean to a kubelet: `nginx` is `docker.io/library/nginx:latest`, and if a name has both a tag and
-//! a digest, the digest is pulled.
+//! References are interpreted as a kubelet would: `nginx` is `docker.io/library/nginx:latest`, and a digest
+//! takes precedence over a tag.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,32 +10,32 @@ use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
 use crate::upstream_name::{Host, UpstreamName};
 
-/// The name of an image as it stands in a Pod, whichever registry it is of.
+/// An image reference from a Pod spec, for any registry.
 ///
-/// It has a tag, a digest or both. Without a registry it is one of docker.io, there without an organisation one of
-/// `library`, and with neither tag nor digest it has the tag `latest`.
+/// It has a tag, a digest or both. The registry defaults to docker.io, where the organisation defaults to
+/// `library`. The tag defaults to `latest` if there is no digest.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ImageName {
     /// The registry in lower case, with its port if it has one.
     pub host: Host,
     /// The repository at the registry, with `library/` for official images of docker.io.
     pub path: RepoName,
-    /// The tag that was written, or `latest`.
+    /// The tag as written, or `latest` if there was neither a tag nor a digest.
     pub tag: Option<Tag>,
-    /// The digest that was written.
+    /// The digest as written, if any.
     pub digest: Option<Digest>,
 }
 
-/// An image of an upstream, as it is pulled.
+/// A pullable image in an upstream registry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Image {
     /// The repository.
     pub name: UpstreamName,
-    /// The manifest in it.
+    /// The tag or digest of the manifest.
     pub reference: Reference,
 }
 
-/// The text is not the name of an image.
+/// The error for an invalid image reference.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a valid image reference: {why}")]
 pub struct InvalidImage {
@@ -43,7 +43,7 @@ pub struct InvalidImage {
     why: String,
 }
 
-/// How many characters of such a text are repeated.
+/// Maximum number of characters of an invalid reference to include in the error.
 const SHOWN: usize = 300;
 
 impl InvalidImage {
@@ -52,12 +52,12 @@ impl InvalidImage {
         InvalidImage { text: text.chars().take(SHOWN).collect(), why: why.to_string() }
     }
 
-    /// The beginning of the text.
+    /// Returns the invalid reference, which may be truncated.
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// What is wrong with it.
+    /// Returns the reason why the reference is invalid.
     pub fn why(&self) -> &str {
         &self.why
     }
@@ -78,7 +78,7 @@ impl FromStr for ImageName {
 
     fn from_str(text: &str) -> Result<Self, InvalidImage> {
         let invalid = |why: &dyn fmt::Display| InvalidImage::new(text, why);
-        // A container runtime takes this for the id of an image that it has already, wherever that came from.
+        // A container runtime would treat this as the ID of an image that it already has, regardless of its origin.
         if is_id(text) {
             return Err(invalid(&"an image ID does not identify a repository"));
         }
@@ -114,8 +114,9 @@ impl FromStr for ImageName {
     }
 }
 
-/// Whether a container runtime takes the text for the id of an image: 64 hex digits, or `sha256:` and the first digits.
-/// So `sha256:0a` is not a tag of a repository `sha256`, but runs whichever image on the node has such an id.
+/// Returns whether a container runtime treats `text` as an image ID: 64 hex digits, or `sha256:` followed by an
+/// ID prefix. For example, `sha256:0a` is not a tag in the repository `sha256`. It runs any image on the
+/// Kubernetes node whose ID starts with `0a`.
 fn is_id(text: &str) -> bool {
     let is_hex = |text: &str| text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
     match text.strip_prefix("sha256:") {
@@ -141,7 +142,7 @@ impl FromStr for Image {
 }
 
 impl Image {
-    /// What is pulled for this name. None if the name is too long to be stored here.
+    /// Returns the upstream image that `image` pulls, or `None` if the name is too long to store in this registry.
     pub fn of(image: &ImageName) -> Option<Image> {
         let reference = match (image.digest, &image.tag) {
             (Some(digest), _) => Reference::Digest(digest),

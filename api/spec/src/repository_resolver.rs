@@ -1,10 +1,11 @@
-//! Finds out which repository a request means: one of ours, or one of an upstream.
+//! Resolves a request to a local or an upstream repository.
 //!
-//! An upstream's repository is asked for as `f/<host>/…`, below a prefix, or with `ns=<host>`. Names below `f/` and
-//! below prefixes are never ours, whatever is stored, so nothing that is pushed here can be taken for an upstream's.
+//! An upstream repository is addressed as `f/<host>/…`, under a prefix, or with `ns=<host>`. Names under `f/`
+//! or a prefix are never local, regardless of stored content, so a pushed image cannot impersonate an upstream
+//! image.
 //!
-//! With `ns=` the name is the one at that registry. A prefix at its beginning counts only if it stands for the same
-//! registry: `acme` may be a prefix here and an organisation there.
+//! With `ns=`, the name is the repository's name at that registry. A leading prefix counts only if it maps to
+//! the same registry, because `acme` may be a prefix here and an organisation there.
 
 use std::borrow::Cow;
 use std::iter;
@@ -17,19 +18,19 @@ use crate::error::{Error, Problem};
 use crate::text::excerpt;
 use crate::upstream_name::{Host, ROOT, Repository, UpstreamName};
 
-/// The settings that decide whether a repository is ours or an upstream's.
+/// Determines from the configured hostnames and prefixes whether a repository is local or upstream.
 #[derive(Clone, Debug, Default)]
 pub struct RepositoryResolver {
     hostnames: Vec<String>,
     prefixes: Prefixes,
 }
 
-/// The registry that `ns=` names.
+/// The registry that the `ns=` parameter selects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Namespace {
-    /// This one: there is no `ns=`, or it is one of our host names.
+    /// This registry: `ns=` is absent or is one of its hostnames.
     Own,
-    /// Another one.
+    /// An upstream registry.
     Other(Host),
 }
 
@@ -39,10 +40,10 @@ impl RepositoryResolver {
         RepositoryResolver { hostnames: hostnames.to_vec(), prefixes: prefixes.clone() }
     }
 
-    /// Reads the value of `ns=`.
+    /// Parses the value of `ns=`.
     ///
     /// # Errors
-    /// `NameInvalid`: it does not name a registry.
+    /// Returns `NameInvalid` if the value is not a registry host.
     pub fn namespace(&self, ns: Option<&str>) -> Result<Namespace, Error> {
         let Some(ns) = ns else { return Ok(Namespace::Own) };
         if self.is_own(ns) {
@@ -58,16 +59,16 @@ impl RepositoryResolver {
         self.hostnames.iter().any(|name| name.eq_ignore_ascii_case(host))
     }
 
-    /// The repository that `repo` means in this namespace.
+    /// Resolves `repo` within `namespace`.
     ///
     /// # Errors
-    /// `NameInvalid`: it lies below `f/` or a prefix and names no repository there.
+    /// Returns `NameInvalid` if the name is under `f/` or a prefix but identifies no repository there.
     pub fn resolve(&self, repo: &RepoName, namespace: &Namespace) -> Result<Repository, Error> {
         let below_f = below_f(repo);
         match namespace {
             Namespace::Other(host) => {
-                // Some clients ask for our name of the repository and add `ns=` as well. A repository at the registry
-                // that is called `f/<that registry>/…` is not to be expected.
+                // Some clients request the repository's local name and also send `ns=`. The upstream is unlikely to have a
+                // repository that is actually named `f/<that registry>/…`.
                 let named = match below_f {
                     Some(Ok(name)) if name.host() == host => Ok(name),
                     _ => upstream_repository(
@@ -89,13 +90,13 @@ impl RepositoryResolver {
         }
     }
 
-    /// The prefixes that stand for a registry.
+    /// Returns the prefixes that map to `host`.
     pub fn prefixes_of(&self, host: &Host) -> Vec<String> {
         self.prefixes.of(host).iter().map(ToString::to_string).collect()
     }
 
     /// Rewrites a path that names a registry before `/v2`. Clients send `/hub/v2/library/nginx/…` or
-    /// `/f/docker.io/v2/…` to a mirror whose URL has a path. The result uses the registry's own name, since a
+    /// `/f/docker.io/v2/…` to a mirror whose URL has a path. The result uses the registry's own name, because a
     /// prefix could also be the name of an organisation.
     pub fn without_path_prefix(&self, path: &str) -> Option<String> {
         let (name, rest) = match path.split_once("/v2/") {
@@ -110,7 +111,7 @@ impl RepositoryResolver {
         Some(if rest.is_empty() { "/v2/".to_owned() } else { format!("/v2/{}{rest}", host.stored_prefix()) })
     }
 
-    /// What a name means that is not below `f/`: one of our repositories, unless it lies below a prefix.
+    /// Resolves a name that is not under `f/`. It is a local repository unless it is under a prefix.
     fn below_prefixes(&self, repo: &RepoName) -> Result<Repository, Error> {
         let Some((prefix, host, rest)) = self.prefixes_in(repo).next() else {
             return Ok(Repository::Own(repo.clone()));
@@ -122,19 +123,19 @@ impl RepositoryResolver {
         upstream_repository(&host, &rest, repo).map(Repository::Upstream)
     }
 
-    /// `repo` without its prefix, if `ns=` names the registry that the prefix stands for. Clients send both to
-    /// mirrors whose path comes after `/v2`.
+    /// Strips the prefix from `repo` if it maps to the registry that `ns=` selects. Clients send both to mirrors
+    /// whose path follows `/v2`.
     ///
-    /// The prefix is removed only if it cannot be part of the name at the registry. `hub/nginx` of docker.io is a
-    /// repository of the organisation `hub`; the official image would be asked for as `hub/library/nginx`. At
-    /// registries without organisations every name could be a real one.
+    /// The prefix is stripped only if it cannot be part of the upstream name. On docker.io, `hub/nginx` is a
+    /// repository of the organisation `hub`, whereas the official image would be requested as `hub/library/nginx`.
+    /// On registries without organisations, any name could be a real repository.
     fn without_own_prefix(&self, repo: &RepoName, host: &Host) -> Option<RepoName> {
         let rest = self.prefixes_in(repo).find_map(|(_, of, rest)| rest.filter(|_| of == *host))?;
         (rest.as_str().contains('/') && host.has_only_organisations()).then_some(rest)
     }
 
-    /// The prefixes that a name begins with, each with its registry and the rest of the name. The longest comes
-    /// first: what is below `hub/eu` belongs to `hub/eu` and not to `hub`.
+    /// Returns the prefixes that `repo` starts with, each with its registry and the rest of the name. The longest
+    /// comes first, so a name under `hub/eu` belongs to `hub/eu` rather than `hub`.
     fn prefixes_in<'r>(
         &'r self,
         repo: &'r RepoName,
@@ -149,7 +150,7 @@ impl RepositoryResolver {
     }
 }
 
-/// The upstream repository that a name below `f` means. None for any other name.
+/// Parses a name under `f/` as an upstream repository. Returns `None` for any other name.
 fn below_f(repo: &RepoName) -> Option<Result<UpstreamName, Error>> {
     let mut components = repo.as_str().split('/');
     (components.next() == Some(ROOT)).then(|| {

@@ -1,8 +1,8 @@
-//! Reads the path of a request: the distribution-spec's "Endpoints" table.
+//! Parses request paths according to the distribution-spec's "Endpoints" table.
 //!
-//! The framework's path patterns are not used: repository names contain slashes and may look like parts of our paths
-//! (`a/blobs/uploads`), so a path is read from its end. It is split before it is percent-decoded, so that an encoded
-//! slash does not separate segments.
+//! The framework's path patterns are not used. Repository names contain slashes and may resemble endpoint paths
+//! (`a/blobs/uploads`), so paths are matched from the end. A path is split before it is percent-decoded, so
+//! that an encoded slash does not separate segments.
 
 use http::Method;
 use trow_raft_types::{Digest, Reference, RepoName};
@@ -12,7 +12,7 @@ use crate::text::{decode, excerpt, parse_digest};
 use crate::upload_token::{self, UploadToken};
 use crate::upstream_name::normalized;
 
-/// What a path below `/v2` names. Its parts are parsed, but nothing is looked up.
+/// A `/v2` endpoint with its path parameters, which are parsed but not looked up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Route {
     /// `/v2/` (end-1).
@@ -40,10 +40,10 @@ pub enum Route {
 }
 
 impl Route {
-    /// Reads the path of a URL as it was sent, still encoded.
+    /// Parses a URL path that is still percent-encoded.
     ///
     /// # Errors
-    /// `NoSuchPath` if no endpoint has such a path; otherwise the code for the part that is malformed.
+    /// `NoSuchPath` if no endpoint matches, or otherwise the code for the malformed parameter.
     pub fn parse(method: &Method, path: &str) -> Result<Route, Error> {
         let rest = match path.strip_prefix("/v2") {
             Some("" | "/") => return Ok(Route::Base),
@@ -73,7 +73,7 @@ impl Route {
             [name @ .., "manifests", reference] => {
                 Ok(Route::Manifest(repo(name)?, parse_reference(method, reference)?))
             }
-            // No name has a colon, so this should have been a digest, but has slashes in it.
+            // Names cannot contain a colon, so this was meant as a digest, but it contains slashes.
             [.., "blobs" | "manifests" | "referrers", digest, _] | [.., digest, _, _]
                 if digest.contains(':') =>
             {
@@ -83,7 +83,7 @@ impl Route {
         }
     }
 
-    /// The name of the endpoint in metrics.
+    /// Returns the endpoint's metrics label.
     pub fn label(&self) -> &'static str {
         match self {
             Route::Base => "base",
@@ -99,7 +99,7 @@ impl Route {
         }
     }
 
-    /// The repository, if the path names one.
+    /// Returns the repository, if the path has one.
     pub fn repo(&self) -> Option<&RepoName> {
         match self {
             Route::Base | Route::Catalog | Route::Attachments | Route::Extensions | Route::Token => None,
@@ -112,7 +112,7 @@ impl Route {
         }
     }
 
-    /// The methods of the endpoint, for `Allow`.
+    /// Returns the endpoint's methods, for the `Allow` header.
     pub fn methods(&self) -> &'static str {
         match self {
             Route::Base
@@ -132,7 +132,7 @@ impl Route {
 
 fn repo(segments: &[&str]) -> Result<RepoName, Error> {
     let name = segments.join("/");
-    // An encoded slash must not make two components of one; as %2F the name is refused.
+    // An encoded slash must not split a component. Re-encoding it as %2F makes the name invalid.
     let name = if segments.iter().any(|part| part.contains('/')) { name.replace('/', "%2F") } else { name };
     normalized(&name).parse().map_err(|why: trow_raft_types::name::InvalidRepoName| {
         Error::new(Problem::NameInvalid, why.to_string())
@@ -142,7 +142,7 @@ fn repo(segments: &[&str]) -> Result<RepoName, Error> {
 
 fn upload(name: &[&str], id: &str) -> Result<Route, Error> {
     let repo = repo(name)?;
-    // An id that no session can have.
+    // A malformed ID cannot belong to any session.
     let token = UploadToken::new(id, "").ok_or_else(|| {
         upload_token::unknown().detail(serde_json::json!({ "name": &repo, "upload": excerpt(id) }))
     })?;
@@ -154,13 +154,13 @@ fn parse_reference(method: &Method, text: &str) -> Result<Reference, Error> {
         return parse_digest(text).map(Reference::Digest);
     }
     text.parse().map(Reference::Tag).map_err(|why: trow_raft_types::name::InvalidTag| {
-        // No such tag can exist, so a reader is told that it is not there.
+        // An invalid tag cannot exist, so reads report it as not found.
         let problem = if method == Method::PUT { Problem::ManifestInvalid } else { Problem::ManifestUnknown };
         Error::new(problem, why.to_string()).detail(serde_json::json!({ "tag": excerpt(text) }))
     })
 }
 
-/// 404 for a path that no endpoint has.
+/// Returns the 404 error for a path that matches no endpoint.
 pub fn no_such_path(path: &str) -> Error {
     Error::new(Problem::NoSuchPath, "the path is not an endpoint of the OCI distribution API")
         .detail(serde_json::json!({ "path": excerpt(path) }))

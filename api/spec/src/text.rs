@@ -1,4 +1,4 @@
-//! Text that clients send: decoding it, reading digests from it, and quoting it in replies.
+//! Helpers for client-supplied text: percent-decoding, digest parsing, and excerpts for error responses.
 
 use std::borrow::Cow;
 
@@ -6,10 +6,10 @@ use trow_raft_types::Digest;
 
 use crate::error::{Error, Problem};
 
-/// Percent-decodes a path segment or a value of a query. None if the result is not UTF-8 or has control characters. `+`
-/// stays as it is, since this is not a form.
+/// Percent-decodes a path segment or query value. Returns `None` if the result is not UTF-8 or contains control
+/// characters. `+` is left unchanged, because this is not form encoding.
 pub fn decode(text: &str) -> Option<Cow<'_, str>> {
-    // Most text has nothing to decode. Without an early end the compiler can look at many bytes at once.
+    // Most text needs no decoding. A fold without early exit lets the compiler vectorize the check.
     if text.bytes().fold(true, |plain, byte| plain & byte.is_ascii_graphic() & (byte != b'%')) {
         return Some(text.into());
     }
@@ -28,12 +28,12 @@ pub fn decode(text: &str) -> Option<Cow<'_, str>> {
     String::from_utf8(bytes).ok().filter(|text| !text.chars().any(char::is_control)).map(Cow::Owned)
 }
 
-/// The first 300 characters of a client's text, for a reply.
+/// Returns the first 300 characters of client-supplied text, for use in a response.
 pub fn excerpt(text: &str) -> String {
     text.chars().take(300).collect()
 }
 
-/// A digest in a path, a query or a manifest.
+/// Parses a digest from a path, query or manifest.
 pub fn parse_digest(text: &str) -> Result<Digest, Error> {
     text.parse().map_err(|why: trow_raft_types::digest::InvalidDigest| {
         Error::new(Problem::DigestInvalid, why.to_string())

@@ -1,10 +1,10 @@
-//! The part of a `Location` that names an upload.
+//! The token that identifies an upload session in a `Location` header.
 
 use crate::error::{Error, Problem};
 
-/// Names an upload session. It is part of the `Location` that the client gets, and comes back from there.
+/// Identifies an upload session. The client receives it in `Location` and sends it back with later requests.
 ///
-/// Both parts are plain text: whoever makes tokens must check that they are its own.
+/// Both parts are untrusted text. The implementation that issues tokens must verify that they are its own.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct UploadToken {
     id: String,
@@ -12,13 +12,13 @@ pub struct UploadToken {
 }
 
 impl UploadToken {
-    /// Longest id, in bytes.
+    /// Maximum length of the ID, in bytes.
     pub const ID_MAX: usize = 64;
-    /// Longest state, in bytes.
+    /// Maximum length of the state, in bytes.
     pub const STATE_MAX: usize = 2048;
 
-    /// A token of an id and a state, if they are short and consist of letters, digits, `-` and `_`, so that a URL has
-    /// them without escapes. The state may be empty.
+    /// Creates a token. Returns `None` unless both parts are within their limits and contain only letters,
+    /// digits, `-` and `_`, which need no escaping in a URL. Only the state may be empty.
     pub fn new(id: impl Into<String>, state: impl Into<String>) -> Option<Self> {
         let (id, state) = (id.into(), state.into());
         let plain = |text: &str| text.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_'));
@@ -30,18 +30,18 @@ impl UploadToken {
         valid.then_some(UploadToken { id, state })
     }
 
-    /// The session's id: one path segment.
+    /// Returns the session ID, which is one path segment.
     pub fn id(&self) -> &str {
         &self.id
     }
 
-    /// The rest of the session's state: the value of one query parameter.
+    /// Returns the remaining session state, which is the value of one query parameter.
     pub fn state(&self) -> &str {
         &self.state
     }
 }
 
-/// What a client is told whose token names no upload.
+/// Returns the error for a token that matches no upload.
 pub fn unknown() -> Error {
     Error::new(
         Problem::UploadUnknown,

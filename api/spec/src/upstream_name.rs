@@ -1,8 +1,8 @@
 //! Names of upstream registries and their repositories.
 //!
-//! An upstream's repository can be asked for with `ns=`, below `f/` or below a prefix. Here it always has the same
-//! name: `f/<host>/<repository>`, with `library/` for official images of docker.io. The port is written as `__5000`,
-//! since names of repositories have no colon and names of hosts no underscore.
+//! Clients can request an upstream repository with `ns=`, under `f/` or under a prefix. It is always stored as
+//! `f/<host>/<repository>`, with `library/` for official docker.io images. A port is encoded as `__5000`,
+//! because repository names cannot contain a colon and host names cannot contain an underscore.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -12,22 +12,23 @@ use std::sync::Arc;
 
 use trow_raft_types::RepoName;
 
-/// The first component of the names of all upstream repositories.
+/// The first component of every upstream repository name.
 pub const ROOT: &str = "f";
-/// Docker Hub. Its official images lie below `library/`.
+/// Docker Hub. Its official images are under `library/`.
 const DOCKER: &str = "docker.io";
 /// Other names of Docker Hub that clients send.
 const DOCKER_ALIASES: [&str; 3] = ["index.docker.io", "registry-1.docker.io", "registry.hub.docker.com"];
 
-/// Registries where every repository belongs to an organisation, whose name comes first.
+/// Registries in which every repository name starts with an organisation.
 const WITH_ORGANISATIONS: [&str; 6] =
     [DOCKER, "gcr.io", "ghcr.io", "public.ecr.aws", "quay.io", "registry.gitlab.com"];
 
-/// An upstream registry as clients call it: a host name in lower case or an IPv4 address, perhaps with a port.
+/// The host of an upstream registry, as clients write it: a lowercase host name or an IPv4 address, with an
+/// optional port.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Host(Arc<str>);
 
-/// The text is not the name of a registry.
+/// An error from parsing a registry host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "expected a registry host name or IPv4 address with an optional port, such as docker.io or \
@@ -36,28 +37,28 @@ pub struct Host(Arc<str>);
 pub struct InvalidHost;
 
 impl Host {
-    /// As text.
+    /// Returns the host as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// How the names of all its repositories begin here: `f/<host>/`.
+    /// Returns the prefix under which the registry's repositories are stored: `f/<host>/`.
     pub fn stored_prefix(&self) -> String {
         format!("{ROOT}/{}/", self.0.replace(':', "__"))
     }
 
-    /// Whether it is Docker Hub.
+    /// Returns whether this is Docker Hub.
     pub fn is_docker(&self) -> bool {
         &*self.0 == DOCKER
     }
 
-    /// Whether none of its repositories has a name of one component; for docker.io clients add `library/`.
+    /// Returns whether the registry has no single-component repository names. For docker.io, clients add `library/`.
     pub(crate) fn has_only_organisations(&self) -> bool {
         WITH_ORGANISATIONS.contains(&&*self.0)
     }
 
-    /// The full name of a repository that people call `repo`: with `library/` for official images of docker.io. None if
-    /// that is too long.
+    /// Returns the full name of `repo`, with `library/` for official docker.io images. Returns `None` if the result
+    /// is too long.
     pub fn with_library(&self, repo: &RepoName) -> Option<RepoName> {
         let official = self.is_docker() && !repo.as_str().contains('/');
         if official { format!("library/{repo}").parse().ok() } else { Some(repo.clone()) }
@@ -94,7 +95,8 @@ impl FromStr for Host {
         if name.len() > 200 || !name.split('.').all(label) || !port.is_none_or(number) {
             return Err(InvalidHost);
         }
-        // Some resolvers read 127.1 or 0x7f.1 as 127.0.0.1. An address must have one spelling, or rules would miss it.
+        // Some resolvers interpret 127.1 or 0x7f.1 as 127.0.0.1. Each address must have a single spelling, or it could
+        // bypass rules.
         if is_number(name.rsplit('.').next().unwrap_or(name)) && name.parse::<Ipv4Addr>().is_err() {
             return Err(InvalidHost);
         }
@@ -103,7 +105,7 @@ impl FromStr for Host {
     }
 }
 
-/// Whether a label is numeric, which makes the host an IP address and not a name.
+/// Returns whether a label is numeric, which makes the host an IP address instead of a name.
 fn is_number(label: &str) -> bool {
     let hex = label.strip_prefix("0x").is_some_and(|digits| digits.bytes().all(|b| b.is_ascii_hexdigit()));
     hex || label.bytes().all(|b| b.is_ascii_digit())
@@ -118,31 +120,31 @@ pub struct UpstreamName {
 }
 
 impl UpstreamName {
-    /// The repository that clients call `repo` at `host`. None if the whole is too long for a name here.
+    /// Creates the name of `repo` at `host`. Returns `None` if the stored name would be too long.
     pub fn new(host: Host, repo: &RepoName) -> Option<UpstreamName> {
         let repo = host.with_library(repo)?;
         let stored = format!("{}{repo}", host.stored_prefix()).parse().ok()?;
         Some(UpstreamName { host, repo, stored })
     }
 
-    /// The upstream repository that is stored as `stored`, if there is one.
+    /// Parses a stored name. Returns `None` if it is not the name of an upstream repository.
     pub fn of_stored(stored: &RepoName) -> Option<UpstreamName> {
         let rest = stored.as_str().strip_prefix(ROOT)?.strip_prefix('/')?;
         let (host, repo) = rest.split_once('/')?;
         UpstreamName::new(host.replace("__", ":").parse().ok()?, &repo.parse().ok()?)
     }
 
-    /// The registry.
+    /// Returns the registry host.
     pub fn host(&self) -> &Host {
         &self.host
     }
 
-    /// The repository's name at the registry.
+    /// Returns the repository's name in the upstream registry.
     pub fn repo(&self) -> &RepoName {
         &self.repo
     }
 
-    /// The repository's name in this registry, as it is stored: `f/<host>/<repository>`.
+    /// Returns the name under which this registry stores the repository: `f/<host>/<repository>`.
     pub fn as_stored(&self) -> &RepoName {
         &self.stored
     }
@@ -154,17 +156,17 @@ impl fmt::Display for UpstreamName {
     }
 }
 
-/// A repository, of this registry or of an upstream.
+/// A local or upstream repository.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Repository {
-    /// One of our own.
+    /// A repository of this registry.
     Own(RepoName),
-    /// One of an upstream.
+    /// A repository of an upstream registry.
     Upstream(UpstreamName),
 }
 
-/// Writes a name below `f/` in the form in which it is stored: clients write the registry's port as `:5000` and its
-/// name in any case, neither of which a repository's name allows. Other names are returned as they are.
+/// Converts a name under `f/` to its stored form. Clients may write the port as `:5000` and the host in any
+/// case, but neither is valid in a repository name. Other names are returned unchanged.
 pub fn normalized(name: &str) -> Cow<'_, str> {
     let host = name.strip_prefix(ROOT).and_then(|rest| rest.strip_prefix('/'));
     let Some((host, repo)) = host.and_then(|rest| rest.split_once('/')) else { return name.into() };

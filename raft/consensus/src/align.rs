@@ -1,8 +1,7 @@
-//! Makes log and state fit together at the start, since the process may have ended between a write to one and
-//! to the other.
+//! Reconciles the log and the metadata store at startup, since the process may have crashed between
+//! writing one and the other.
 //!
-//! Consensus needs that no entry is missing between the two, and that the log has no entries that the state
-//! replaced.
+//! Raft requires that there is no gap between them, and that the log has no entries superseded by a snapshot.
 
 use std::io;
 
@@ -13,28 +12,28 @@ use super::log_store::LogStore;
 use super::machine::Machine;
 use super::types::LogId;
 
-/// Entries that neither the state nor the log has.
+/// A range of entries that is in neither the metadata store nor the log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Gap {
-    /// The last entry of the state.
+    /// The index of the last entry in the metadata store.
     pub state: u64,
-    /// The last one that was cut off the log.
+    /// The index of the last compacted entry.
     pub cut: u64,
 }
 
-/// The entries that are missing between state and log. Earlier versions could cut the log up to a state that
-/// was not on disk yet, and left such a gap when they were killed soon after.
+/// Returns the gap between the metadata store and the log, if any. Older versions could compact the log
+/// beyond the durable checkpoint, and left a gap if they were killed soon afterwards.
 pub(crate) async fn gap(log: &mut LogStore, machine: &mut Machine) -> io::Result<Option<Gap>> {
     let state = machine.applied_state().await?.0.map_or(0, |id| id.index);
     let cut = log.get_log_state().await?.last_purged_log_id.map_or(0, |id: LogId| id.index);
     Ok((cut > state).then_some(Gap { state, cut }))
 }
 
-/// Drops the entries that an installed state replaced. They are still in the log if the process ended right
-/// after the state was installed.
+/// Deletes the entries superseded by an installed snapshot. They remain in the log if the process crashed
+/// right after the installation.
 ///
-/// Consensus would drop entries before the state's last one itself. But a leader that nobody followed may
-/// have left entries of a later term, which consensus takes for damage: the node would never start again.
+/// Raft itself would delete entries before the snapshot's last one. But a leader without followers may have
+/// left entries from a later term. Raft treats those as corruption, and the node would never start again.
 pub(crate) async fn drop_what_was_replaced(log: &mut LogStore, machine: &mut Machine) -> io::Result<()> {
     let Some(applied) = machine.applied_state().await?.0 else { return Ok(()) };
     let Some(last) = log.get_log_state().await?.last_log_id else { return Ok(()) };
@@ -43,7 +42,7 @@ pub(crate) async fn drop_what_was_replaced(log: &mut LogStore, machine: &mut Mac
     }
     let there = log.try_get_log_entries(applied.index..=applied.index).await?;
     if there.first().is_some_and(|entry| entry.log_id != applied) {
-        // So nothing after it was committed.
+        // The entry conflicts with the snapshot, so no later entry was committed.
         log.truncate_after(Some(applied)).await?;
         return log.purge(applied).await;
     }

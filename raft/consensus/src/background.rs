@@ -1,29 +1,28 @@
-//! Threads of low priority for long work, so that applying entries and answering requests goes first where
-//! cores are short.
+//! Low-priority threads for long-running work, so that applying entries and serving requests take
+//! precedence when CPU is scarce.
 //!
-//! A runtime that ends waits for them, as for all blocking work.
+//! Runtime shutdown waits for these threads, as for all blocking work.
 
 use std::panic::resume_unwind;
 use std::thread;
 
 use tokio::task::{JoinHandle, spawn_blocking};
 
-/// Added to the thread's niceness. It then gets about a third of another thread's share of a core, and never
-/// starves.
+/// The increment to the thread's niceness. The thread gets about a third of a normal thread's CPU share,
+/// and never starves.
 const NICER: i32 = 5;
 
-/// Runs `work` on a thread of its own, called `name`. Panics if there can be no more threads, as
-/// `spawn_blocking` does.
+/// Runs `work` on a dedicated thread called `name`. Like `spawn_blocking`, panics if no thread can be spawned.
 pub(crate) fn run<T: Send + 'static>(
     name: &'static str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
     let work = move || {
-        // On Linux this concerns only this thread. If it fails, the work is done all the same.
+        // On Linux, this affects only the current thread. A failure is harmless.
         let _ = rustix::process::nice(NICER);
         work()
     };
-    // Not on a thread of the pool: niceness cannot be lowered again, and the thread has other work later.
+    // Do not renice a pool thread: it is reused for other work, and niceness cannot be lowered again.
     spawn_blocking(move || {
         let thread = thread::Builder::new().name(name.to_owned()).spawn(work);
         thread.expect("no thread can be made").join().unwrap_or_else(|panic| resume_unwind(panic))

@@ -1,22 +1,22 @@
-//! Which blobs and partitions were touched by recently applied entries, so that a reader can compare the
-//! state with files at the cost of what changed, and not of all there is.
+//! Tracks the blobs and partitions affected by recently applied entries, so that readers can reconcile files
+//! with the metadata incrementally instead of scanning everything.
 //!
-//! A reader takes a position, then looks at the state, and later asks what was touched since the position. It
-//! hears of every change that it did not see, and maybe of things that did not change after all. While a
-//! change is under way, the state may be that before the change or after it, so nothing that is found then
-//! must be remembered under the position of that moment.
+//! A reader saves a position, reads the metadata, and later queries the changes since that position. The
+//! result includes every change that the reader has not seen, and may include false positives. While a change
+//! is in progress, a read may return either the old or the new metadata, so its result must not be cached
+//! under the current position.
 //!
-//! All of this is in memory. After a start readers begin with a full comparison.
+//! Nothing is persisted. After a restart, readers begin with a full scan.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use trow_raft_types::{Command, Digest, PartitionId};
 
-/// This many changes are remembered one by one, older ones only by their partition.
+/// The number of changes tracked individually. Older changes are tracked only per partition.
 const REMEMBERED: usize = 8192;
 
-/// Something that an applied entry may have changed.
+/// An object that an applied entry may have changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Touched {
     /// The blob's row.
@@ -25,19 +25,18 @@ pub enum Touched {
     Partition(PartitionId),
 }
 
-/// What was touched since a position, with blobs and owners told apart.
+/// The changes since a position, with blob changes separated from placement changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct News {
     /// Blobs whose rows may have changed.
     pub blobs: BTreeSet<Digest>,
     /// Partitions whose owners or sources may have changed.
     pub placed: BTreeSet<PartitionId>,
-    /// Partitions of which any blob may have changed. Used when there were too many changes to name the
-    /// blobs.
+    /// Partitions in which any blob may have changed. Used when there were too many changes to list the blobs.
     pub partitions: BTreeSet<PartitionId>,
 }
 
-/// The latest changes; see the module.
+/// A bounded log of recent changes. See the module documentation.
 #[derive(Debug)]
 pub struct Changes {
     inner: Mutex<Inner>,
@@ -45,15 +44,15 @@ pub struct Changes {
 
 #[derive(Debug)]
 struct Inner {
-    /// Changes that have begun and not ended.
+    /// The number of changes in progress.
     under_way: u64,
     /// Position after the last change.
     position: u64,
-    /// The latest changes. The newest is the one before `position`.
+    /// The most recent changes. The last one immediately precedes `position`.
     recent: VecDeque<Touched>,
-    /// Position after the last change of each partition or a blob of it.
+    /// For each partition, the position after the last change to its placement or to one of its blobs.
     partitions: Vec<u64>,
-    /// Position after the last change of a blob of each partition.
+    /// For each partition, the position after the last change to one of its blobs.
     blobs: Vec<u64>,
     /// Position after the last snapshot, which may have changed everything.
     replaced: u64,
@@ -71,8 +70,8 @@ impl Default for Changes {
 }
 
 impl Changes {
-    /// Runs `change`, which makes the effect of `commands` visible. What they may touch is noted before and
-    /// after, so that a reader in between looks again.
+    /// Runs `change`, which makes the effects of `commands` visible. The affected objects are recorded both
+    /// before and after it, so that a concurrent reader checks them again.
     pub fn during<'a, T>(
         &self,
         commands: impl Iterator<Item = &'a Command> + Clone,
@@ -81,12 +80,13 @@ impl Changes {
         self.around(|inner| commands.clone().for_each(|command| inner.note(command)), change)
     }
 
-    /// Runs what may change anything: the installation of a snapshot.
+    /// Runs `change`, a snapshot installation, which may affect any object.
     pub fn during_everything<T>(&self, change: impl FnOnce() -> T) -> T {
         self.around(Inner::replaced, change)
     }
 
-    /// After a panic the change stays under way. The process ends then anyway.
+    /// Runs `change` and calls `note` before and after it. A panic leaves the change in progress, which is
+    /// harmless because the process then exits.
     fn around<T>(&self, note: impl Fn(&mut Inner), change: impl FnOnce() -> T) -> T {
         let mut inner = self.lock();
         inner.under_way += 1;
@@ -99,37 +99,36 @@ impl Changes {
         changed
     }
 
-    /// Whether a change is under way. If not, what is seen from now on may be remembered under a position
-    /// that was read before.
+    /// Returns whether a change is in progress. If not, the results of later reads may be cached under a
+    /// position that was obtained earlier.
     pub fn under_way(&self) -> bool {
         self.lock().under_way > 0
     }
 
-    /// Runs `look` while no change is under way and none can begin. Its result belongs exactly to the
-    /// position that comes with it. `None` while a change is under way. `look` must be quick, because apply
-    /// waits for it.
+    /// Runs `look` while blocking new changes, and returns its result with the exact position that it reflects.
+    /// Returns `None` if a change is in progress. `look` must be fast, because it blocks the state machine.
     pub fn at_rest<T>(&self, look: impl FnOnce() -> T) -> Option<(T, u64)> {
         let inner = self.lock();
         (inner.under_way == 0).then(|| (look(), inner.position))
     }
 
-    /// Notes that a file of the blob arrived after an entry by which this node no longer needs it.
+    /// Records that a blob's file arrived after the entry that made it unnecessary on this node.
     pub fn note_blob(&self, digest: &Digest) {
         self.lock().touch(Touched::Blob(*digest));
     }
 
-    /// The position after the last change.
+    /// Returns the position after the last change.
     pub fn position(&self) -> u64 {
         self.lock().position
     }
 
-    /// Position after the last change of the partition or one of its blobs.
+    /// Returns the position after the last change to the partition or one of its blobs.
     pub fn partition(&self, id: PartitionId) -> u64 {
         self.lock().partitions[usize::from(id.index())]
     }
 
-    /// What was touched since `position`, oldest first, and the position to ask from next time. After too
-    /// many changes partitions stand for their blobs.
+    /// Returns the objects changed since `position`, oldest first, and the position for the next call. If there
+    /// were too many changes, whole partitions are reported instead of individual blobs.
     pub fn since(&self, position: u64) -> (Vec<Touched>, u64) {
         let inner = self.lock();
         let new = inner.position.saturating_sub(position);
@@ -142,7 +141,7 @@ impl Changes {
         (touched, inner.position)
     }
 
-    /// As [`Changes::since`], for readers that must not take a change of owners for one of all blobs.
+    /// Like [`Changes::since`], but distinguishes a change of owners from a change to all blobs of a partition.
     pub fn news(&self, position: u64) -> News {
         let inner = self.lock();
         let after = |positions: &[u64]| -> BTreeSet<PartitionId> {
@@ -183,7 +182,7 @@ impl Inner {
             }
             // The member may have owned, or been a source of, any partition.
             Command::RemoveMember { .. } | Command::EndDrain { .. } => self.everything(),
-            // None of these changes blobs or who has them.
+            // These commands change neither blobs nor their placement.
             Command::Bootstrap { .. }
             | Command::ChangeMember { .. }
             | Command::SetMemberState { .. }

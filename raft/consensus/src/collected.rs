@@ -1,10 +1,11 @@
-//! The blobs that the cluster has garbage-collected and whose files this node may still have.
+//! Records of garbage-collected blobs whose files may still exist on this node.
 //!
-//! A record is the evidence that allows deleting the file. It is made when a committed entry names the blob, or when the
-//! state listed the blob and a later state of the same cluster does not. It is valid only in that cluster.
+//! A record is the evidence required to delete the file. It is created when a committed entry collects the
+//! blob, or when the metadata listed the blob and later metadata of the same cluster does not. It is valid
+//! only in that cluster.
 //!
-//! Records are saved before the state that no longer lists their blobs, so a restart loses none. If saving fails, the files
-//! count as unknown after a restart, which only delays their deletion.
+//! Records are persisted before the metadata that omits their blobs, so a restart loses none. If that fails,
+//! the files are treated as unknown after a restart, which only delays their deletion.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -20,10 +21,10 @@ use crate::metadata::CHECKING_THREAD;
 const FILE: &str = "collected";
 /// Limits memory to about 60 MB. The files of further blobs are treated as unknown.
 const RECORDS_MAX: usize = 500_000;
-/// Rows read at once.
+/// The number of rows read per page.
 const PAGE: usize = 1024;
 
-/// The records of one node. The default is not persisted.
+/// A node's records of collected blobs. The default value is not persisted.
 #[derive(Debug, Default)]
 pub struct Collected {
     records: Mutex<Records>,
@@ -42,7 +43,7 @@ struct Records {
 /// A blob that was collected. It may have been pushed again since.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CollectedBlob {
-    /// Its digest.
+    /// The blob's digest.
     pub digest: Digest,
     index: u64,
 }
@@ -57,7 +58,7 @@ impl Collected {
         self.save();
     }
 
-    /// Records the blobs that the applied `entries` collected. `after` returns the resulting state.
+    /// Records the blobs that the applied `entries` collected. `after` returns the resulting metadata.
     pub fn note_entries(&self, entries: &[ApplyEntry], after: impl Fn() -> View) {
         for entry in entries {
             if let Some(Command::Reclaim { blobs, .. }) = entry.envelope.as_ref().map(|it| &it.command)
@@ -68,10 +69,10 @@ impl Collected {
         }
     }
 
-    /// Records the blob if `before` lists it and the later state `after` does not.
+    /// Records the blob if `before` lists it and the later metadata `after` does not.
     ///
     /// # Errors
-    /// A state cannot be read.
+    /// Fails if either view cannot be read.
     pub fn note_dropped(&self, before: &View, after: &View, digest: &Digest) -> Result<(), StateError> {
         if let Some((cluster, index)) = succession(before, after)?
             && before.blob(digest)?.is_some()
@@ -84,7 +85,8 @@ impl Collected {
 
     /// Records and saves all blobs that `before` lists and the snapshot `after` does not. Blocks.
     pub(crate) fn note_snapshot(&self, before: &View, after: &View) {
-        // The old state may be corrupt, which must not prevent its replacement. A panic on this thread is not fatal.
+        // The old metadata may be corrupt, which must not prevent its replacement. A panic on this thread is not
+        // fatal.
         let thread = std::thread::Builder::new().name(CHECKING_THREAD.to_owned());
         let compared = std::thread::scope(|scope| {
             thread.spawn_scoped(scope, || self.compare(before, after)).ok()?.join().ok()?.ok()
@@ -122,14 +124,14 @@ impl Collected {
         }
     }
 
-    /// Whether the blob has a record that is valid for `view`.
+    /// Returns whether the blob has a record that is valid for `view`.
     pub fn contains(&self, view: &View, digest: &Digest) -> bool {
         let Ok(Some((cluster, applied))) = position(view) else { return false };
         let records = self.records();
         records.cluster == cluster && records.blobs.get(digest).is_some_and(|index| *index <= applied)
     }
 
-    /// All records that are valid for `view`.
+    /// Returns all records that are valid for `view`.
     pub fn all(&self, view: &View) -> Vec<CollectedBlob> {
         let Ok(Some((cluster, applied))) = position(view) else { return Vec::new() };
         let records = self.records();
@@ -159,7 +161,7 @@ impl Collected {
             records.format()
         };
         let mut saved = checked_file::write(dir, FILE, &text);
-        // If the file could not even be created, inodes may be what is missing, and the reserve has none.
+        // If the file could not be created, the disk may be out of inodes, which the reserve cannot provide.
         if saved.as_ref().is_err_and(atomic_file::is_disk_full)
             && dir.join(FILE).exists()
             && reserve.give(2 * text.len() as u64)
@@ -193,12 +195,13 @@ impl Records {
     }
 }
 
-/// The cluster of a state and its applied index.
+/// Returns the cluster ID and applied index of `view`.
 fn position(view: &View) -> Result<Option<(ClusterId, u64)>, StateError> {
     Ok(view.cluster()?.zip(Some(view.applied()?)))
 }
 
-/// The position of `after`, if it is a later state of the same cluster. A state at the same index replaces a corrupt one.
+/// Returns the position of `after` if it is a later state of the same cluster. A state at the same index does
+/// not qualify, because it replaces a corrupt one.
 fn succession(before: &View, after: &View) -> Result<Option<(ClusterId, u64)>, StateError> {
     let both = position(before)?.zip(position(after)?);
     Ok(both.filter(|(before, after)| before.0 == after.0 && before.1 < after.1).map(|(_, after)| after))

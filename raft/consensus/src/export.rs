@@ -1,8 +1,8 @@
-//! The state as it is sent to other members: one file for all that need it at about the same time.
+//! Exports the metadata store to a snapshot file, which concurrent transfers share.
 //!
-//! The first member that needs the file has it written. That must not take too long for its size: while the
-//! rows are read, the state file cannot reuse the pages that change. The file is deleted [`LINGER`] after the
-//! last transfer.
+//! The file is written when the first member needs it. The export has a deadline that scales with its size,
+//! because the state file cannot reuse changed pages while the rows are read. The file is deleted
+//! [`LINGER`] after the last transfer.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,43 +22,43 @@ use super::wire;
 use crate::proto::raft as pb;
 use crate::proto::raft::snapshot_part::Part;
 
-/// Bytes of one part.
+/// The size of a snapshot part in bytes.
 const PART: usize = 256 << 10;
-/// Writing the rows may take this long, and a second more for each so many bytes.
+/// The time allowed for an export, plus one second per [`WRITE_RATE`] bytes written.
 const WRITE: Duration = Duration::from_secs(30);
 const WRITE_RATE: u64 = 4 << 20;
-/// How long after a transfer the file is kept for the next member.
+/// How long the file is kept after a transfer, for reuse by other members.
 pub(crate) const LINGER: Duration = Duration::from_secs(30);
 const GIVEN_UP: &str = "an image was purged after the snapshot was taken";
 
-/// The rows of a state, and the file that they are written to when somebody needs it.
+/// A snapshot of the metadata store, written to a file on first use.
 pub(crate) struct Export {
-    /// Where the state stands.
+    /// The snapshot's last log ID and membership.
     pub(crate) meta: SnapshotMeta,
     path: PathBuf,
     files: Arc<StateFiles>,
     meter: Meter,
-    /// The rows, until they are being written.
+    /// The source of the rows, until writing starts.
     view: Mutex<Option<View>>,
-    /// The file, once it is written, or why it is not.
+    /// The result of writing the file, once available.
     written: watch::Sender<Option<Result<Exported, Arc<str>>>>,
-    /// Tells those who write and send the file to stop.
+    /// Signals the writer and the senders to stop.
     given_up: Arc<AtomicBool>,
-    /// How many of its holders only keep the file for other members.
+    /// The number of references that only cache the file and do not need the log.
     keepers: AtomicUsize,
 }
 
-/// The latest export, which members share.
+/// The latest export, shared between transfers.
 #[derive(Default)]
 pub(super) struct SharedExport {
-    /// Those that may still be in use, the latest last.
+    /// The exports that may still be in use, oldest first.
     made: Mutex<Vec<Weak<Export>>>,
-    /// Up to where the log was cut in this process.
+    /// The index up to which this process has compacted the log.
     cut: AtomicU64,
 }
 
 impl SharedExport {
-    /// See [`Machine::cut`](super::machine::Machine::cut).
+    /// See [`Machine::prepare_compaction`](super::machine::Machine::prepare_compaction).
     pub(super) fn cut(&self, index: u64, may_wait: bool) -> u64 {
         let made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
         let sent = made.last().and_then(Weak::upgrade).filter(|export| may_wait && export.needs_log());
@@ -68,8 +68,8 @@ impl SharedExport {
         upto
     }
 
-    /// The latest export, if it has the entry `at_least` and the log reaches back to it; otherwise what
-    /// `make` gives.
+    /// Returns the latest export if it includes the entry `at_least` and the log still has all later entries.
+    /// Otherwise, creates one with `make`.
     pub(super) fn get(
         &self,
         at_least: u64,
@@ -96,7 +96,7 @@ impl SharedExport {
 }
 
 impl Export {
-    /// The rows of `view`, which stands at `meta`, to be written to a file beside `files`.
+    /// Creates an export of `view` at position `meta`. Its file will be written to the directory of `files`.
     pub(super) fn new(meta: SnapshotMeta, view: View, files: Arc<StateFiles>, meter: Meter) -> Export {
         let (view, written) = (Mutex::new(Some(view)), watch::Sender::new(None));
         let path = files.scratch("export");
@@ -104,17 +104,17 @@ impl Export {
         Export { meta, path, files, meter, view, written, given_up, keepers }
     }
 
-    /// The last entry in it.
+    /// Returns the index of the snapshot's last entry.
     pub(crate) fn index(&self) -> u64 {
         self.meta.last_log_id.map_or(0, |id| id.index)
     }
 
-    /// Whether it has the entry `at_least`, and writing it has not failed.
+    /// Returns whether the export includes the entry `at_least` and has not failed.
     fn is_usable(&self, at_least: u64) -> bool {
         self.index() >= at_least && !matches!(*self.written.borrow(), Some(Err(_)))
     }
 
-    /// Drops the rows and the file, and ends the transfers.
+    /// Drops the view, deletes the file and aborts the transfers.
     fn give_up(&self) -> io::Result<()> {
         self.given_up.store(true, Ordering::Relaxed);
         if self.take().is_some() {
@@ -126,7 +126,7 @@ impl Export {
         }
     }
 
-    /// The rows themselves, if no file is needed. After that they cannot be sent.
+    /// Takes the view, for a caller that needs no file. The export cannot be sent afterwards.
     pub(crate) fn into_view(self: Arc<Self>) -> Option<View> {
         let view = self.take()?;
         self.written.send_replace(Some(Err("the snapshot was already consumed".into())));
@@ -137,12 +137,12 @@ impl Export {
         self.view.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
-    /// Waits until the rows are in the file. The first call has them written.
+    /// Waits until the file is written. The first call starts the write.
     pub(crate) async fn written(&self) -> Result<Exported, Arc<str>> {
         if let Some(view) = self.take() {
             let (path, given_up, written) = (self.path.clone(), self.given_up.clone(), self.written.clone());
             let files = self.files.clone();
-            // In a task, because others may wait for the file when this caller goes away.
+            // Spawn a task, because other callers may still need the file if this one is cancelled.
             tokio::spawn(async move {
                 let write = move || write(&view, &path, &given_up, &files);
                 let result = match tokio::task::spawn_blocking(write).await {
@@ -158,10 +158,11 @@ impl Export {
         result.unwrap_or_else(|| Err("the node is shutting down".into()))
     }
 
-    /// Sends header, rows and digest to `to`. Stops early if the receiver is gone.
+    /// Sends the header, the rows and the digest to `to`. Stops early if the receiver is dropped.
     ///
     /// # Errors
-    /// The file cannot be read, or a part is not taken within `idle`, which is [`io::ErrorKind::TimedOut`].
+    /// Fails if the file cannot be read, or with [`io::ErrorKind::TimedOut`] if a part is not accepted within
+    /// `idle`.
     pub(crate) async fn send<T>(
         &self,
         (rows, vote, term_starts): (&Exported, Option<&Vote>, Vec<pb::LogId>),
@@ -184,7 +185,7 @@ impl Export {
             let last = matches!(part, Part::Digest(_));
             match tokio::time::timeout(idle, to.send(part_of(pb::SnapshotPart { part: Some(part) }))).await {
                 Ok(Ok(())) => {}
-                // The receiver went away, or answered early. Its reply tells which.
+                // The receiver disconnected or responded early. Its reply indicates which.
                 Ok(Err(_)) => return Ok(()),
                 Err(_) => return Err(io::ErrorKind::TimedOut.into()),
             }
@@ -202,13 +203,13 @@ impl Export {
         Ok(())
     }
 
-    /// Whether a member is being sent it, or was just now, and needs the log from where it ends.
+    /// Returns whether a current or recent receiver needs the log entries that follow this snapshot.
     fn needs_log(self: &Arc<Self>) -> bool {
-        // The caller holds it too.
+        // The caller holds one reference.
         Arc::strong_count(self) > 1 + self.keepers.load(Ordering::Relaxed)
     }
 
-    /// Keeps the file a while for other members, and for the time `log` also the log that follows it.
+    /// Keeps the file for reuse by other members, and retains the following log entries for the duration `log`.
     pub(crate) fn linger(self: Arc<Self>, log: Duration) {
         tokio::spawn(async move {
             tokio::time::sleep(log).await;
@@ -222,7 +223,7 @@ impl Export {
 impl Drop for Export {
     fn drop(&mut self) {
         self.given_up.store(true, Ordering::Relaxed);
-        // A file that stays all the same is deleted at the next start.
+        // If this fails, the file is deleted at the next startup.
         let _ = std::fs::remove_file(&self.path);
     }
 }
@@ -251,7 +252,7 @@ fn write(
         }
     });
     if exported.is_err() || given_up.load(Ordering::Relaxed) {
-        // If it was given up before the file was made, nobody else deletes it.
+        // If the export was aborted before the file was created, nothing else deletes it.
         let _ = std::fs::remove_file(path);
     }
     exported

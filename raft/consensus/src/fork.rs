@@ -1,7 +1,8 @@
-//! Detects that the leader lacks entries which this node has committed (rule C12 of `docs/development/protocol.md`).
+//! Detects that the leader lacks entries which this node has committed (rule C12 of
+//! `docs/development/protocol.md`).
 //!
-//! Raft excludes that, unless a majority was restored from older volume snapshots. This node may then have the last copy of
-//! those entries, so it must not replace its state by the leader's.
+//! Raft prevents this unless a majority was restored from older volume snapshots. This node may then have
+//! the last replica of those entries, so it must not install the leader's snapshot.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -16,10 +17,10 @@ use crate::proto::raft as pb;
 /// The response to entries and snapshots that would replace the diverged ones.
 pub(crate) const REJECTED: &str = "the member has committed entries that the leader lacks";
 const FILE: &str = "terms";
-/// How many leaders are remembered.
+/// The number of recent terms that are recorded.
 const TERMS_MAX: usize = 256;
 
-/// Where this node's log diverges from the leader's.
+/// The point where this node's log diverges from the leader's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Fork {
     /// The last entry that this node has committed.
@@ -29,8 +30,8 @@ pub struct Fork {
 }
 
 impl Fork {
-    /// Compares the last `committed` entry with `ids` of the leader's log, which are consecutive or the first of their
-    /// terms.
+    /// Detects a fork by comparing the last `committed` entry with `ids` from the leader's log. The IDs are
+    /// either consecutive or the first of each term.
     pub(crate) fn find(committed: LogId, ids: impl IntoIterator<Item = LogId>) -> Option<Fork> {
         let mut previous = None;
         for id in ids {
@@ -48,11 +49,12 @@ impl Fork {
     }
 }
 
-/// The fork that this node has found, and what others need to find theirs. The default is not persisted.
+/// The detected fork, if any, and the term starts that peers need for their own fork detection. A default
+/// instance is not persisted.
 #[derive(Default)]
 pub(crate) struct Terms {
     record: Mutex<Record>,
-    /// The directory, and what its file has. Locked while that is written.
+    /// The directory and the last record saved there. Locked while the file is written.
     saved: Mutex<Option<(PathBuf, Record)>>,
 }
 
@@ -71,14 +73,14 @@ impl Terms {
         *lock(&self.saved) = Some((dir.to_owned(), record));
     }
 
-    /// Records committed entries. One beyond a fork shows that the cluster continues this node's log after all.
+    /// Records committed entries. An entry beyond a fork clears it, because the cluster continues this node's log.
     pub(crate) fn note_applied(&self, entries: &[Entry]) {
         let mut record = lock(&self.record);
         for Entry { log_id, payload } in entries {
             record.fork.take_if(|fork| log_id.index > fork.committed);
-            // Every leader begins with an empty entry.
+            // Every leader starts its term with a blank entry.
             if payload.envelope.is_none() && payload.membership.is_none() {
-                // After a repair of the log, an index may be used again.
+                // An index may be reused after a log repair.
                 record.starts.retain(|start| start.index < log_id.index);
                 record.starts.insert(*log_id);
             }
@@ -88,7 +90,8 @@ impl Terms {
         }
     }
 
-    /// The first entry of each recent leader, oldest first. A snapshot carries them in place of the compacted log.
+    /// Returns the first log ID of each recent term, oldest first. Snapshots carry these in place of the
+    /// compacted log.
     pub(crate) fn starts(&self) -> Vec<pb::LogId> {
         lock(&self.record).starts.iter().map(wire::log_id_to).collect()
     }
@@ -97,7 +100,7 @@ impl Terms {
         lock(&self.record).fork
     }
 
-    /// Durably records a fork. Blocks if it is new, or more precise than before.
+    /// Durably records a fork. Blocks if the fork is new or more precise than the recorded one.
     pub(crate) fn note_fork(&self, fork: Fork) {
         let mut record = lock(&self.record);
         if record.fork < Some(fork) {
@@ -108,7 +111,7 @@ impl Terms {
         }
     }
 
-    /// Blocks.
+    /// Saves the record if it has changed. Blocks.
     pub(crate) fn save(&self) {
         let Some((dir, saved)) = &mut *lock(&self.saved) else { return };
         let record = lock(&self.record).clone();

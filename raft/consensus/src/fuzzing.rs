@@ -61,7 +61,7 @@ fn append(request: pb::AppendRequest) -> bool {
     let Ok(rpc) = incoming::append(request.clone()) else { return false };
     assert_eq!(rpc.entries.len(), request.entries.len());
     consecutive(&rpc);
-    // As if some of the entries were committed here already.
+    // Simulate some of the entries being committed locally already.
     let ids = || rpc.prev_log_id.into_iter().chain(rpc.entries.iter().map(|entry| entry.log_id));
     let elsewhere = |id: LogId| LogId { index: id.index.saturating_sub(1), ..id };
     for committed in ids().chain(ids().map(elsewhere)) {

@@ -1,8 +1,8 @@
-//! Validates requests of other members before consensus sees them, and turns them into openraft's types.
+//! Validates peer requests and converts them to openraft's types.
 //!
-//! openraft asserts what its own protocol guarantees, and a failed assertion ends the process. But a member
-//! may be broken, or its key stolen. So a request must have the form that the protocol gives it, its numbers
-//! must leave room to go on counting, its entries must decode, and it must not change what is committed here.
+//! openraft asserts its protocol invariants, and a failed assertion terminates the process. A member may
+//! be faulty or compromised, however. A request must therefore be well-formed, its terms and indexes must
+//! be far from overflow, its entries must decode, and it must not conflict with committed entries.
 
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use trow_raft_types::codec::{self, CodecError};
@@ -11,13 +11,13 @@ use super::types::{LogId, SnapshotMeta, TypeConfig, Vote};
 use super::wire::{self, WireError};
 use crate::proto::raft as pb;
 
-/// No index and no term reaches this: it would take a hundred thousand years at a million per second.
+/// The upper bound for indexes and terms. Reaching it would take 100,000 years at a million per second.
 const COUNT_MAX: u64 = 1 << 62;
 
-/// No member's term is ahead of another's by this much, because an election takes about a second.
+/// The maximum plausible difference between two members' terms, given that an election takes about a second.
 const JUMP_MAX: u64 = 1 << 32;
 
-/// Why no working member sends such a request.
+/// The reason why a peer's message is invalid. No correct member sends such a message.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Forged {
     #[error(transparent)]
@@ -38,26 +38,26 @@ pub(crate) enum Forged {
     Committed,
 }
 
-/// Entries of which one has content that this version does not know. A newer one may have written it.
+/// A batch with an entry that this version cannot decode, possibly written by a newer version.
 #[derive(Debug)]
 pub(crate) struct Newer {
     vote: Vote,
-    /// The entry before the first of them.
+    /// The entry that precedes the batch.
     prev: Option<LogId>,
-    /// The index of the entry that this version does not know.
+    /// The index of the unsupported entry.
     pub(crate) at: u64,
     pub(crate) why: CodecError,
 }
 
 impl Newer {
-    /// Whether the leader of `vote` sends them as the next ones of a log that is committed up to `committed`
-    /// and ends with `last`. The leader will go on sending them, and the log cannot continue without them.
+    /// Returns whether the batch is from the leader with `vote` and continues a log that is committed up to
+    /// `committed` and ends at `last`. If so, the leader keeps resending it, and the log cannot advance without it.
     pub(crate) fn continues(&self, vote: &Vote, committed: Option<LogId>, last: Option<u64>) -> bool {
         let follows = vote.committed && self.vote == *vote;
         follows && self.is_attached(last) && committed.is_none_or(|id| self.at > id.index)
     }
 
-    /// Whether the leader of `vote` sends them, and the log that ends with `last` lacks entries before them.
+    /// Returns whether the batch is from the leader with `vote` and leaves a gap after the log's end, `last`.
     pub(crate) fn is_later(&self, vote: &Vote, last: Option<u64>) -> bool {
         vote.committed && self.vote == *vote && !self.is_attached(last)
     }
@@ -66,7 +66,7 @@ impl Newer {
         self.prev.is_none_or(|prev| last.is_some_and(|last| prev.index <= last))
     }
 
-    /// The request without the entries, so that none of them gets into the log.
+    /// Returns the request without its entries, so that none is appended.
     pub(crate) fn without_entries(self) -> AppendEntriesRequest<TypeConfig> {
         AppendEntriesRequest {
             vote: self.vote,
@@ -77,7 +77,7 @@ impl Newer {
     }
 }
 
-/// The leader that wrote the entry, in the order in which leaders follow one another.
+/// Returns the leader that wrote the entry, as a key that sorts in leader order.
 fn leader_of(id: &LogId) -> (u64, u64) {
     (id.leader_id.term, id.leader_id.node_id)
 }
@@ -93,8 +93,8 @@ fn vote(vote: Option<pb::Vote>, committed: bool, whose: &'static str) -> Result<
     Ok(vote)
 }
 
-/// The vote in the reply to a request with the vote `sent`. It may be a candidate's or a leader's, but it
-/// cannot say that this node leads a later term.
+/// Validates the vote in the response to a request with the vote `sent`. It may be a candidate's or a
+/// leader's, but must not claim that this node leads a later term.
 pub(crate) fn seen_vote(seen: Option<pb::Vote>, sent: &Vote) -> Result<Vote, Forged> {
     let committed = seen.is_some_and(|vote| vote.committed);
     let seen = vote(seen, committed, "a member")?;
@@ -106,8 +106,8 @@ pub(crate) fn seen_vote(seen: Option<pb::Vote>, sent: &Vote) -> Result<Vote, For
     Ok(seen)
 }
 
-/// Checks that elections can have reached the vote's term, seen from a node in `term`. After a vote in the
-/// highest possible term no election would be possible any more.
+/// Checks that the vote's term is plausible for a node in `term`. A vote in the highest possible term would
+/// prevent all further elections.
 pub(crate) fn reachable(vote: &Vote, term: u64) -> Result<(), Forged> {
     match vote.leader_id.term > term.saturating_add(JUMP_MAX) {
         true => Err(Forged::Beyond("term")),
@@ -119,7 +119,7 @@ fn log_id(id: pb::LogId, vote: &Vote, what: &'static str) -> Result<LogId, Forge
     check_log_id(wire::log_id_from(id), vote, what)
 }
 
-/// Checks the index, and that the entry is not of a later leader than the vote.
+/// Checks that the index is in range and that the entry is not from a later leader than `vote`.
 fn check_log_id(id: LogId, vote: &Vote, what: &'static str) -> Result<LogId, Forged> {
     if id.index >= COUNT_MAX {
         return Err(Forged::Beyond(what));
@@ -130,7 +130,7 @@ fn check_log_id(id: LogId, vote: &Vote, what: &'static str) -> Result<LogId, For
     Ok(id)
 }
 
-/// Entries of a leader, or its heartbeat.
+/// Validates an AppendEntries request or heartbeat.
 pub(crate) fn append(request: pb::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, Forged> {
     let vote = vote(request.vote, true, "a leader")?;
     let prev = request.prev.map(|id| log_id(id, &vote, "previous entry")).transpose()?;
@@ -150,7 +150,7 @@ pub(crate) fn append(request: pb::AppendRequest) -> Result<AppendEntriesRequest<
         if !follows {
             return Err(Forged::Order);
         }
-        // Once committed, an entry that cannot be applied would end every node for good.
+        // A committed entry that cannot be applied would stop every node permanently.
         if let Some(envelope) = &entry.payload.envelope {
             codec::decode_envelope(envelope.0.clone())
                 .map_err(|error| if error.is_newer() { newer(error) } else { error.into() })?;
@@ -162,8 +162,8 @@ pub(crate) fn append(request: pb::AppendRequest) -> Result<AppendEntriesRequest<
     Ok(AppendEntriesRequest { vote, prev_log_id: prev, entries, leader_commit })
 }
 
-/// Leaves out entries that are `committed` here already, which a leader sends again when it does not know how
-/// far this node is. Refuses entries that contradict those: consensus would cut back the log for them.
+/// Strips entries that are already `committed` locally, which a leader resends if it does not know this
+/// node's progress. Rejects entries that conflict with them, because Raft would truncate the log.
 pub(crate) fn beyond(
     committed: Option<LogId>,
     mut request: AppendEntriesRequest<TypeConfig>,
@@ -185,7 +185,7 @@ pub(crate) fn beyond(
     Ok(request)
 }
 
-/// A candidate's request for votes.
+/// Validates a vote request.
 pub(crate) fn candidacy(request: pb::VoteRequest) -> Result<VoteRequest<TypeConfig>, Forged> {
     let vote = vote(request.vote, false, "a candidate")?;
     let last = request.last_log_id.map(|id| log_id(id, &vote, "last entry")).transpose()?;
@@ -194,14 +194,14 @@ pub(crate) fn candidacy(request: pb::VoteRequest) -> Result<VoteRequest<TypeConf
     Ok(rpc)
 }
 
-/// A leader that hands over.
+/// Validates a leadership transfer request.
 pub(crate) fn transfer(request: pb::TransferRequest) -> Result<TransferLeaderRequest<TypeConfig>, Forged> {
     let from = vote(request.from, true, "a leader")?;
     let last = request.last_log_id.map(|id| log_id(id, &from, "last entry")).transpose()?;
     Ok(TransferLeaderRequest::new(from, request.to, last))
 }
 
-/// The header of a snapshot from a leader.
+/// Validates the header of a snapshot from a leader.
 pub(crate) fn snapshot(header: pb::SnapshotHeader) -> Result<(Vote, SnapshotMeta), Forged> {
     let vote = vote(header.vote, true, "a leader")?;
     let (last, meta) = state(header)?;
@@ -209,7 +209,7 @@ pub(crate) fn snapshot(header: pb::SnapshotHeader) -> Result<(Vote, SnapshotMeta
     Ok((vote, meta))
 }
 
-/// The header of a state that this node asked for: its last entry, and where it stands.
+/// Validates the header of a snapshot that this node requested. Returns its last log ID and its position.
 pub(crate) fn state(header: pb::SnapshotHeader) -> Result<(LogId, SnapshotMeta), Forged> {
     let last: LogId = wire::log_id_from(header.last_log_id.ok_or(WireError::Missing("last_log_id"))?);
     if last.index >= COUNT_MAX {
@@ -222,7 +222,7 @@ pub(crate) fn state(header: pb::SnapshotHeader) -> Result<(LogId, SnapshotMeta),
     Ok((last, SnapshotMeta { last_log_id: Some(last), last_membership }))
 }
 
-/// Checks that a snapshot by a later leader than that of what is `committed` here also has a later index.
+/// Checks that a snapshot from a later leader than the `committed` entry also has a higher index.
 pub(crate) fn snapshot_beyond(committed: Option<LogId>, last: Option<LogId>) -> Result<(), Forged> {
     match (committed, last) {
         (Some(committed), Some(last)) if last > committed && last.index <= committed.index => {

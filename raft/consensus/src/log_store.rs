@@ -1,10 +1,10 @@
-//! The Raft log and the vote, in a redb file with a write-ahead file before it.
+//! Stores the Raft log and the vote in a redb database, fronted by a write-ahead log (WAL).
 //!
-//! A vote or a truncation is durable when the call returns. An append is readable when the call returns, and
-//! durable when its callback runs. Callbacks run in order, and the log has no holes.
+//! A vote or truncation is durable when the call returns. An append is readable when the call returns, and
+//! durable when its callback runs. Callbacks run in order, and the log has no gaps.
 //!
-//! One thread writes, and merges what has queued up into one sync. The committed index is written
-//! with the next append and costs no fsync.
+//! A single writer thread batches queued operations into one fsync. The commit index is written with the next
+//! append and needs no fsync of its own.
 
 mod files;
 pub(super) mod frame;
@@ -46,7 +46,7 @@ use verified::Verified;
 use wal::Wal;
 use writer::{Op, Writer};
 
-/// The log cannot be opened.
+/// An error opening the log.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LogError {
     #[error("file: {0}")]
@@ -62,13 +62,13 @@ pub(crate) enum LogError {
     Content(#[from] wire::WireError),
 }
 
-// An I/O error is one of redb's too.
+// This also covers I/O errors, which convert into `redb::Error`.
 impl<E: Into<redb::Error>> From<E> for LogError {
     fn from(error: E) -> Self {
         use io::ErrorKind::{InvalidData, UnexpectedEof};
         match error.into() {
             redb::Error::Corrupted(how) => LogError::Corrupt(how),
-            // A wrong header, or a file that is shorter than its header says.
+            // An invalid header, or a file that is shorter than its header claims.
             redb::Error::Io(error) if matches!(error.kind(), InvalidData | UnexpectedEof) => {
                 LogError::Corrupt(error.to_string())
             }
@@ -78,22 +78,22 @@ impl<E: Into<redb::Error>> From<E> for LogError {
     }
 }
 
-/// What a log may have lost although its node had acknowledged it. The numbers are stored.
+/// Acknowledged data that the log may have lost. The discriminants are stored on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Loss {
-    /// Entries at its end.
+    /// Entries at the end of the log.
     Entries = 1,
-    /// Those, and the latest vote.
+    /// Entries at the end of the log, and the latest vote.
     EntriesAndVote = 2,
 }
 
-/// The log of one node. Clones share it.
+/// A node's Raft log. Clones share the same log.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     memory: Arc<Memory>,
     db: Arc<Database>,
     pages: Verified,
-    /// As it was when the log was opened.
+    /// The loss that was recorded when the log was opened.
     loss: Option<Loss>,
     writer: Arc<Writer>,
     syncs: Syncs,
@@ -101,9 +101,10 @@ pub(crate) struct LogStore {
 }
 
 impl LogStore {
-    /// Opens or makes the log at `path`, and its write-ahead file beside it.
+    /// Opens or creates the log at `path`, and the WAL next to it.
     ///
-    /// A new one gets that name when it is complete. What a crash or a full disk leaves of one would be refused for ever.
+    /// A new log is renamed to `path` only when it is complete. A partial file left by a crash or a full disk
+    /// would otherwise be rejected at every startup.
     pub(crate) fn open(path: &Path, reserve: Arc<Reserve>, planted: Planted) -> Result<LogStore, LogError> {
         let wal = DatabaseFile::open(&path.with_extension("wal"), reserve.clone())?;
         if fs::metadata(path).is_ok_and(|found| found.len() > 0) {
@@ -122,7 +123,7 @@ impl LogStore {
         Ok(log)
     }
 
-    /// Opens the log on any backend, for tests that cut the power.
+    /// Opens the log on arbitrary backends, for power loss tests.
     pub(crate) fn open_on(
         file: impl StorageBackend,
         wal: impl StorageBackend,
@@ -131,11 +132,11 @@ impl LogStore {
         let syncs = Syncs::default();
         let pages = Verified::new(file);
         let backend = Synced { inner: pages.clone(), syncs: syncs.clone() };
-        // A small page cache is enough, because readers mostly want the newest entries, which are kept in
-        // memory.
+        // A small page cache is enough, because most reads are for the newest entries, which are kept in memory.
         let mut builder = Database::builder();
         builder.set_cache_size(8 << 20);
-        // By default redb verifies its checksums only after a crash. A corrupt entry would be applied, and sent to others.
+        // By default, redb verifies checksums only after a crash. A corrupt entry would then be applied and
+        // replicated.
         let db = Arc::new(builder.set_check_integrity_on_open(true).create_with_backend(backend)?);
         let wal = Wal::open(Box::new(Synced { inner: wal, syncs: syncs.clone() }), table::wal_mark(&db)?)?;
         let files = Files::recover(db.clone(), wal, table::load(&db)?.loss.is_some())?;
@@ -145,7 +146,8 @@ impl LogStore {
         Ok(LogStore { memory, db, pages, loss, writer, syncs, prefetcher: Arc::default() })
     }
 
-    /// What the log may have lost before it was opened. Every later start finds that too, until [`LogStore::clear_loss`].
+    /// Returns the data that the log may have lost before it was opened. The loss is reported at every startup
+    /// until [`LogStore::clear_loss`] is called.
     pub(crate) fn loss_at_start(&self) -> Option<Loss> {
         self.loss
     }
@@ -155,75 +157,77 @@ impl LogStore {
         self.wait(|done| Op::SetLoss { loss: None, done }).await
     }
 
-    /// Checks that no page of the database has changed on disk since the start. Blocks.
+    /// Checks that no database page has been corrupted on disk since startup. Blocks.
     pub(crate) fn verify(&self) -> io::Result<()> {
         self.pages.verify_all()
     }
 
-    /// The last entry, which need not be durable yet.
+    /// Returns the ID of the last entry, which may not be durable yet.
     pub(crate) fn last(&self) -> Option<LogId> {
         self.memory.log_state().last_log_id
     }
 
-    /// Lets small appends go to the write-ahead file. Versions below [`WAL_LEVEL`](trow_raft_types::command::WAL_LEVEL) would miss
-    /// them after a crash, so the caller must know that those refuse this directory.
+    /// Enables the WAL for small appends. Versions below [`WAL_LEVEL`](crate::command::WAL_LEVEL) would miss
+    /// those appends after a crash, so the caller must ensure that they refuse to open this directory.
     pub(crate) fn use_wal(&self) {
-        // It fails only if the log is closed.
+        // Sending fails only if the log is closed.
         let _ = self.writer.send(Op::UseWal);
     }
 
-    /// From now on `prefetcher` hears what is appended.
+    /// Registers `prefetcher` to be notified of appended entries.
     pub(crate) fn prefetch_with(&self, prefetcher: Prefetcher) {
-        // It is set only once. A second one would read the same rows.
+        // Only the first prefetcher is kept. A second one would read the same rows.
         let _ = self.prefetcher.set(prefetcher);
     }
 
-    /// Whether this node ever voted or stored an entry.
+    /// Returns whether this node has ever voted or stored an entry.
     pub(crate) fn is_used(&self) -> bool {
         self.memory.is_used()
     }
 
-    /// The vote on disk. Consensus answers nobody under a later one before it is here.
+    /// Returns the persisted vote. Consensus sends no response under a later vote until that vote is persisted.
     pub(crate) fn vote(&self) -> Option<Vote> {
         self.memory.vote()
     }
 
-    /// One past the highest index that is durable; changes with each commit.
+    /// Returns a watch of the highest durable index plus one, which is updated after each write.
     pub(crate) fn flushed(&self) -> watch::Receiver<u64> {
         self.memory.flushed()
     }
 
-    /// fsyncs since the start of the process.
+    /// Returns the number of fsyncs since the process started.
     pub(crate) fn fsyncs(&self) -> u64 {
         self.syncs.count.load(Ordering::Relaxed)
     }
 
-    /// Keeps at most this many bytes of the newest entries in memory, and so on disk when the log is cut.
+    /// Limits the size of the in-memory tail of the log, which is also retained on disk by log compaction.
     pub(crate) fn keep_at_most(&self, bytes: u64) {
         self.memory.keep_at_most(bytes);
     }
 
-    /// How long the fsyncs took.
+    /// Returns the histogram of fsync durations.
     pub(crate) fn fsync_seconds(&self) -> Histogram {
         self.syncs.seconds.clone()
     }
 
-    /// How long the commits take.
+    /// Returns the latency statistics of log writes.
     pub(crate) fn write_times(&self) -> WriteTimes {
         self.writer.times.clone()
     }
 
-    /// Whether the entries up to `index` are gone from the file, and so from memory. Blocks.
+    /// Returns whether all entries up to `index` have been purged from the database, and thus from memory.
+    /// Blocks.
     pub(crate) fn is_cut_through(&self, index: u64) -> Result<bool, LogError> {
         Ok(table::load(&self.db)?.purged.is_some_and(|purged| purged.index >= index))
     }
 
-    /// Bytes of entries that were appended and not purged.
+    /// Returns the total size in bytes of the entries that have not been purged.
     pub(crate) fn bytes(&self) -> u64 {
         self.memory.bytes()
     }
 
-    /// The first of the newest entries, which stay when the log is cut. None until there are enough of them.
+    /// Returns the first index of the in-memory tail, which log compaction retains. Returns `None` until the
+    /// tail is full.
     pub(crate) fn newest_from(&self) -> Option<u64> {
         self.memory.newest_from()
     }
@@ -233,7 +237,8 @@ impl LogStore {
         self.wait(|done| Op::Flush { committed: self.memory.take_committed(), done }).await
     }
 
-    /// Ends the writer when it has done what is queued. The file is closed with the last clone.
+    /// Stops the writer after it has finished the queued operations. The file is closed when the last clone is
+    /// dropped.
     pub(crate) fn close(&self) {
         self.writer.close();
     }
@@ -291,7 +296,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<_> = entries.into_iter().collect();
-        // A single entry holds up no others, and waking the thread would take longer than reading its rows.
+        // A single entry delays no others, and waking the prefetcher would take longer than reading its rows.
         if let Some(prefetcher) = self.prefetcher.get().filter(|_| entries.len() > 1) {
             prefetcher.prefetch(&entries);
         }

@@ -1,4 +1,4 @@
-//! Inspects the newest entries of the log, which the state may not have applied.
+//! Inspects the newest log entries, which may not have been applied yet.
 
 use std::io;
 
@@ -11,9 +11,10 @@ use trow_raft_types::{Command, Envelope, Member, NodeId, codec};
 use super::log_store::LogStore;
 use super::types::{Entry, LogId};
 
-/// How many entries are read together.
+/// The number of entries read per batch.
 const WINDOW: u64 = 64;
-/// How far [`last_change`] searches. The log of an idle cluster can have millions of housekeeping entries.
+/// The maximum number of entries that [`last_change`] searches. The log of an idle cluster can have
+/// millions of housekeeping entries.
 const SEARCHED_MAX: u64 = 50_000;
 
 pub(crate) fn position(id: Option<LogId>) -> LogEnd {
@@ -27,7 +28,7 @@ fn envelope(entry: &Entry) -> io::Result<Option<Envelope>> {
     decoded.transpose().map_err(io::Error::other)
 }
 
-/// The last entry that a client proposed. If the search finds none, the position at which it stopped.
+/// Returns the position of the last entry proposed by a client, or where the search stopped if it found none.
 pub(crate) async fn last_change(log: &LogStore) -> io::Result<LogEnd> {
     let mut log = log.clone();
     let state = log.get_log_state().await?;

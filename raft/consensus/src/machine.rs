@@ -1,12 +1,12 @@
-//! The state machine: applies committed entries to the [`State`], in batches.
+//! The Raft state machine, which applies committed entries to the [`State`] in batches.
 //!
 //! Entries are applied while a checkpoint is written, but not while a snapshot is installed. Invariants:
 //!
-//! - The state on disk is never ahead of the durable log. Followers apply entries before they have flushed
-//!   them, so a checkpoint waits for the log.
-//! - What consensus takes for the latest snapshot is on disk, because it cuts the log up to there.
+//! - The checkpoint is never ahead of the durable log. Followers apply entries before they flush them, so
+//!   a checkpoint waits for the log.
+//! - The latest snapshot reported to Raft is on disk, because Raft compacts the log up to it.
 //!
-//! An entry that cannot be decoded, or a state that cannot be written, ends the process.
+//! The process terminates if an entry cannot be decoded or the state cannot be written.
 
 mod apply;
 mod hashes;
@@ -45,7 +45,7 @@ use crate::collected::Collected;
 
 type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
-/// The state machine of one node. Clones share it.
+/// A node's state machine. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Machine(Arc<Inner>);
 
@@ -55,14 +55,14 @@ struct Inner {
     planted: Planted,
     /// Held while the state is changed or replaced.
     changing: Mutex<()>,
-    /// Held while the state is made durable or replaced. Taken before `changing`.
+    /// Held while the state is checkpointed or replaced. Must be acquired before `changing`.
     saving: Arc<Mutex<()>>,
     applied: watch::Sender<u64>,
     installed: watch::Sender<u64>,
     changes: Arc<Changes>,
     collected: Arc<Collected>,
     terms: Arc<Terms>,
-    /// One past the index that the log has flushed.
+    /// One past the highest durable log index.
     flushed: watch::Receiver<u64>,
     cost: ApplyCost,
     meter: Meter,
@@ -72,12 +72,12 @@ struct Inner {
 }
 
 impl Machine {
-    /// Whether a state was ever made in `dir`.
+    /// Returns whether a metadata store was ever created in `dir`.
     pub(crate) fn exists(dir: &Path) -> bool {
         StateFiles::exist(dir)
     }
 
-    /// Whether the state holds any entry.
+    /// Returns whether any entry has been applied.
     pub(crate) fn applied_any(&self) -> bool {
         match self.view().log_id() {
             Ok(log_id) => log_id.is_some(),
@@ -85,7 +85,7 @@ impl Machine {
         }
     }
 
-    /// The latest start of `node` whose proposals were applied.
+    /// Returns the latest boot number of `node` whose proposals have been applied.
     pub(crate) fn boot_of(&self, node: NodeId) -> Option<u64> {
         match self.view().boot_of(node) {
             Ok(boot) => boot,
@@ -122,7 +122,7 @@ impl Machine {
         })))
     }
 
-    /// The state as it is now.
+    /// Returns a view of the current state.
     pub(crate) fn view(&self) -> View {
         match self.state().view() {
             Ok(view) => view,
@@ -130,92 +130,92 @@ impl Machine {
         }
     }
 
-    /// Gives the state as it is at each call, and none once nobody else uses the machine.
+    /// Returns a function that yields the current view, or `None` once the state machine has been dropped.
     pub(super) fn views(&self) -> impl Fn() -> Option<View> + Send + use<> {
         let inner = Arc::downgrade(&self.0);
         move || inner.upgrade().map(|inner| Machine(inner).view())
     }
 
-    /// The index applied; changes with each batch.
+    /// Subscribes to the applied index, which changes with each batch.
     pub(crate) fn applied(&self) -> watch::Receiver<u64> {
         self.0.applied.subscribe()
     }
 
-    /// Waits until `index` is applied; whether it was before `limit` was over.
+    /// Waits up to `limit` for `index` to be applied, and returns whether it was.
     pub(crate) async fn applied_within(&self, index: u64, limit: Duration) -> bool {
         let mut applied = self.applied();
         let reached = applied.wait_for(|applied| *applied >= index);
         matches!(tokio::time::timeout(limit, reached).await, Ok(Ok(_)))
     }
 
-    /// How many snapshots were installed. After each, everything derived from the state is void.
+    /// Subscribes to the number of installed snapshots. Each installation invalidates all data derived from
+    /// the state.
     pub(crate) fn installed(&self) -> watch::Receiver<u64> {
         self.0.installed.subscribe()
     }
 
-    /// How many snapshots were installed so far.
+    /// Returns the number of snapshots installed so far.
     pub(crate) fn installs(&self) -> u64 {
         *self.0.installed.borrow()
     }
 
-    /// What applied entries touched.
+    /// Returns the tracker of the objects affected by applied entries.
     pub(crate) fn changes(&self) -> &Arc<Changes> {
         &self.0.changes
     }
 
-    /// Where recent terms began, and whether this node's log has diverged.
+    /// Returns the record of recent term starts and of any detected fork.
     pub(crate) fn terms(&self) -> &Arc<Terms> {
         &self.0.terms
     }
 
-    /// The blobs that were garbage-collected.
+    /// Returns the record of garbage-collected blobs.
     pub(crate) fn collected(&self) -> &Arc<Collected> {
         &self.0.collected
     }
 
-    /// About how many bytes of changes no checkpoint has begun to write.
+    /// Returns the approximate size in bytes of the changes that no checkpoint has started to write.
     pub(crate) fn unsaved(&self) -> usize {
         self.state().pending()
     }
 
-    /// Entries applied since the start of the process, and the time that it took.
+    /// Returns the number of entries applied since startup and the total time spent applying them.
     pub(crate) fn apply_cost(&self) -> (u64, Duration) {
         self.0.cost.total()
     }
 
-    /// The counters of snapshots and checkpoints.
+    /// Returns the snapshot and checkpoint metrics.
     pub(crate) fn meter(&self) -> &Meter {
         &self.0.meter
     }
 
-    /// A path for a file under construction.
+    /// Returns an unused path for a temporary file.
     pub(crate) fn scratch(&self, kind: &str) -> std::path::PathBuf {
         self.0.files.scratch(kind)
     }
 
-    /// The state as it is on disk.
+    /// Returns a view of the last checkpoint.
     pub(crate) fn saved_view(&self) -> View {
         self.state().saved()
     }
 
-    /// The last entry that the state on disk has.
+    /// Returns the index of the last entry in the checkpoint.
     pub(crate) fn saved(&self) -> io::Result<u64> {
         self.state().saved().applied().map_err(io::Error::other)
     }
 
-    /// To be called before the log is cut: returns up to where it may be.
+    /// Returns the index up to which the log may be compacted. Must be called before each compaction.
     ///
-    /// That is `index`, or, if the cut `may_wait`, the end of a state that is being sent to a member. The
-    /// member would otherwise find itself behind the log again.
+    /// This is `index`, but if `may_wait` is set, at most the end of a snapshot that is being sent. Otherwise,
+    /// the receiver would fall behind the compacted log again.
     pub(crate) fn cut(&self, index: u64, may_wait: bool) -> u64 {
         self.0.export.cut(index, may_wait)
     }
 
-    /// The state on disk, to be sent to a member that needs the entry `at_least`. None before anything was
-    /// saved.
+    /// Returns an export of the checkpoint for a member that needs the entry `at_least`, or `None` before the
+    /// first checkpoint.
     ///
-    /// Members that need it at about the same time get the same export, as long as the log reaches back to
-    /// it.
+    /// Concurrent transfers share an export as long as the log has all entries that follow it.
     pub(crate) fn export(&self, at_least: u64) -> io::Result<Option<Arc<Export>>> {
         self.0.export.get(at_least, || {
             let view = match self.0.planted.is(Variant::C5UnsavedSnapshot) {
@@ -228,7 +228,7 @@ impl Machine {
         })
     }
 
-    /// Gives up the exports that do not have the entry `index`, which the state on disk must have. Blocks.
+    /// Aborts the exports that do not include the entry `index`, which must be in the checkpoint. Blocks.
     pub(crate) fn drop_exports_before(&self, index: u64) -> io::Result<()> {
         self.0.export.drop_before(index)
     }
@@ -237,16 +237,16 @@ impl Machine {
         Export::new(meta, view, self.0.files.clone(), self.0.meter.clone())
     }
 
-    /// Whether the disk has room for `bytes` more and for what the log may need.
+    /// Returns whether the disk has space for `bytes` more, in addition to the headroom for the log.
     pub(crate) fn has_room(&self, bytes: u64) -> bool {
         self.0.files.has_room(bytes)
     }
 
-    /// Checks that a received file is a state of this cluster that stands where `claimed` says.
+    /// Checks that a received snapshot file belongs to this cluster and is at the `claimed` position.
     ///
     /// # Errors
-    /// [`ImportError::State`] if its feature level is above this build's. Everything else is the sender's
-    /// fault.
+    /// Returns [`ImportError::State`] if its feature level is above this build's. All other errors are the
+    /// sender's fault.
     pub(crate) fn check(&self, path: &Path, claimed: &SnapshotMeta) -> Result<(), ImportError> {
         let forged = |why: String| ImportError::Forged(why);
         let state = self.0.files.open_at(path, self.0.planted).map_err(|error| match error.is_too_old() {
@@ -267,17 +267,16 @@ impl Machine {
         Ok(())
     }
 
-    /// Makes everything durable that is applied now, and returns it. None if the log was closed before.
+    /// Makes all applied entries durable and returns a view of them, or `None` if the log was closed first.
     ///
-    /// It freezes the changes first, and then waits until the log is durable up to them. On a disk that is
-    /// slower than those of the other members there are always entries that are applied and not flushed: a
-    /// checkpoint that waited for a moment without any might wait for ever. Once begun, it completes even if
-    /// the caller goes away.
+    /// It freezes the changes first, and then waits for the log to be durable up to them. A node with a slower
+    /// disk than its peers always has entries that are applied but not flushed, so waiting for a moment without
+    /// any could take forever. Once started, a checkpoint completes even if the caller is cancelled.
     pub(crate) async fn checkpoint(&self) -> Option<View> {
         join(self.begin_checkpoint().await).await.unwrap_or_else(|error| fatal("metadata checkpoint", &error))
     }
 
-    /// Waits for the checkpoint before, freezes the changes, and returns the task that writes them.
+    /// Waits for the previous checkpoint, freezes the changes and returns the task that writes them.
     async fn begin_checkpoint(&self) -> JoinHandle<Option<View>> {
         let saving = self.0.saving.clone().lock_owned().await;
         let changing = self.0.changing.lock().await;
@@ -393,7 +392,7 @@ impl Machine {
 impl RaftSnapshotBuilder<TypeConfig> for Machine {
     type SnapshotData = SnapshotData;
 
-    /// Makes a checkpoint: the state on disk is the snapshot.
+    /// Writes a checkpoint, which serves as the snapshot.
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let closed = || io::Error::other("the log was closed");
         let view = self.checkpoint().await.ok_or_else(closed)?;

@@ -1,13 +1,13 @@
-//! The one handle on what the cluster agrees on: propose, read, watch.
+//! [`Metadata`], the handle for proposing, reading and watching changes to the replicated metadata.
 //!
-//! Each part of the work has a type of its own, which `open` puts together:
+//! `open` assembles it from separate components:
 //!
-//! - a proposal goes through `propose` to `leader_client`, and there through `leader_role` into the log;
-//! - a read is confirmed by `reads`, which also asks the leader;
-//! - another node joins through `join`, and the leader takes it in by `newcomers`;
-//! - requests of other members come in through `service`.
+//! - Proposals pass through `propose`, `leader_client` and `leader_role` into the log.
+//! - `reads` confirms linearizable reads with the leader.
+//! - `join` submits a new node to the leader, where `join_handler` admits it.
+//! - `service` handles requests from other members.
 //!
-//! A storage error ends the process.
+//! A storage error terminates the process.
 
 mod abstention;
 mod applied;
@@ -77,7 +77,7 @@ use crate::log_store::LogStore;
 use crate::machine::Machine;
 use crate::proto::raft::raft_server::RaftServer;
 
-/// The handle. Cheap to clone.
+/// A handle to the replicated metadata. Cheap to clone.
 #[derive(Clone)]
 pub struct Metadata(Arc<Parts>);
 
@@ -100,23 +100,23 @@ struct Parts {
     meter: metrics::Meter,
 }
 
-/// Starting, and who belongs to the cluster.
+/// Lifecycle and membership.
 impl Metadata {
-    /// Opens log and state in `settings.dir` and starts consensus.
+    /// Opens the log and the metadata store in `settings.dir` and starts Raft.
     ///
     /// # Errors
-    /// The files are not usable, or the timers contradict each other.
+    /// Fails if the files are unusable or the timeouts are inconsistent.
     pub fn open(settings: Settings) -> BoxFuture<'static, Result<Metadata, OpenError>> {
         // Boxed, so that consensus is compiled with this crate and not with the program, which comes last and alone.
         Box::pin(open::open(settings))
     }
 
-    /// Records the first voters. All nodes of `set` call this with the same set, each only when it was never
-    /// a member and all have agreed on the set. It is no error if another node of the set was faster, and its
-    /// vote request or its entries came first.
+    /// Records the initial voters. Every node in `set` calls this with the same set, but only if it has never
+    /// been a member and all nodes have agreed on the set. Also succeeds if a vote request or entries from
+    /// another node in the set arrived first.
     ///
     /// # Errors
-    /// The node was a member already, of another set, or consensus has stopped.
+    /// Fails if the node is already a member of a different set, or if Raft has stopped.
     pub async fn initialize(&self, set: BTreeSet<NodeId>) -> Result<(), InitializeError> {
         let ids: BTreeSet<u64> = set.iter().map(|id| id.0).collect();
         let Err(error) = self.0.raft.initialize(ids).await else { return Ok(()) };
@@ -125,66 +125,67 @@ impl Metadata {
         if other_was_faster { Ok(()) } else { Err(InitializeError(error.to_string())) }
     }
 
-    /// Gives a new cluster its id and first members, and waits without limit until it has them. Whoever leads
-    /// proposes them. Every node of the first set calls this whenever `local()` has no cluster id, also when
-    /// it was restarted in between. It takes effect once.
+    /// Assigns a new cluster its ID and initial members, and waits indefinitely until they are applied.
+    ///
+    /// The current leader proposes them. Every initial node calls this whenever `local()` has no cluster ID,
+    /// including after a restart. It takes effect only once.
     pub async fn bootstrap(&self, rf: u32, members: Vec<Member>) -> ClusterId {
         bootstrap::bootstrap(self, rf, members).await
     }
 
-    /// Adds `member` as a joining learner. Works on any member. A node that is a member already has its row
-    /// updated.
+    /// Adds `member` as a joining learner, or updates its record if it is already a member. Can be called on
+    /// any member.
     ///
     /// # Errors
-    /// No quorum, or the node is refused.
+    /// Fails if there is no quorum or the node is rejected.
     pub async fn join(&self, member: Member) -> Result<ClusterId, JoinError> {
         join::join(self, member).await
     }
 
-    /// Gives this member another weight, if that differs by more than a tenth. Waits for a quorum as long as need be.
+    /// Updates this member's weight if it differs by more than 10%. Waits indefinitely for a quorum.
     pub async fn set_weight(&self, weight: u32) {
         own_row::set_weight(self, weight).await;
     }
 
-    /// This node.
+    /// Returns this node's ID.
     pub fn id(&self) -> NodeId {
         self.0.settings.id
     }
 
-    /// Whether this node was ever a member: there is a vote or an entry on its disk.
+    /// Returns whether this node has ever been a member, meaning that it has a vote or an entry on disk.
     pub fn has_log(&self) -> bool {
         self.0.log.is_used()
     }
 
-    /// The members that vote, as of the last membership that is known here; during a change, of
+    /// Returns the voters in the latest locally known membership. During a membership change, this includes
     /// both configurations.
     pub fn voters(&self) -> BTreeSet<NodeId> {
         self.0.status.voters()
     }
 
-    /// How long a member may be silent before it loses its partitions.
+    /// Returns how long a member may be unreachable before its partitions are reassigned.
     pub fn grace(&self) -> Duration {
         self.0.settings.grace
     }
 
-    /// The tonic service for the peer listener, which must insert [`PeerId`] into requests.
+    /// Returns the tonic service for the peer listener, which must insert [`PeerId`] into requests.
     pub fn service(&self) -> RaftServer<Service> {
         self.0.service.clone().server()
     }
 
-    /// The same service for direct connections, see [`Service::answer`].
+    /// Returns the service for direct connections. See [`Service::handle_direct`].
     pub fn direct_service(&self) -> Service {
         self.0.service.clone()
     }
 
-    /// Stops consensus, writes a checkpoint of the state and closes the log. Afterwards the handle only
-    /// answers reads of the applied state.
+    /// Stops Raft, checkpoints the metadata store and closes the log. Afterwards, the handle serves only
+    /// local reads.
     pub async fn shutdown(&self) {
         self.0.tasks.stop();
         if let Err(error) = self.0.raft.shutdown().await {
             tracing::error!(cause = %error, "Raft did not shut down cleanly");
         }
-        // In this order, because the state on disk must not be ahead of the log.
+        // Flush first, because the checkpoint must never be ahead of the durable log.
         if self.0.log.flush().await.is_ok() {
             self.0.machine.checkpoint().await;
         }
@@ -193,10 +194,10 @@ impl Metadata {
     }
 }
 
-/// Proposing and reading.
+/// Proposals and reads.
 impl Metadata {
-    /// Proposes `command` on behalf of `actor`. Waits up to 5 s for a leader, and up to 1 s until the command
-    /// is applied here too. It is applied once, however often it had to be retried.
+    /// Proposes `command` on behalf of `actor`. Waits up to 5 s for a leader, and up to 1 s for the command
+    /// to be applied locally. Internal retries never apply the command twice.
     ///
     /// # Errors
     /// See [`ProposeError`].
@@ -204,7 +205,7 @@ impl Metadata {
         self.propose_keeping(actor, command, TagPatterns::default()).await
     }
 
-    /// As [`Metadata::propose`], but the command is refused if it would move or remove one of the `fixed` tags.
+    /// Like [`Metadata::propose`], but rejects the command if it would move or delete one of the `fixed` tags.
     ///
     /// # Errors
     /// See [`ProposeError`].
@@ -217,130 +218,134 @@ impl Metadata {
         self.0.proposer.propose(actor, command, fixed, leader_client::Purpose::Change).await
     }
 
-    /// Checks that every member understands what a feature level introduced, as [`Metadata::propose`] does for
-    /// commands. Once that is so, it stays so.
+    /// Checks that the cluster has reached feature level `level`, as [`Metadata::propose`] does for commands.
+    /// Once the check succeeds, it always will.
     ///
     /// # Errors
-    /// [`ProposeError::Level`]: not yet.
+    /// Returns [`ProposeError::Level`] if the cluster is still below that level.
     pub fn check_level(&self, level: u32) -> Result<(), ProposeError> {
         level::check(&self.0.machine, self.0.settings.planted, level)
     }
 
-    /// What is applied here; may be behind.
+    /// Returns a view of the locally applied metadata, which may be stale.
     pub fn local(&self) -> View {
         self.0.machine.view()
     }
 
-    /// A snapshot that sees everything acknowledged anywhere before this call.
+    /// Performs a linearizable read. The view includes every write acknowledged by any node before this call.
     ///
     /// # Errors
-    /// It was not confirmed within `wait`.
+    /// Fails if the read is not confirmed within `wait`.
     pub async fn read(&self, wait: Duration) -> Result<View, Unconfirmed> {
         self.confirm(wait).await?;
         Ok(self.local())
     }
 
-    /// Returns once what is applied here holds everything acknowledged anywhere before this call.
+    /// Waits until this node has applied every write acknowledged by any node before this call.
     ///
     /// # Errors
-    /// It was not confirmed within `wait`.
+    /// Fails if the read is not confirmed within `wait`.
     pub async fn confirm(&self, wait: Duration) -> Result<(), Unconfirmed> {
         self.0.reads.confirm(wait).await
     }
 
-    /// As [`Metadata::confirm`], for callers that have another answer without a quorum. Once the quorum has
-    /// been gone for `patience`, they wait no longer than one that is back needs to answer.
+    /// Like [`Metadata::confirm`], for callers that have a fallback without a quorum. Once the quorum has been
+    /// lost for `patience`, it waits only as long as a restored quorum needs to respond.
     ///
     /// # Errors
-    /// It was not confirmed within `wait`, or there is no quorum.
+    /// Fails if the read is not confirmed within `wait`, or if there is no quorum.
     pub async fn confirm_if_quorum(&self, wait: Duration, patience: Duration) -> Result<(), Unconfirmed> {
         self.0.reads.confirm_if_quorum(wait, patience).await
     }
 
-    /// Whether requests by digest may be answered from what is applied here: this node has caught up with the
-    /// cluster, or knows that there is no quorum.
+    /// Returns whether requests by digest may be served from the local metadata. They may once this node has
+    /// caught up with the cluster or has determined that there is no quorum.
     pub fn is_caught_up(&self) -> bool {
         self.0.caught_up.is_caught_up()
     }
 
-    /// Waits until requests by digest may be answered; see [`Metadata::is_caught_up`].
+    /// Waits until requests by digest may be served. See [`Metadata::is_caught_up`].
     ///
     /// # Errors
-    /// The node is still behind after `wait`.
+    /// Fails if the node is still behind after `wait`.
     pub async fn caught_up(&self, wait: Duration) -> Result<(), Unconfirmed> {
         self.0.caught_up.wait(wait).await
     }
 
-    /// What is applied here, for requests by digest.
+    /// Returns a view of the local metadata for serving requests by digest.
     ///
     /// # Errors
-    /// As [`Metadata::caught_up`].
+    /// See [`Metadata::wait_caught_up`].
     pub async fn digest_view(&self, wait: Duration) -> Result<View, Unconfirmed> {
         self.caught_up(wait).await?;
         Ok(self.local())
     }
 }
 
-/// Watching.
+/// Watches and status.
 impl Metadata {
-    /// The log index applied here; changes with each batch.
+    /// Subscribes to the locally applied log index, which changes with each batch.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.0.machine.applied()
     }
 
-    /// Where this node's log diverges from the leader's, if it does. It then applies nothing and confirms no read.
+    /// Returns the point where this node's log diverges from the leader's, if any. A diverged node applies no
+    /// entries and confirms no reads.
     pub fn fork(&self) -> Option<Fork> {
         self.0.machine.terms().fork()
     }
 
-    /// Waits until every reachable member applied `index`, at most `limit`. Returns the members that did not confirm it.
+    /// Waits up to `limit` for every reachable member to apply `index`. Returns the members that did not
+    /// confirm it.
     pub async fn wait_applied_everywhere(&self, index: u64, limit: Duration) -> Vec<NodeId> {
         let Parts { status, machine, settings, .. } = &*self.0;
         applied::everywhere(settings.id, status, machine, &settings.connect, index, limit).await
     }
 
-    /// Which blobs and partitions applied entries touched.
+    /// Returns the tracker of the blobs and partitions affected by applied entries.
     pub fn changes(&self) -> Arc<Changes> {
         self.0.machine.changes().clone()
     }
 
-    /// The blobs that were garbage-collected, and whose files this node may still have.
+    /// Returns the record of garbage-collected blobs whose files may still be on this node.
     pub fn collected(&self) -> Arc<crate::collected::Collected> {
         self.0.machine.collected().clone()
     }
 
-    /// Counts the snapshots that replaced the state. After each, everything derived from the state is void.
+    /// Subscribes to the number of installed snapshots. Each installation invalidates all data derived from
+    /// the metadata store.
     pub fn installed(&self) -> watch::Receiver<u64> {
         self.0.machine.installed()
     }
 
-    /// Who leads, and whether there is a quorum as far as this node knows.
+    /// Returns this node's view of the leader and the quorum.
     pub fn leadership(&self) -> Leadership {
         self.0.quorum.now()
     }
 
-    /// Wakes when [`Metadata::leadership`] changes.
+    /// Subscribes to changes of [`Metadata::leadership`].
     pub fn leadership_watch(&self) -> watch::Receiver<Leadership> {
         self.0.quorum.watch()
     }
 
-    /// Figures for the metrics endpoint.
+    /// Returns the current values for the metrics endpoint.
     pub fn metrics(&self) -> Metrics {
         Metrics::read(&self.0.raft, &self.0.log, &self.0.machine)
     }
 
-    /// How long the writes of the log take. All members write the same log, so their disks can be compared by that.
+    /// Returns the log's write latencies. All members write the same log, so these can be used to compare
+    /// their disks.
     pub fn log_write_times(&self) -> WriteTimes {
         self.0.log.write_times()
     }
 
-    /// Writes to the log's file without adding an entry, so that there is a time of this moment.
+    /// Writes to the log file without appending an entry, to take a fresh latency sample.
     pub async fn touch_log(&self) {
-        // It fails only when the node ends.
+        // This fails only during shutdown.
         let _ = self.0.log.flush().await;
     }
 
-    /// Adds the counters to `registry`, which has no prefix of its own.
+    /// Registers the metrics with `registry`, which must not have a prefix.
     pub fn register(&self, registry: &mut Registry) {
         self.0.meter.register(registry);
         self.0.machine.meter().register(registry);
@@ -349,29 +354,29 @@ impl Metadata {
     }
 }
 
-/// What a leader does.
+/// Leader operations.
 impl Metadata {
-    /// When this node leads: hands leadership to a voter that has caught up, and waits until that leads, at
-    /// most 3 s. Heartbeats and proposals stop meanwhile, so no voter that lags is chosen. False when this
-    /// node still leads.
+    /// Transfers leadership to an up-to-date voter if this node is the leader, and waits up to 3 s for it to
+    /// take over. Lagging voters are never chosen, because heartbeats and proposals stop during the transfer.
+    /// Returns `false` if this node is still the leader.
     pub async fn transfer_leadership(&self) -> bool {
         self.0.handover.transfer().await
     }
 
-    /// Whether a voter that is not leaving the cluster itself could take over now.
+    /// Returns whether a voter that is not draining could take over leadership now.
     pub(crate) fn has_lasting_successor(&self) -> bool {
         self.0.handover.has_lasting_successor()
     }
 
-    /// What this node sees of the members while it leads; none otherwise.
+    /// Returns the liveness of the members, or `None` if this node is not the leader.
     pub(crate) fn liveness(&self) -> Option<Liveness> {
         self.0.members.as_leader()
     }
 
-    /// Changes voters and learners in one entry, together with `command` if there is one.
+    /// Changes the voters and learners in a single entry, which also carries `command` if given.
     ///
     /// # Errors
-    /// Why it is not certain that the entry was written.
+    /// Returns the reason if the entry was not written or its outcome is unknown.
     pub(crate) async fn change_members(
         &self,
         command: Option<Command>,
@@ -380,12 +385,12 @@ impl Metadata {
         self.0.leader.change_members(command, change).await
     }
 
-    /// How long after the last upgrade the feature level rises.
+    /// Returns the delay between the last node's upgrade and raising the feature level.
     pub(crate) fn level_delay(&self) -> Duration {
         self.0.settings.level_delay
     }
 
-    /// How often state time advances.
+    /// Returns the interval at which cluster time advances.
     pub(crate) fn tick(&self) -> Duration {
         self.0.settings.tick
     }

@@ -1,4 +1,4 @@
-//! What is counted for the metrics endpoint: snapshots, checkpoints and applied entries.
+//! Metrics for snapshots, checkpoints and applied entries.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -9,13 +9,13 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
-/// The counters of one node. Clones count together.
+/// A node's snapshot and checkpoint metrics. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Meter {
     snapshots: Family<DirectionLabel, Counter>,
     snapshot_bytes: Family<DirectionLabel, Counter>,
     checkpoint_seconds: Histogram,
-    /// How often a member did not take the state that this node sent.
+    /// The number of this node's snapshots that peers did not accept.
     pub(crate) refusals: Counter,
 }
 
@@ -46,7 +46,7 @@ impl Default for Meter {
             // 1 ms to about 33 s.
             checkpoint_seconds: Histogram::new(exponential_buckets(0.001, 2.0, 16)),
         };
-        // Both series exist from the start, so that a rate sees the first snapshot.
+        // Create both series up front, so that `rate()` sees the first snapshot.
         for direction in [Direction::In, Direction::Out] {
             drop(meter.snapshots.get_or_create(&direction.label()));
             drop(meter.snapshot_bytes.get_or_create(&direction.label()));
@@ -56,22 +56,22 @@ impl Default for Meter {
 }
 
 impl Meter {
-    /// Bytes of a snapshot went over the network.
+    /// Records snapshot bytes sent or received.
     pub(crate) fn snapshot_bytes(&self, direction: Direction, bytes: usize) {
         self.snapshot_bytes.get_or_create(&direction.label()).inc_by(bytes as u64);
     }
 
-    /// A snapshot was transferred and became the state of its receiver.
+    /// Records a snapshot that was transferred and installed.
     pub(crate) fn snapshot(&self, direction: Direction) {
         self.snapshots.get_or_create(&direction.label()).inc();
     }
 
-    /// The state was made durable.
+    /// Records the duration of a checkpoint.
     pub(crate) fn checkpoint(&self, took: Duration) {
         self.checkpoint_seconds.observe(took.as_secs_f64());
     }
 
-    /// Adds the counters to `registry`, which has no prefix of its own.
+    /// Registers the metrics with `registry`, which must not have a prefix.
     pub(crate) fn register(&self, registry: &mut Registry) {
         let this = self.clone();
         let help = "Snapshots sent to peers or installed on this node";
@@ -83,7 +83,7 @@ impl Meter {
     }
 }
 
-/// Entries applied since the start of the process, and the time that it took.
+/// The number of entries applied since startup and the total time spent applying them.
 #[derive(Debug, Default)]
 pub(super) struct ApplyCost {
     entries: AtomicU64,
@@ -91,13 +91,13 @@ pub(super) struct ApplyCost {
 }
 
 impl ApplyCost {
-    /// Adds a batch. `time` is that of decoding and applying alone, without any waiting.
+    /// Records a batch. `time` covers only decoding and applying, not waiting.
     pub(super) fn add(&self, entries: usize, time: Duration) {
         self.entries.fetch_add(entries as u64, Ordering::Relaxed);
         self.nanos.fetch_add(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// Entries and time so far.
+    /// Returns the total number of entries and the total time.
     pub(super) fn total(&self) -> (u64, Duration) {
         let nanos = self.nanos.load(Ordering::Relaxed);
         (self.entries.load(Ordering::Relaxed), Duration::from_nanos(nanos))

@@ -1,7 +1,7 @@
-//! Calls of consensus to the other members, over gRPC or a direct connection (`calls`).
+//! Outgoing Raft RPCs, over gRPC or a direct connection (`transport`).
 //!
-//! Every call has a deadline. A peer that cannot be reached is an error and never grants a vote, or a node
-//! that is cut off could win a Pre-Vote. Entries are sent as the bytes that the log holds.
+//! Every call has a deadline. An unreachable peer yields an error and never a granted vote, or a partitioned
+//! node could win a Pre-Vote. Entries are sent in the same encoding as in the log.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -39,27 +39,27 @@ pub use calls::{Direct, DirectConnection};
 type C = TypeConfig;
 type Snapshot = openraft::alias::SnapshotOf<C, SnapshotData>;
 
-/// Gives a channel to a peer that is proven to be that peer. Called per request: it must be
-/// cheap when the peer is connected, and may itself reconnect and back off.
+/// A callback that returns an authenticated channel to a peer. It is called for every request, so it must
+/// be cheap while the peer is connected. It may reconnect and back off.
 pub type Connect = Arc<dyn Fn(NodeId) -> BoxFuture<'static, Result<Channel, ConnectError>> + Send + Sync>;
 
-/// The peer cannot be reached now.
+/// An error connecting to a peer.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("connect to {node}: {why}")]
 pub struct ConnectError {
-    /// Whom.
+    /// The unreachable peer.
     pub node: NodeId,
-    /// Why not, for the log.
+    /// The cause, for logging.
     pub why: String,
 }
 
-/// A client on a channel to `node`, with the message limits of the protocol.
+/// Returns a gRPC client for `node` with the protocol's message size limits.
 pub(crate) async fn client(connect: &Connect, node: NodeId) -> Result<RaftClient<Channel>, Status> {
     let channel = connect(node).await.map_err(|error| Status::unavailable(error.to_string()))?;
     Ok(RaftClient::new(channel).max_decoding_message_size(RPC_MAX).max_encoding_message_size(RPC_MAX))
 }
 
-/// Makes a [`Peer`] for each member.
+/// The factory that creates a [`Peer`] for each member.
 pub(crate) struct Network {
     pub me: NodeId,
     pub transports: Transports,
@@ -84,7 +84,7 @@ impl RaftNetworkFactory<C> for Network {
     }
 }
 
-/// Calls one member.
+/// The RPC client for one member.
 pub(crate) struct Peer {
     me: NodeId,
     target: NodeId,
@@ -92,7 +92,7 @@ pub(crate) struct Peer {
     meter: Meter,
     terms: Arc<Terms>,
     acknowledged: Acknowledged,
-    /// Consecutive snapshots that were refused or interrupted.
+    /// The number of consecutive snapshots that were rejected or interrupted.
     failed: u32,
 }
 
@@ -130,7 +130,7 @@ impl Peer {
 
 fn rpc_error(status: &Status) -> RPCError<C> {
     match status.code() {
-        // It is down, stopping or gone, or refuses this node: consensus backs off.
+        // The peer is down, is stopping or rejects this node. Raft backs off.
         Code::Unavailable | Code::PermissionDenied | Code::Unauthenticated | Code::Unimplemented => {
             Unreachable::from_string(status.message()).into()
         }
@@ -191,7 +191,7 @@ fn append_reply_from(
             }
             AppendEntriesResponse::PartialSuccess(stored)
         }
-        // There is no entry before the first one that could conflict.
+        // Without a previous entry, there can be no conflict.
         R::Conflict(_) if sent.prev_log_id.is_none() => return Err(Forged::Order),
         R::Conflict(_) => AppendEntriesResponse::Conflict,
         R::HigherVote(vote) => {

@@ -1,11 +1,11 @@
-//! Reads the rows that appended entries need before they are applied.
+//! Prefetches the rows that appended entries will need when they are applied.
 //!
-//! An entry is applied about a round trip and an fsync after it was appended. Apply works through entries one
-//! after the other, so each page that it has to fetch from the disk holds up all that follow. A thread uses
-//! the time in between to read the same pages: apply then finds them in memory.
+//! An entry is applied about one round trip and one fsync after it is appended. Entries are applied
+//! sequentially, so each page read from disk delays all later entries. A background thread uses the
+//! interval to load those pages into memory.
 //!
-//! This is an optimisation only. It changes nothing, nobody waits for it, entries are skipped when they come
-//! alone or the thread is behind, and errors are ignored, because apply meets them again.
+//! This is only an optimisation: it changes nothing, and nothing waits for it. Entries are skipped if they
+//! arrive alone or the thread is behind. Errors are ignored, because applying encounters them again.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,33 +20,34 @@ use trow_raft_types::codec;
 use super::machine::Machine;
 use super::types::{Encoded, Entry};
 
-/// Appends that may wait, and bytes of their entries. One append alone may have `limits::BATCH_MAX`.
+/// The maximum number of queued appends. [`QUEUE_BYTES`] limits their total size. A single append can be
+/// as large as `limits::BATCH_MAX`.
 const WAITING: usize = 64;
 const WAITING_BYTES: usize = 4 << 20;
 
-/// Prefetches for one log, on a thread of its own that ends with it.
+/// The prefetcher for one log. Its thread exits when it is dropped.
 #[derive(Debug)]
 pub(crate) struct Prefetcher {
     queue: SyncSender<Appended>,
-    /// Bytes of the entries that wait.
+    /// The total size in bytes of the queued entries.
     bytes: Arc<AtomicUsize>,
 }
 
 /// The commands of one append.
 #[derive(Debug)]
 struct Appended {
-    /// With the log index of each.
+    /// The envelopes and their log indexes.
     envelopes: Vec<(u64, Encoded)>,
     bytes: usize,
 }
 
 impl Prefetcher {
-    /// For entries that `machine` will apply.
+    /// Starts a prefetcher for the entries that `machine` will apply.
     pub(crate) fn start(machine: &Machine) -> io::Result<Prefetcher> {
         Prefetcher::reading(machine.views())
     }
 
-    /// Reads from the views that `view` gives; ends when it gives none.
+    /// Starts a thread that reads from the views returned by `view`, until that returns `None`.
     fn reading(view: impl Fn() -> Option<View> + Send + 'static) -> io::Result<Prefetcher> {
         let (queue, appended) = sync_channel(WAITING);
         let bytes = Arc::new(AtomicUsize::new(0));
@@ -55,12 +56,12 @@ impl Prefetcher {
         Ok(Prefetcher { queue, bytes })
     }
 
-    /// Reads the rows that these entries need on another thread, unless that is too far behind.
+    /// Queues `entries` for prefetching, unless the queue is full.
     pub(super) fn prefetch(&self, entries: &[Entry]) {
         let with_index = |entry: &Entry| Some((entry.log_id().index, entry.payload.envelope.clone()?));
         let envelopes: Vec<_> = entries.iter().filter_map(with_index).collect();
         let bytes: usize = envelopes.iter().map(|(_, envelope)| envelope.0.len()).sum();
-        // Only one thread appends, so nobody adds to the sum between this check and the addition.
+        // Only one thread appends, so the total cannot grow between this check and the addition.
         if envelopes.is_empty() || self.bytes.load(Ordering::Relaxed) + bytes > WAITING_BYTES {
             return;
         }
@@ -77,7 +78,7 @@ fn run(queue: &Receiver<Appended>, waiting: &AtomicUsize, view: impl Fn() -> Opt
         let Some(view) = view() else { return };
         let applied = view.applied().unwrap_or(0);
         for (index, envelope) in envelopes {
-            // Apply was faster.
+            // The entry has already been applied.
             if index <= applied {
                 continue;
             }

@@ -1,7 +1,7 @@
-//! Does one durable step of log or state at a time, for tests that cut the power between two steps.
+//! Runs one durable operation on the log or the metadata store at a time, for power loss tests.
 //!
-//! In a running node the fsync of the next append would also make durable what an earlier step left out, and
-//! so hide the mistake.
+//! In a running node, the next append's fsync would also flush data that an earlier operation failed to sync,
+//! which would hide the bug.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,30 +19,30 @@ use trow_raft_types::Planted;
 use crate::log_store::LogStore;
 use crate::types::{Entry, LogId, Payload, Vote};
 
-/// Any error of the probe.
+/// An error from any probe operation.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
 
-/// Log and state without a node around them.
+/// A standalone Raft log and metadata store.
 pub struct Probe {
     log: LogStore,
     state: State,
 }
 
 impl Probe {
-    /// Opens or makes both in `dir`.
+    /// Opens or creates the log and the metadata store in `dir`.
     ///
     /// # Errors
-    /// The files are not usable.
+    /// Fails if the files cannot be opened.
     pub fn open(dir: &Path, planted: Planted) -> Result<Self, Error> {
         let reserve = Arc::new(Reserve::open(&dir.join("reserve"))?);
         let log = LogStore::open(&dir.join("log.redb"), reserve, planted)?;
         Ok(Probe { log, state: State::open(&dir.join("state.redb"), planted)? })
     }
 
-    /// A vote in term 1, and entries 0 to 10.
+    /// Writes a vote for term 1 and entries 0 to 10.
     ///
     /// # Errors
-    /// The log does not write.
+    /// Fails if the log cannot be written.
     pub async fn prepare(&mut self) -> Result<(), Error> {
         self.log.save_vote(&Vote::new(1, 1)).await?;
         self.log.blocking_append((0..=10).map(entry)).await?;
@@ -52,15 +52,15 @@ impl Probe {
     /// Appends entry 11.
     ///
     /// # Errors
-    /// The log does not write.
+    /// Fails if the log cannot be written.
     pub async fn append(&mut self) -> Result<(), Error> {
         Ok(self.log.blocking_append([entry(11)]).await?)
     }
 
-    /// Appends entry 11 to the write-ahead file.
+    /// Appends entry 11 to the write-ahead log file.
     ///
     /// # Errors
-    /// The log does not write.
+    /// Fails if the log cannot be written.
     pub async fn append_ahead(&mut self) -> Result<(), Error> {
         self.log.use_wal();
         self.log.flush().await?;
@@ -70,23 +70,23 @@ impl Probe {
     /// Votes in term 2.
     ///
     /// # Errors
-    /// The log does not write.
+    /// Fails if the log cannot be written.
     pub async fn vote(&mut self) -> Result<(), Error> {
         Ok(self.log.save_vote(&Vote::new(2, 1)).await?)
     }
 
-    /// Drops the entries after 5.
+    /// Truncates the log after entry 5.
     ///
     /// # Errors
-    /// The log does not write.
+    /// Fails if the log cannot be written.
     pub async fn truncate(&mut self) -> Result<(), Error> {
         Ok(self.log.truncate_after(Some(entry(5).log_id())).await?)
     }
 
-    /// Applies entries 1 to 10 and makes the state durable.
+    /// Applies entries 1 to 10 and writes a checkpoint.
     ///
     /// # Errors
-    /// The state does not write.
+    /// Fails if the metadata store cannot be written.
     pub fn checkpoint(&self) -> Result<(), Error> {
         let empty = |index| ApplyEntry { index, log_id: Bytes::new(), envelope: None, membership: None };
         self.state.apply(&(1..=10).map(empty).collect::<Vec<_>>())?;
@@ -94,14 +94,14 @@ impl Probe {
         Ok(())
     }
 
-    /// The term voted in, the last entry, and the index applied.
+    /// Returns the term of the vote, the last log index and the applied index.
     ///
     /// # Errors
-    /// Log or state do not read.
+    /// Fails if the log or the metadata store cannot be read.
     pub async fn read(&mut self) -> Result<(u64, u64, u64), Error> {
         let vote = self.log.read_vote().await?.ok_or("no vote")?;
         let last = self.log.get_log_state().await?.last_log_id.ok_or("no entry")?;
-        // Whatever the summary says, each entry up to it must be readable.
+        // Do not rely on the reported log state: every entry up to the last must be readable.
         let entries = self.log.try_get_log_entries(0..=last.index).await?;
         if entries.len() as u64 != last.index + 1 {
             return Err(format!("{} entries up to {}", entries.len(), last.index).into());

@@ -1,4 +1,4 @@
-//! Reads the metadata in a directory of log and state that no node uses, without changing that directory.
+//! Reads the metadata from a stopped node's Raft directory without modifying it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,19 +13,20 @@ use super::log_store::LogStore;
 use super::machine::replay;
 use super::state_files::StateFiles;
 
-/// The metadata that a node left on its disk.
+/// The metadata read from a stopped node's disk.
 pub struct SavedMetadata {
-    /// The state, with all entries of the log applied.
+    /// The metadata with all log entries applied.
     pub view: View,
-    /// Why the log could not be applied. The view may lack the newest changes then.
+    /// The error from replaying the log, if any. The view may then lack the newest changes.
     pub log_error: Option<String>,
 }
 
 impl SavedMetadata {
-    /// Reads `dir` through copies in the empty directory `scratch`, because opening a database writes to it. Blocks.
+    /// Reads `dir` by copying its files to the empty directory `scratch`, because opening a database writes to
+    /// it. Blocks.
     ///
     /// # Errors
-    /// The state cannot be copied or opened.
+    /// Fails if the metadata store cannot be copied or opened.
     pub async fn read(dir: &Path, scratch: &Path) -> io::Result<SavedMetadata> {
         let file = scratch.join("state.redb");
         fs::copy(StateFiles::current(&dir.join("state"))?, &file)?;

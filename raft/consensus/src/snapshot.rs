@@ -1,6 +1,6 @@
-//! What consensus takes for a snapshot: the state on disk, at the last entry that it has.
+//! Raft snapshots. A snapshot is the checkpoint on disk, at its last applied entry.
 //!
-//! Its rows are exported when it is sent. The receiver makes a new state file of them.
+//! The sender exports its rows, and the receiver builds a new state file from them.
 
 use std::io;
 use std::path::PathBuf;
@@ -14,13 +14,13 @@ use super::wire;
 
 /// The content of a snapshot.
 pub(crate) enum SnapshotData {
-    /// To be sent: rows of this node's state.
+    /// An outgoing snapshot: the rows of this node's metadata store.
     Rows(Arc<Export>),
-    /// Received: a complete and durable state file.
+    /// A received snapshot: a complete and durable state file.
     File(PathBuf),
 }
 
-/// The last entry and the last membership in `view`.
+/// Returns the last log ID and the last membership in `view`.
 pub(crate) fn position(view: &View) -> io::Result<SnapshotMeta> {
     let log_id = view.log_id().map_err(io::Error::other)?;
     let membership = view.membership().map_err(io::Error::other)?;

@@ -1,4 +1,4 @@
-//! The state files: which one is current, and how a received one replaces it.
+//! Tracks the current state file and replaces it with received snapshots.
 //!
 //! `CURRENT` always names a complete and durable state file, and is replaced by a rename.
 
@@ -26,8 +26,8 @@ pub(crate) struct StateFiles {
 }
 
 impl StateFiles {
-    /// Opens the directory and the state that `CURRENT` names, or makes both. Deletes the unfinished files of
-    /// earlier processes.
+    /// Opens the directory and the state file named by `CURRENT`, creating both if necessary. Deletes incomplete
+    /// files left by earlier processes.
     pub(crate) fn open(
         dir: &Path,
         planted: Planted,
@@ -39,7 +39,7 @@ impl StateFiles {
             Ok(name) => {
                 let name = name.trim();
                 let number = number_of(name).ok_or_else(|| damaged(dir, format!("it contains {name:?}")))?;
-                // Opening it would make a missing file, and initialise an empty one.
+                // Opening the database would create a missing file and initialise an empty one.
                 match fs::metadata(dir.join(name)) {
                     Ok(found) if found.is_file() && found.len() > 0 => {}
                     Ok(_) => return Err(damaged(dir, format!("{name} is empty"))),
@@ -69,7 +69,7 @@ impl StateFiles {
         Ok((files, state))
     }
 
-    /// Makes a new directory whose state is the complete and durable file at `from`.
+    /// Creates a directory whose current state is the complete and durable file at `from`.
     pub(crate) fn create_with(dir: &Path, from: &Path) -> io::Result<()> {
         fs::create_dir(dir)?;
         fs::rename(from, dir.join(FIRST))?;
@@ -77,25 +77,25 @@ impl StateFiles {
             .set_current(FIRST)
     }
 
-    /// The file that `CURRENT` in `dir` names.
+    /// Returns the path of the file named by `CURRENT` in `dir`.
     pub(crate) fn current(dir: &Path) -> io::Result<PathBuf> {
         let name = fs::read_to_string(dir.join(CURRENT))?;
         let number = number_of(name.trim()).ok_or_else(|| damaged(dir, format!("it contains {name:?}")))?;
         Ok(dir.join(state_name(number)))
     }
 
-    /// Whether there is a directory of state files at `dir`, complete or damaged.
+    /// Returns whether `dir` is a state directory, intact or not.
     pub(crate) fn exist(dir: &Path) -> bool {
         dir.join(CURRENT).exists() || dir.join(FIRST).exists()
     }
 
-    /// An unused path for a file under construction.
+    /// Returns an unused path for a temporary file.
     pub(crate) fn scratch(&self, kind: &str) -> PathBuf {
         self.dir.join(format!("{kind}-{}.tmp", self.next.fetch_add(1, Ordering::Relaxed)))
     }
 
-    /// Whether the disk has room for `bytes` and then still as much as the reserve holds, or a quarter of a
-    /// small disk. If the free space is unknown the answer is yes, and writing may fail.
+    /// Returns whether the disk has space for `bytes` plus headroom: the size of the reserve, or a quarter of a
+    /// small disk. Returns `true` if the free space is unknown, in which case writes may fail.
     pub(crate) fn has_room(&self, bytes: u64) -> bool {
         statvfs(&self.dir).map_or(true, |disk| {
             let (total, free) = (disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize);
@@ -103,8 +103,8 @@ impl StateFiles {
         })
     }
 
-    /// Makes the complete and durable file at `from` the current state and opens it. If `check` fails, the
-    /// file is deleted and the current state stays.
+    /// Makes the complete and durable file at `from` the current state and opens it. If `check` fails, the file
+    /// is deleted and the current state is kept.
     pub(crate) fn install(
         &self,
         from: &Path,
@@ -119,7 +119,7 @@ impl StateFiles {
             Ok(state)
         });
         let state = checked.inspect_err(|_| {
-            // A file that stays all the same is deleted at the next start.
+            // If this fails, the file is deleted at the next startup.
             let _ = fs::remove_file(&path);
         })?;
         self.set_current(&name)?;
@@ -137,12 +137,12 @@ impl StateFiles {
     }
 
     fn set_current(&self, name: &str) -> io::Result<()> {
-        // The file's own name must be durable before `CURRENT` names it.
+        // The file's directory entry must be durable before `CURRENT` refers to it.
         File::open(&self.dir)?.sync_all()?;
         atomic_file::write(&self.dir, CURRENT, name.as_bytes())
     }
 
-    /// The names of the state files.
+    /// Returns the names of the state files.
     fn states(&self) -> io::Result<Vec<String>> {
         let mut names = self.names()?;
         names.retain(|name| number_of(name).is_some());
@@ -157,7 +157,7 @@ impl StateFiles {
         Ok(names)
     }
 
-    /// Only for the start: later these files are in use.
+    /// Deletes all temporary files. Only safe at startup, because they may be in use later.
     fn delete_scratch(&self) -> io::Result<()> {
         let mut names = self.names()?;
         names.retain(|name| name.ends_with(".tmp"));
@@ -182,7 +182,7 @@ fn state_name(number: u64) -> String {
     format!("state-{number}.redb")
 }
 
-/// The number in the name of a state file; none for any other name.
+/// Parses the number in a state file's name. Returns `None` for any other name.
 fn number_of(name: &str) -> Option<u64> {
     let number = name.strip_prefix("state-")?.strip_suffix(".redb")?.parse().ok()?;
     (state_name(number) == name).then_some(number)
@@ -192,7 +192,7 @@ fn damaged(dir: &Path, why: String) -> FilesError {
     FilesError::Current { path: dir.join(CURRENT), why }
 }
 
-/// A state file cannot be opened or switched to.
+/// An error opening or installing a state file.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FilesError {
     #[error(

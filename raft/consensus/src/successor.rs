@@ -1,7 +1,7 @@
-//! Writes log and state of a new cluster that takes the place of this one, into a directory that no node uses yet.
+//! Writes the log and metadata store of a successor cluster to an unused directory.
 //!
-//! The node that writes them is the only voter. Its log is empty and begins after the state, so that the other members,
-//! which begin as learners with nothing, are sent the state.
+//! The node that writes them is the only voter. Its log is empty and starts after the checkpoint, so the
+//! other members, which start as empty learners, receive a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -27,29 +27,29 @@ use super::types::{LogId, Membership, StoredMembership, Vote};
 use super::{log_tail, wire};
 use crate::proto::raft as pb;
 
-/// No new cluster was written. The one that runs is as it was.
+/// An error creating a successor cluster. The running cluster is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum SuccessorError {
-    /// The metadata of the backup cannot be used.
+    /// The backup's metadata is unusable.
     #[error("invalid backup metadata: {0}")]
     Backup(#[from] Unreadable),
-    /// The backup has a blob that the cluster was not given.
+    /// A blob in the backup is missing from the cluster.
     #[error("blob {0} of the backup is missing from the cluster")]
     BlobMissing(Digest),
-    /// The backup needs later versions than the members run.
+    /// The backup requires a higher feature level than the cluster's.
     #[error(
         "the backup requires feature level {backup}, but the cluster is at {cluster}: upgrade the nodes first"
     )]
     Level {
-        /// The backup's.
+        /// The backup's feature level.
         backup: u32,
-        /// The cluster's.
+        /// The cluster's feature level.
         cluster: u32,
     },
-    /// This node cannot begin a cluster.
+    /// This node is not a member, so it cannot start a successor cluster.
     #[error("this node is not a cluster member")]
     NoMember,
-    /// The disk failed or is full, or the state is damaged.
+    /// The disk failed or is full, or the metadata store is corrupt.
     #[error("failed to write the new metadata: {0}")]
     Disk(#[from] io::Error),
 }
@@ -63,21 +63,22 @@ impl From<StateError> for SuccessorError {
     }
 }
 
-/// A directory with a state that is not the new cluster's yet.
+/// A directory with a metadata store that has not been converted for the new cluster yet.
 pub(crate) struct Draft {
     dir: PathBuf,
     state: State,
-    /// For a survivor's state: the last entry that the survivor knew to be committed.
+    /// For a survivor's metadata, the last entry that the survivor knew to be committed.
     committed: u64,
 }
 
 const DRAFT: &str = "draft.redb";
 
 impl Draft {
-    /// With the rows of `view`, and all entries that `log` has after them.
+    /// Creates a draft from the rows of `view` and all later entries in `log`.
     ///
-    /// These may not be known here as committed, and acknowledged all the same: the leader counts this node's copy before
-    /// it says so. If they were not, their clients got no answer, and either outcome is right.
+    /// Those entries may have been acknowledged even if this node does not know that they are committed: the
+    /// leader counts this node's replica before it announces the commit. If they were not acknowledged, their
+    /// clients received no response, and either outcome is valid.
     pub(crate) async fn of_survivor(dir: &Path, view: View, log: &LogStore) -> Result<Draft, SuccessorError> {
         let last = log.clone().get_log_state().await?.last_log_id.map_or(0, |id| id.index);
         let (file, committed) = (empty_dir(dir)?.join(DRAFT), view.applied()?);
@@ -89,7 +90,7 @@ impl Draft {
         Ok(Draft { dir: dir.to_owned(), state: replay(state, log, last).await?, committed })
     }
 
-    /// With the rows of a backup. Blocks.
+    /// Creates a draft from the rows of a backup. Blocks.
     pub(crate) fn of_backup(dir: &Path, mut rows: impl Read) -> Result<Draft, SuccessorError> {
         let failed = |error| match error {
             ImportError::State(error) if !error.is_too_old() => error.into(),
@@ -115,7 +116,7 @@ impl Draft {
         self.state.view()
     }
 
-    /// Makes it a cluster without the `losses`. Blocks.
+    /// Converts the draft into a new cluster without the `losses`. Blocks.
     pub(crate) fn recover(self, me: NodeId, losses: &Losses) -> Result<Drafted, SuccessorError> {
         let view = self.state.view()?;
         let (beginning, first) = begin(me, &view, &view, self.committed, |id| !losses.nodes.contains(&id))?;
@@ -124,7 +125,8 @@ impl Draft {
         self.close(beginning.cluster, first)
     }
 
-    /// Makes it a cluster of the members of `nodes`, which must have all of its blobs but `may_lack`. Blocks.
+    /// Converts the draft into a new cluster with the members of `nodes`. At most `may_lack` of the draft's
+    /// blobs may be missing from `nodes`. Blocks.
     pub(crate) fn restore(
         self,
         me: NodeId,
@@ -160,7 +162,7 @@ impl Draft {
     }
 }
 
-/// A directory with the new cluster's state, and no log yet.
+/// A directory with the new cluster's metadata store, but no log yet.
 pub(crate) struct Drafted {
     dir: PathBuf,
     cluster: ClusterId,
@@ -168,7 +170,7 @@ pub(crate) struct Drafted {
 }
 
 impl Drafted {
-    /// Adds the log. The directory is complete and durable then.
+    /// Creates the log, which makes the directory complete and durable.
     pub(crate) async fn finish(self) -> Result<ClusterId, SuccessorError> {
         let reserve = Arc::new(Reserve::open(&self.dir.join("reserve"))?);
         let log = LogStore::open(&self.dir.join("log.redb"), reserve, Planted::NONE);
@@ -182,7 +184,8 @@ impl Drafted {
     }
 }
 
-/// How a cluster begins that has the rows of `content`, and those members of `nodes` that stay.
+/// Returns the initial parameters and first log ID of a cluster with the rows of `content` and the members
+/// of `nodes` that satisfy `stays`.
 fn begin(
     me: NodeId,
     content: &View,
@@ -210,7 +213,7 @@ fn begin(
     Ok((beginning, first))
 }
 
-/// Makes `dir`, without what an earlier attempt left there.
+/// Creates `dir`, deleting anything left by an earlier attempt.
 fn empty_dir(dir: &Path) -> io::Result<&Path> {
     if dir.exists() {
         fs::remove_dir_all(dir)?;

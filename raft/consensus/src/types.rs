@@ -1,7 +1,7 @@
-//! The types that openraft is instantiated with.
+//! The type configuration for openraft.
 //!
-//! An entry can carry a command and a membership at once, so that a member's row and the voters change
-//! together. openraft's own payload holds only one of the two.
+//! An entry can carry both a command and a membership, so that a member's record and the voters change
+//! atomically. openraft's default payload carries only one of the two.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use openraft::entry::RaftPayload;
 use serde::{Deserialize, Serialize};
 
 openraft::declare_raft_types!(
-    /// Ids are numbers. Addresses are not known here.
+    /// Node IDs are integers. Raft does not store addresses.
     pub(crate) TypeConfig:
         D = Encoded,
         R = Encoded,
@@ -26,8 +26,8 @@ pub(crate) type Membership = openraft::Membership<u64, ()>;
 pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 
-/// An encoded envelope on its way in, an encoded outcome on its way back. Only the state machine decodes
-/// them. openraft requires the serde form, but nothing is stored or sent in it.
+/// An encoded envelope in a request, or an encoded outcome in a response. Only the state machine decodes
+/// envelopes. openraft requires the serde implementations, but they are never used for storage or transport.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<u8>", into = "Vec<u8>")]
 pub(crate) struct Encoded(pub Bytes);
@@ -56,7 +56,7 @@ impl fmt::Display for Encoded {
     }
 }
 
-/// What an entry carries: a command, a membership, both, or neither in the first entry of a new leader.
+/// An entry's payload: a command, a membership, both, or neither in a new leader's first entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Payload {
     pub envelope: Option<Encoded>,

@@ -1,4 +1,4 @@
-//! openraft's types to and from protobuf, as they are stored in the log and sent between members.
+//! Conversions between openraft's types and the protobuf messages used in the log and between members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use openraft::vote::RaftLeaderId;
 
 type LeaderId = openraft::alias::LeaderIdOf<super::types::TypeConfig>;
 
-/// Bytes from a peer or the disk cannot be decoded.
+/// An error decoding data from a peer or from disk.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum WireError {
     #[error("unexpected message: {0}")]
@@ -78,7 +78,7 @@ pub(crate) fn stored_membership_from(
 ) -> Result<StoredMembership, WireError> {
     let Some(stored) = stored else { return Ok(StoredMembership::default()) };
     let membership = match stored.membership {
-        // That of a node that was never a member has no voters, which `new` would refuse.
+        // A node that was never a member has no voters, which `Membership::new` would reject.
         Some(membership) if membership.voters.is_empty() => Membership::default(),
         Some(membership) => membership_from(membership)?,
         None => Membership::default(),
@@ -86,7 +86,7 @@ pub(crate) fn stored_membership_from(
     Ok(StoredMembership::new(stored.log_id.map(log_id_from), membership))
 }
 
-/// The entry as the log holds it and as peers send it.
+/// Encodes an entry for the log and for replication.
 pub(crate) fn encode_entry(entry: &Entry) -> Bytes {
     let message = pb::Entry {
         log_id: Some(log_id_to(&entry.log_id)),
@@ -99,7 +99,7 @@ pub(crate) fn encode_entry(entry: &Entry) -> Bytes {
 pub(crate) fn decode_entry(bytes: Bytes) -> Result<Entry, WireError> {
     let len = bytes.len();
     let message = pb::Entry::decode(bytes)?;
-    // prost ignores unknown fields, and the entry would be passed on without them.
+    // prost drops unknown fields, so the entry would be replicated without them.
     if message.encoded_len() != len {
         return Err(WireError::Newer);
     }

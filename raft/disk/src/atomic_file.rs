@@ -1,37 +1,36 @@
-//! Small files that are replaced as a whole or not at all.
+//! Atomic replacement of small files.
 //!
-//! When a call has returned, its effect survives a power cut. If the process is killed or the power fails
-//! before that, the file is either as it was or as it was to be, and so it is after an error. There are no
-//! locks: a file must have one writer at a time. An interrupted call leaves `<name>.tmp`, which the next one
-//! removes.
+//! Once a call returns successfully, its effect survives a power failure. After an error, a crash or a power
+//! failure during the call, the file has either its old or its new content. There is no locking, so a file
+//! must have only one writer at a time. An interrupted call leaves `<name>.tmp`, which the next call removes.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
-/// Makes `bytes` the content of the file `name` in `dir`, and makes the file if need be. Blocks.
+/// Creates or atomically replaces the file `name` in `dir`. Blocks.
 ///
 /// # Errors
-/// The file may have its old content or the new one.
+/// After an error, the file has either its old or its new content.
 pub fn write(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     write_as(dir, name, bytes, 0o666)
 }
 
-/// As [`write()`], with a file that only its owner may read.
+/// Like [`write()`], but the file is readable only by its owner.
 ///
 /// # Errors
-/// As [`write()`].
+/// See [`write()`].
 pub fn write_secret(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     write_as(dir, name, bytes, 0o600)
 }
 
-/// As [`write()`], but if the disk has no free block or inode, an existing file is overwritten in place.
+/// Like [`write()`], but overwrites an existing file in place if the disk has no free block or inode.
 ///
-/// That is atomic only within one sector, so longer content needs a checksum.
+/// An overwrite is atomic only within one sector, so longer content needs a checksum.
 ///
 /// # Errors
-/// As [`write()`].
+/// See [`write()`].
 pub fn write_or_overwrite(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let full = match write(dir, name, bytes) {
         Err(error) if is_disk_full(&error) => error,
@@ -44,15 +43,15 @@ pub fn write_or_overwrite(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()
     file.sync_all()
 }
 
-/// Whether the error means that no block or inode is free, or that a quota is exhausted.
+/// Returns whether the error means that no block or inode is free, or that a quota is exhausted.
 pub fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Removes the file `name` from `dir`, if there is one. Blocks.
+/// Removes the file `name` from `dir` if it exists. Blocks.
 ///
 /// # Errors
-/// It may still be there.
+/// After an error, the file may still exist.
 pub fn remove(dir: &Path, name: &str) -> io::Result<()> {
     match fs::remove_file(dir.join(name)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -62,14 +61,14 @@ pub fn remove(dir: &Path, name: &str) -> io::Result<()> {
 
 fn write_as(dir: &Path, name: &str, bytes: &[u8], mode: u32) -> io::Result<()> {
     let temporary = dir.join(format!("{name}.tmp"));
-    // A file that an interrupted call left would keep its mode.
+    // A temporary file left by an interrupted call would keep its old mode.
     match fs::remove_file(&temporary) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
     let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
     file.write_all(bytes)?;
-    // Before the rename: after a power cut there could be the new name without the bytes.
+    // Sync before the rename, or a power failure could leave the new name without its content.
     file.sync_all()?;
     fs::rename(&temporary, dir.join(name))?;
     sync_names(dir)

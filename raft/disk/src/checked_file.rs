@@ -16,7 +16,8 @@ pub fn write(dir: &Path, name: &str, text: &str) -> io::Result<()> {
     atomic_file::write_or_overwrite(dir, name, format!("{}\n{text}", checksum(text)).as_bytes())
 }
 
-/// Reads and parses the file. Returns `None` if it is missing, and with a warning if it is unusable. Blocks.
+/// Reads and parses the file. Returns `None` if it is missing, or logs a warning and returns `None` if it is
+/// unreadable or corrupt. Blocks.
 pub fn read<T>(dir: &Path, name: &str, parse: impl FnOnce(&str) -> Option<T>) -> Option<T> {
     let path = dir.join(name);
     let cause = match fs::read_to_string(&path) {

@@ -1,7 +1,6 @@
-//! The file under a database: a failed fsync ends the process, and space is allocated before it is written
-//! to.
+//! Storage backends for redb that allocate space before writing and exit the process if an fsync fails.
 //!
-//! An fsync is never retried: after a failure the kernel may have dropped the dirty pages, and the next fsync
+//! An fsync is never retried. After a failure the kernel may have dropped the dirty pages, and the next fsync
 //! would report success without having written them.
 
 use std::collections::HashSet;
@@ -20,7 +19,7 @@ use rustix::fs::{FallocateFlags, fallocate};
 use super::fatal;
 use super::reserve::Reserve;
 
-/// Space is allocated in steps of this many bytes.
+/// Space is allocated in chunks of this many bytes.
 const STEP: u64 = 1 << 20;
 
 /// Locks `file`, retrying for a second: a child process that another thread has just forked keeps the lock of
@@ -35,17 +34,17 @@ fn lock(file: &File) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::WouldBlock, "in use by another process"))
 }
 
-/// A file whose space is allocated before it is written to, if need be from the reserve.
+/// A file that allocates space before each write, using the reserve if the disk is full.
 #[derive(Debug)]
 pub struct DatabaseFile {
     file: File,
-    /// The steps that are allocated, by number.
+    /// The indexes of the allocated chunks.
     allocated: Mutex<HashSet<u64>>,
     reserve: Arc<Reserve>,
 }
 
 impl DatabaseFile {
-    /// Opens or makes `path` for this process alone.
+    /// Opens or creates `path` and locks it exclusively.
     pub fn open(path: &Path, reserve: Arc<Reserve>) -> io::Result<DatabaseFile> {
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
         lock(&file)?;
@@ -65,7 +64,7 @@ impl DatabaseFile {
                 match fallocate(&self.file, FallocateFlags::KEEP_SIZE, step * STEP, STEP) {
                     Err(rustix::io::Errno::NOSPC | rustix::io::Errno::DQUOT) if self.reserve.give(STEP) => {}
                     Err(rustix::io::Errno::NOSPC) => return Err(rustix::io::Errno::NOSPC.into()),
-                    // Where the file system has no fallocate, the write itself allocates.
+                    // If the file system does not support fallocate, the write itself allocates.
                     Err(_) | Ok(()) => break,
                 }
             }
@@ -103,14 +102,14 @@ impl StorageBackend for DatabaseFile {
     }
 }
 
-/// Counters of fsyncs, and the switch by which a planted variant skips them.
+/// Fsync metrics, and the flag with which a planted bug skips fsyncs.
 #[derive(Clone, Debug)]
 pub struct Syncs {
-    /// fsyncs done.
+    /// The number of fsyncs.
     pub count: Arc<AtomicU64>,
-    /// How long each took.
+    /// The duration of each fsync.
     pub seconds: Histogram,
-    /// While set, fsyncs are skipped and reported as done.
+    /// While set, fsyncs are skipped and reported as successful.
     pub skip: Arc<AtomicBool>,
 }
 
@@ -122,7 +121,7 @@ impl Default for Syncs {
     }
 }
 
-/// A backend that counts its fsyncs, and ends the process when one fails.
+/// A backend that counts its fsyncs and exits the process if one fails.
 #[derive(Debug)]
 pub struct Synced<B> {
     /// The wrapped backend.

@@ -1,7 +1,7 @@
-//! Disk space held in reserve, so that log and state can still grow when the disk is full.
+//! Reserved disk space that lets the Raft log and the metadata store grow when the disk is full.
 //!
-//! It is one preallocated file. It shrinks when the log or the state finds no space, and grows again when
-//! there is some. Blobs get nothing of it: they are refused long before the disk is full.
+//! The reserve is one preallocated file. It shrinks when the log or the metadata store runs out of space, and
+//! is refilled when space is available. Blobs never use it: they are rejected long before the disk is full.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -20,7 +20,7 @@ pub struct Reserve {
 }
 
 impl Reserve {
-    /// Opens or makes the file. On a full disk it keeps the size that it had.
+    /// Opens or creates the reserve file. If the disk is full, the file keeps its current size.
     pub fn open(path: &Path) -> io::Result<Reserve> {
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
         let reserve = Reserve { file: Mutex::new(file) };
@@ -28,7 +28,7 @@ impl Reserve {
         Ok(reserve)
     }
 
-    /// Frees at least `bytes`; false when nothing is left.
+    /// Releases `bytes` or more, up to the size of the reserve. Returns `false` if the reserve is exhausted.
     pub fn give(&self, bytes: u64) -> bool {
         let file = self.lock();
         let held = file.metadata().map(|meta| meta.len()).unwrap_or(0);
@@ -40,16 +40,16 @@ impl Reserve {
         file.set_len(left).is_ok()
     }
 
-    /// Grows to the full size again, if there is space.
+    /// Grows the reserve back to its full size if there is enough free space.
     pub fn refill(&self) {
         let file = self.lock();
         let held = file.metadata().map(|meta| meta.len()).unwrap_or(RESERVE);
-        // A failing attempt would briefly take all free space, and make other writes fail.
+        // A failed attempt would briefly consume all free space and make other writes fail.
         let fits = fstatvfs(&*file).map_or(true, |disk| {
             disk.f_blocks == 0 || disk.f_bfree.saturating_mul(disk.f_frsize) >= RESERVE.saturating_sub(held)
         });
         if held < RESERVE && fits && fallocate(&*file, FallocateFlags::empty(), 0, RESERVE).is_err() {
-            // Frees what was allocated of it before the space ran out.
+            // Release the partial allocation.
             let _ = file.set_len(held);
         }
     }

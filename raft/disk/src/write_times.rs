@@ -1,27 +1,27 @@
-//! How long writes to the disk take, those that have not ended included.
+//! Disk write latency, including writes that are still in progress.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// So many writes are remembered. Their median counts, so that one or two long ones say nothing.
+/// The number of recent writes to track. Using their median ignores one or two outliers.
 const RECENT: usize = 5;
 
-/// The times of one kind of write. Clones share them.
+/// Latency statistics for one kind of write. Clones share them.
 #[derive(Clone, Default)]
 pub struct WriteTimes(Arc<Mutex<Inner>>);
 
 #[derive(Default)]
 struct Inner {
     begun: u64,
-    /// When each began that has not ended, by its number.
+    /// The start time of each write in progress, by sequence number.
     under_way: BTreeMap<u64, Instant>,
     recent: VecDeque<Duration>,
     last_ended: Option<Instant>,
 }
 
 impl WriteTimes {
-    /// Runs `write`, and notes how long it takes.
+    /// Runs `write` and records its duration.
     pub fn time<T>(&self, write: impl FnOnce() -> T) -> T {
         let (mut inner, began) = (self.lock(), Instant::now());
         inner.begun += 1;
@@ -39,19 +39,19 @@ impl WriteTimes {
         written
     }
 
-    /// How long the last few took as a rule; zero before the first.
+    /// Returns the median duration of recent writes, or zero if there are none.
     pub fn usual(&self) -> Duration {
         let mut recent: Vec<Duration> = self.lock().recent.iter().copied().collect();
         recent.sort_unstable();
         recent.get(recent.len().saturating_sub(1) / 2).copied().unwrap_or_default()
     }
 
-    /// For how long the oldest that has not ended is under way; zero if there is none.
+    /// Returns the elapsed time of the oldest write in progress, or zero if there is none.
     pub fn waiting(&self) -> Duration {
         self.lock().under_way.values().next().map_or(Duration::ZERO, Instant::elapsed)
     }
 
-    /// Whether none is under way, and none ended within `time`.
+    /// Returns whether no write is in progress and none has finished within `time`.
     pub fn is_idle_for(&self, time: Duration) -> bool {
         let inner = self.lock();
         inner.under_way.is_empty() && inner.last_ended.is_none_or(|ended| ended.elapsed() >= time)

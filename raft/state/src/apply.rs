@@ -1,8 +1,8 @@
-//! What each command does to the rows.
+//! Applies commands to the metadata store.
 //!
-//! The outcome depends only on the rows and the envelope. Times come from the state or from the envelope. A
-//! command checks everything before it writes anything, so a refused one changes nothing; only its outcome is
-//! remembered.
+//! An outcome depends only on the rows and the envelope, which also supply all timestamps. A command
+//! completes its checks before its first write, so a rejected command changes nothing except that its
+//! outcome is recorded.
 
 mod access;
 mod backup;
@@ -41,42 +41,44 @@ use super::writer::Writer;
 use super::{ApplyEntry, StateError};
 use crate::journal::Record;
 
-/// The log index of the entry that had the effect of the command, or why it was refused.
+/// The log index at which the command took effect, or the reason it was rejected.
 type Effect = Result<Result<u64, Refusal>, StateError>;
 
-/// What a command may depend on besides the rows.
+/// The inputs that a command may depend on besides the rows.
 struct Context<'e> {
     /// The entry's log index.
     index: u64,
-    /// The cluster's feature level before the entry; 0 while the cluster has no id.
+    /// The cluster's feature level before the entry, or 0 before bootstrap.
     level: u32,
-    /// State time in milliseconds.
+    /// Cluster time in milliseconds.
     time: u64,
-    /// The proposer's clock, for display.
+    /// The proposer's wall clock time, for display.
     now: u64,
-    /// On whose behalf.
+    /// The identity on whose behalf the command was proposed.
     actor: &'e str,
     planted: Planted,
 }
 
 impl Context<'_> {
-    /// Whether the rows for reclaiming, undo and retention are written. Programs of lower levels do not know them.
+    /// Returns whether to write the garbage collection, undo and retention rows, which builds at lower feature
+    /// levels do not support.
     fn reclaims(&self) -> bool {
         self.level >= RECLAIM_LEVEL
     }
 
-    /// The order of a push by this entry; `None` at feature levels whose rows have no order.
+    /// Returns this entry's push order, or `None` if the feature level does not store one.
     fn push_order(&self, source: Option<SourceOrder>) -> Option<PushOrder> {
         self.ordered(PushOrder { index: self.index, source })
     }
 
-    /// `order`, if rows have one at this feature level.
+    /// Returns `order` if the feature level stores push order.
     fn ordered(&self, order: PushOrder) -> Option<PushOrder> {
         (self.level >= DATA_SAFETY_LEVEL).then_some(order)
     }
 }
 
-/// Applies `entries` in order to the state `before`. Returns the outcome of each, all changed rows, and the records.
+/// Applies `entries` in order on top of `before`. Returns their outcomes, the changed rows and the journal
+/// records.
 pub(super) fn batch(
     before: Overlay,
     entries: &[ApplyEntry],
@@ -110,7 +112,7 @@ fn one(writer: &mut Writer<'_>, entry: &ApplyEntry, planted: Planted) -> Result<
     Ok(outcome)
 }
 
-/// Applies a command unless it was applied before.
+/// Applies a command unless it is a duplicate.
 fn once(
     writer: &mut Writer<'_>,
     index: u64,
@@ -136,7 +138,7 @@ fn once(
         actor: &envelope.actor,
         planted,
     };
-    // A new cluster has no level yet, and every version supports the first.
+    // A new cluster has no feature level yet, and every version supports level 1.
     let level = envelope.level.max(envelope.command.level());
     let above = u64::from(level) > agreed.max(1);
     let effect = match above {

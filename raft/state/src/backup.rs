@@ -14,51 +14,51 @@ use super::{StateError, View, export, successor};
 /// The staging repository that receives a backup's blobs before its metadata replaces the cluster's.
 pub const STAGING_REPO: &str = "trow-restore";
 
-/// Writes what a backup has of `view`. Blocks.
+/// Writes the rows of `view` that belong in a backup. Blocks.
 ///
 /// # Errors
-/// The state cannot be read, or `to` fails.
+/// Fails if the store cannot be read or `to` cannot be written.
 pub fn write(view: &View, to: &mut impl Write) -> Result<(), StateError> {
     export::write(&successor::for_backup(view)?, to, &mut |_| Ok(()))
 }
 
-/// A part of a backup that matters outside the state. They come in this order.
+/// An element of a backup's metadata that is exposed to callers. Items are read in the order of the variants.
 #[derive(Debug)]
 #[allow(missing_docs, reason = "the fields are the nouns of the variant's sentence")]
 pub enum Item<'r> {
-    /// The last log entry that the backup has.
+    /// The index of the last log entry included in the backup.
     Index(u64),
-    /// When the last successful backup before this one ended, in milliseconds since 1970.
+    /// The completion time of the previous successful backup, in Unix milliseconds.
     PreviousBackup(u64),
-    /// The cluster that it is of.
+    /// The cluster that was backed up.
     Cluster(ClusterId),
     /// That cluster's feature level.
     Level(u32),
-    /// A blob; a lost one has no bytes.
+    /// A blob. The backup has no content for a lost blob.
     Blob { digest: Digest, size: u64, is_lost: bool },
-    /// A blob that a repository has.
+    /// A link from a repository to a blob.
     Link { repo: RepoName, blob: Digest },
-    /// A blob that an undeleted manifest uses.
+    /// A blob referenced by a manifest that is not deleted.
     Use { blob: Digest },
-    /// A manifest of a repository.
+    /// A manifest in a repository.
     Manifest { repo: RepoName, digest: Digest, row: Box<ManifestRow> },
     /// The bytes of a manifest.
     Body { digest: Digest, bytes: &'r [u8] },
     /// A tag.
     Tag { repo: RepoName, tag: Tag, digest: Digest, order: PushOrder },
-    /// A manifest that can be undeleted.
+    /// A deleted manifest that can be restored.
     Deleted { repo: RepoName, digest: Digest },
-    /// A document that people wrote, such as `policy`.
+    /// A user-written configuration document, such as `policy`.
     Document { name: &'static str, text: &'r [u8] },
 }
 
-/// The rows of a backup cannot be used.
+/// An error reading a backup's metadata.
 #[derive(Debug, thiserror::Error)]
 pub enum Unreadable {
-    /// They are damaged or incomplete.
+    /// The metadata is corrupt or incomplete.
     #[error("{0}")]
     Damaged(String),
-    /// A later version wrote them.
+    /// The metadata was written by a newer version, at this feature level.
     #[error("it requires feature level {0}, which this version does not support; upgrade Trow")]
     Newer(u32),
 }
@@ -72,15 +72,15 @@ impl From<ImportError> for Unreadable {
     }
 }
 
-/// Reads and checks the rows of a backup.
+/// A streaming reader that validates a backup's metadata.
 #[derive(Default)]
 pub struct Reader(IncomingRows);
 
 impl Reader {
-    /// Shows `see` the items that end in `bytes`. They are known to be right only after [`Reader::finish`].
+    /// Calls `see` for each item that `bytes` completes. Items are verified only once [`Reader::finish`] succeeds.
     ///
     /// # Errors
-    /// See [`Unreadable`].
+    /// See [`BackupReadError`].
     pub fn push(&mut self, bytes: &[u8], mut see: impl FnMut(Item<'_>)) -> Result<(), Unreadable> {
         let take = |table, key: &[u8], value: &[u8]| {
             item(table, key, value).map(&mut see);
@@ -89,16 +89,16 @@ impl Reader {
         Ok(self.0.push(bytes, take)?)
     }
 
-    /// To be called after the last bytes.
+    /// Completes validation after the last bytes have been pushed.
     ///
     /// # Errors
-    /// See [`Unreadable`].
+    /// See [`BackupReadError`].
     pub fn finish(self) -> Result<(), Unreadable> {
         Ok(self.0.finish()?)
     }
 }
 
-/// The item of a row that was checked, if it is one.
+/// Converts a validated row to an item, if it corresponds to one.
 fn item<'r>(table: Table, key: &[u8], value: &'r [u8]) -> Option<Item<'r>> {
     let number = || key::split_number(value).map(|(number, _)| number);
     Some(match table {

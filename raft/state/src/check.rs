@@ -1,19 +1,20 @@
-//! Reads all rows of a state, to find those that went bad on disk.
+//! Scans all rows of the metadata store to detect on-disk corruption.
 //!
-//! The state hash is updated with each change, so it does not notice a row that changes by itself. Here it is computed
-//! anew. Once the two differ they stay different, also when the bad row is overwritten or removed: what is subtracted
-//! then is not what was added. Tables of a feature level that is not in force are empty, and add nothing.
+//! The state hash is updated incrementally, so it does not reflect silent corruption. This module recomputes
+//! it. Once the two hashes differ they stay different, even if the corrupt row is overwritten or removed,
+//! because the value subtracted is not the one that was added. Tables of inactive feature levels are empty
+//! and contribute nothing.
 
 use super::key::{self, Table, meta};
 use super::rows::Rows as _;
 use super::{StateError, View, hash, valid};
 
-/// The last entry of `view`, and the state hash that was kept up to there.
+/// Returns the applied index of `view` and the stored state hash at that index.
 pub fn kept_hash(view: &View) -> Result<(u64, u64), StateError> {
     Ok((view.applied()?, view.rows().number(Table::Consensus, meta::HASH)?))
 }
 
-/// What is wrong with the rows of `view`, if anything is. `read` hears the bytes of each. Blocks.
+/// Returns a description of any corruption in `view`. Calls `read` with the size of each row. Blocks.
 pub fn damage(view: &View, read: &mut dyn FnMut(usize)) -> Result<Option<String>, StateError> {
     let (mut sum, mut damage) = (0_u64, None);
     for &table in Table::ALL {

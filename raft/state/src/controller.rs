@@ -1,10 +1,10 @@
-//! Decides the next step of the controller, from what the leader sees.
+//! Decides the controller's next step from the leader's observations.
 //!
-//! Each step is a single log entry that changes at most one voter. A silent member loses its partitions, and
-//! also its vote when a learner that has caught up can take it. It never loses its membership. Votes are
-//! swapped: first the learner becomes a voter, then the silent member stops being one.
+//! Each step is a single log entry that changes at most one voter. An unreachable member loses its partitions,
+//! and also its vote if a caught-up learner can replace it. It never loses its membership. A voter swap first
+//! promotes the learner and then demotes the unreachable member.
 //!
-//! The steps follow from the state alone, so a new leader completes a swap that it finds half done.
+//! Steps depend only on the current state, so a new leader completes a swap that its predecessor started.
 
 mod level;
 
@@ -17,17 +17,17 @@ use trow_raft_types::{Command, Member, MemberState, NodeId, Partition};
 use crate::level_rise::Noted;
 use crate::placement;
 
-/// A member that is at most this many entries behind has caught up.
+/// The maximum lag, in entries, at which a member counts as caught up.
 pub const CAUGHT_UP: u64 = 100;
 
-/// A member that was heard within this time is up.
+/// A member counts as up if it has responded within this time.
 pub const UP: Duration = Duration::from_secs(2);
 
-/// What the leader sees when it decides.
+/// The leader's view of the cluster, which is the input to [`decide`].
 pub struct Observed<'a> {
-    /// The leader itself; never silent, never behind.
+    /// The leader, which always counts as reachable and caught up.
     pub me: NodeId,
-    /// The member rows of the state.
+    /// The members in the metadata store.
     pub members: &'a [Member],
     /// The voters of the committed membership.
     pub voters: &'a BTreeSet<NodeId>,
@@ -35,34 +35,34 @@ pub struct Observed<'a> {
     pub partitions: &'a [Partition],
     /// The log index of the table's last change.
     pub base: u64,
-    /// Members that are away holders of any blob.
+    /// Draining members that store an away replica of any blob.
     pub away: &'a BTreeSet<NodeId>,
-    /// How long each member has been silent; absent: never heard of by this process.
+    /// The time since the last contact with each member. Absent if this process has never had contact.
     pub silence: &'a BTreeMap<NodeId, Duration>,
-    /// How many entries each member is behind; absent: unknown.
+    /// The replication lag of each member, in entries. Absent if unknown.
     pub lag: &'a BTreeMap<NodeId, u64>,
-    /// How long a member may be silent before its partitions go elsewhere.
+    /// How long a member may be unreachable before its partitions are reassigned.
     pub grace: Duration,
     /// The replication factor.
     pub rf: u32,
-    /// The level of the cluster.
+    /// The cluster's feature level.
     pub level: u32,
-    /// The highest level that the leader's own program supports. Its row may say something else.
+    /// The highest feature level that the leader's binary supports, which may differ from its member row.
     pub supported: u32,
-    /// What the state has about the next rise of the level.
+    /// The stored rollback window for the next feature level.
     pub noted: &'a Noted,
-    /// How long after the last upgrade the level rises, in milliseconds.
+    /// The delay between the last node's upgrade and raising the feature level, in milliseconds.
     pub level_delay: u64,
-    /// State time in milliseconds, with what has passed since the last tick.
+    /// Cluster time in milliseconds, including the time since the last tick.
     pub time: u64,
 }
 
 /// One log entry to propose.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Step {
-    /// The change of the state; none when only the voters change.
+    /// The command, or `None` if only the voters change.
     pub command: Option<Command>,
-    /// The voters from this entry on; none when they stay.
+    /// The new set of voters, or `None` if it is unchanged.
     pub voters: Option<BTreeSet<NodeId>>,
 }
 
@@ -77,8 +77,9 @@ impl Observed<'_> {
         node == self.me || self.silence.get(&node).is_some_and(|silent| *silent < UP)
     }
 
-    /// Whether it was silent for longer than the grace period. For a member that this process never heard,
-    /// the caller puts the time since the start into `silence`. Without an entry nothing is concluded.
+    /// Returns whether `node` has been unreachable for longer than the grace period. If this process has never
+    /// had contact with a member, the caller reports the time since startup in `since_last_contact`. Returns
+    /// `false` for a node without an entry.
     fn is_gone(&self, node: NodeId) -> bool {
         node != self.me && self.silence.get(&node).is_some_and(|silent| *silent >= self.grace)
     }
@@ -91,7 +92,7 @@ impl Observed<'_> {
         self.members.iter().filter(move |member| member.state == state)
     }
 
-    /// A learner that may take a vote now.
+    /// Returns a learner that can be promoted to voter now.
     fn spare(&self) -> Option<NodeId> {
         let free = |member: &&Member| !self.voters.contains(&member.id) && self.is_caught_up(member.id);
         self.in_state(MemberState::Active).find(free).map(|member| member.id)
@@ -105,13 +106,13 @@ impl Observed<'_> {
         Some(self.voters.iter().copied().filter(|voter| *voter != node).collect())
     }
 
-    /// Whether the voters that stay when `node` goes have a majority that is up.
+    /// Returns whether a majority of the voters other than `node` is up.
     fn survives_without(&self, node: NodeId) -> bool {
         let stay: Vec<NodeId> = self.voters.iter().copied().filter(|voter| *voter != node).collect();
         stay.iter().filter(|voter| self.is_up(**voter)).count() * 2 > stay.len()
     }
 
-    /// Whether any blob may depend on `node`.
+    /// Returns whether any blob may depend on `node`.
     fn is_needed(&self, node: NodeId) -> bool {
         let holds = |partition: &Partition| partition.owned_by(node) || partition.sources.contains(&node);
         self.away.contains(&node) || self.partitions.iter().any(holds)
@@ -122,9 +123,9 @@ impl Observed<'_> {
     }
 }
 
-/// The next entry to propose, or none when the cluster is as it should be.
+/// Returns the next entry to propose, or `None` if the cluster is in the desired state.
 ///
-/// Voters come before placement, because a missing voter reduces availability at once.
+/// Voter changes take priority over placement, because a missing voter reduces availability immediately.
 pub fn decide(seen: &Observed<'_>) -> Option<Step> {
     leader_returns(seen)
         .or_else(|| finish_swap(seen))
@@ -137,18 +138,21 @@ pub fn decide(seen: &Observed<'_>) -> Option<Step> {
         .or_else(|| place(seen))
 }
 
-/// A retired voter that came back may be elected, and then becomes active before all else. A swap for it would
-/// never end: the leader keeps its vote, so another voter would lose and get its own in turn.
+/// Reactivates the leader if it is a retired voter that returned and was elected. This step comes first,
+/// because a swap for it would never end: the leader keeps its vote, so another voter would be demoted and
+/// promoted repeatedly.
 fn leader_returns(seen: &Observed<'_>) -> Option<Step> {
     let me = seen.in_state(MemberState::Retired).find(|member| member.id == seen.me)?;
     Step::state(Command::SetMemberState { node: me.id, state: MemberState::Active })
 }
 
-/// Completes a swap that is half done: the voter that should go becomes a learner.
+/// Completes a voter swap by demoting the outgoing voter to a learner.
 ///
-/// There are three such cases: six voters; an even number with a retired one among them, which only makes the
-/// majority larger; and a retired voter while another one drains, since too few voters would be up when that
-/// one leaves.
+/// This applies in three cases:
+///
+/// - There are six voters.
+/// - The number of voters is even and one is retired, so it only increases the quorum size.
+/// - One voter is retired while another is draining, so too few voters would be up after the drain.
 fn finish_swap(seen: &Observed<'_>) -> Option<Step> {
     let state = |id: &NodeId| seen.members.iter().find(|member| member.id == *id).map(|member| member.state);
     let among = |wanted| seen.voters.iter().any(|id| state(id) == Some(wanted));
@@ -170,7 +174,7 @@ fn finish_swap(seen: &Observed<'_>) -> Option<Step> {
     seen.survives_without(goes).then(|| Step { command: None, voters: seen.without_voter(goes) })
 }
 
-/// A joining learner that caught up becomes a full member, and a voter while there is room.
+/// Makes a caught-up joining learner a full member, and also a voter if the voter limit allows.
 fn activate(seen: &Observed<'_>) -> Option<Step> {
     let joined = seen.in_state(MemberState::Joining).find(|member| seen.is_caught_up(member.id))?;
     let command = Command::SetMemberState { node: joined.id, state: MemberState::Active };
@@ -178,14 +182,14 @@ fn activate(seen: &Observed<'_>) -> Option<Step> {
     Some(Step { command: Some(command), voters: if room { seen.with_voter(joined.id) } else { None } })
 }
 
-/// Room among the voters goes to a caught-up learner.
+/// Promotes a caught-up learner if there are fewer voters than the limit.
 fn promote(seen: &Observed<'_>) -> Option<Step> {
     let spare = seen.spare().filter(|_| seen.voters.len() < VOTERS_MAX)?;
     Some(Step { command: None, voters: seen.with_voter(spare) })
 }
 
-/// Begins to replace a retired or draining voter by a learner. There may be six voters for a moment, until
-/// [`finish_swap`] ends it.
+/// Starts replacing a retired or draining voter with a learner. There may briefly be six voters, until
+/// [`finish_swap`] demotes one.
 fn begin_swap(seen: &Observed<'_>) -> Option<Step> {
     let leaving = |member: &&Member| matches!(member.state, MemberState::Retired | MemberState::Draining);
     seen.members.iter().filter(leaving).find(|member| seen.voters.contains(&member.id))?;
@@ -193,8 +197,8 @@ fn begin_swap(seen: &Observed<'_>) -> Option<Step> {
     Some(Step { command: None, voters: seen.with_voter(spare) })
 }
 
-/// A member that was silent for longer than the grace period is retired, and loses its partitions. One that
-/// is back becomes active again.
+/// Retires a member that has been unreachable for longer than the grace period, so that it loses its
+/// partitions, or reactivates a retired member that has caught up.
 fn retire_or_return(seen: &Observed<'_>) -> Option<Step> {
     let to = |node, state| Step::state(Command::SetMemberState { node, state });
     if let Some(gone) = seen.in_state(MemberState::Active).find(|member| seen.is_gone(member.id)) {
@@ -207,13 +211,13 @@ fn retire_or_return(seen: &Observed<'_>) -> Option<Step> {
 /// The feature level that introduced [`Command::EndDrain`].
 const END_DRAIN: u32 = 4;
 
-/// Removes a draining member on which no blob depends any more. If it votes, the other voters must have a
-/// majority that is up.
+/// Removes a draining member on which no blob depends. If it is a voter, a majority of the other voters must
+/// be up.
 ///
-/// It loses its vote first, in an entry of its own. The entry that ends the drain may be refused, and a
-/// change of voters in it would take effect all the same. And a member that finds itself removed ends at
-/// once, so it must not be a voter then. The leader does not remove itself: it hands leadership over first,
-/// and its successor removes it.
+/// The member is demoted first, in a separate entry, for two reasons. The entry that ends the drain may be
+/// rejected, but a voter change in it would still take effect. A removed member also exits immediately, so it
+/// must not be a voter by then. The leader never removes itself. It transfers leadership, and its successor
+/// removes it.
 fn leave(seen: &Observed<'_>) -> Option<Step> {
     let safe = |id: NodeId| !seen.voters.contains(&id) || seen.survives_without(id);
     let free = |member: &&Member| member.id != seen.me && safe(member.id) && !seen.is_needed(member.id);

@@ -1,29 +1,29 @@
-//! Errors of the state. Each of them means that the file or the log cannot be trusted, and ends the process.
-//! Refused commands are no errors, but outcomes.
+//! Metadata store errors. Each means that the file or the log cannot be trusted, and is fatal to the process.
+//! A rejected command is an outcome, not an error.
 
 use trow_raft_types::codec::CodecError;
 
-/// The state cannot be read, written or trusted. Nothing is retried: the process must end.
+/// A fatal failure to read, write or validate the metadata store. It is never retried: the process must exit.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
-    /// The database failed. After an I/O error it refuses everything.
+    /// A database operation failed. After an I/O error, all further operations fail.
     #[error("metadata store error: {0}; check the disk, then restart the node")]
     Database(#[from] Box<redb::Error>),
-    /// The file system failed.
+    /// A file system operation failed.
     #[error("metadata store error: {0}; check the disk, then restart the node")]
     Io(#[from] std::io::Error),
-    /// A row that this build cannot read.
+    /// A row cannot be decoded by this build.
     #[error(
         "metadata table {table} has an unreadable row; keep the data directory and see docs/operations/lost-quorum.md#a-node-cannot-start"
     )]
     Row {
-        /// Which table.
+        /// The table's name.
         table: &'static str,
     },
-    /// An entry that this build cannot read.
+    /// A log entry cannot be decoded by this build.
     #[error("a log entry cannot be read: {0}")]
     Entry(#[from] CodecError),
-    /// An entry at or below what is applied.
+    /// An entry's index is at or below the applied index.
     #[error(
         "entry {index} does not follow the applied index {applied}; the log and the metadata store do not match"
     )]
@@ -43,7 +43,7 @@ pub enum StateError {
 }
 
 impl StateError {
-    /// Whether this build is too old for what it found.
+    /// Returns whether the data requires a newer version of Trow.
     pub fn is_too_old(&self) -> bool {
         match self {
             StateError::Level { .. } => true,

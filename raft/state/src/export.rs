@@ -1,8 +1,7 @@
-//! Writes the rows of a view as a stream of bytes, in which a snapshot is sent. [`super::import`] reads it.
+//! Serializes a view to the snapshot format, which [`super::import`] reads.
 //!
-//! A row consists of the number of its table, the lengths of key and value (four bytes each, big-endian), the
-//! key and the value. Tables are in ascending order, and so are the keys of a table. Memory does not grow
-//! with the state.
+//! Each row consists of its table number, the key and value lengths (four bytes each, big-endian), the key
+//! and the value. Rows are sorted by table, then by key. Memory use is independent of the store's size.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -14,11 +13,11 @@ use super::key::Table;
 use super::rows::Rows as _;
 use super::{Exported, StateError, View};
 
-/// The number of this format. Another format must have another number.
+/// The format version. Any change to the format requires a new version.
 pub const FORMAT: u32 = 1;
-/// Bytes of a row before its key.
+/// The length in bytes of the header that precedes each row's key.
 pub(super) const HEAD: usize = 9;
-/// `go_on` is called after about this many bytes.
+/// The approximate number of bytes between calls to `go_on`.
 const STEP: u64 = 1 << 20;
 
 /// See [`super::State::export`].
@@ -62,7 +61,7 @@ pub(super) fn write(
     Ok(())
 }
 
-/// Counts and hashes what is written.
+/// A writer that counts and hashes its output.
 struct Hashed<W> {
     to: W,
     hasher: Hasher,

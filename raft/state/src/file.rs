@@ -1,4 +1,4 @@
-//! Opens and writes the state's file.
+//! Opens and writes the metadata store's redb file.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -33,8 +33,8 @@ impl Default for FileOptions {
     }
 }
 
-/// Makes a new file with all its tables. It does not use the reserve: it is only a copy, and the log may need
-/// the space.
+/// Creates a new file with all tables. It does not use the reserve, because the file is only a copy and the
+/// log may need the space.
 pub(super) fn create(file: &Path) -> Result<Database, StateError> {
     let inner = FileBackend::new(OpenOptions::new().read(true).write(true).create_new(true).open(file)?)?;
     let mut builder = Builder::new();
@@ -45,7 +45,7 @@ pub(super) fn create(file: &Path) -> Result<Database, StateError> {
     Ok(database)
 }
 
-/// Opens or makes the file, with all its tables. On a full disk it grows from the reserve, if there is one.
+/// Opens or creates the file with all tables. When the disk is full, the file grows into `reserve`, if given.
 pub(super) fn open(file: &Path, planted: Planted, options: &FileOptions) -> Result<Database, StateError> {
     let is_new = !file.exists();
     let mut builder = Builder::new();
@@ -66,7 +66,7 @@ pub(super) fn open(file: &Path, planted: Planted, options: &FileOptions) -> Resu
     Ok(database)
 }
 
-/// Makes the name of a new file durable, or the file could be missing after a power cut.
+/// Syncs a new file's directory entry, so that the file survives a power failure.
 fn sync_directory_of(file: &Path) -> io::Result<()> {
     let Some(directory) = file.parent() else { return Ok(()) };
     let directory = if directory.as_os_str().is_empty() { Path::new(".") } else { directory };
@@ -74,7 +74,7 @@ fn sync_directory_of(file: &Path) -> io::Result<()> {
 }
 
 fn make_tables(database: &Database) -> Result<(), StateError> {
-    // A read costs no fsync.
+    // Check with a read transaction first, which needs no fsync.
     if database.begin_read()?.list_tables()?.count() >= Table::ALL.len() {
         return Ok(());
     }
@@ -86,11 +86,11 @@ fn make_tables(database: &Database) -> Result<(), StateError> {
     Ok(())
 }
 
-/// Writes the latest version of each row, durably.
+/// Durably writes the latest version of each row.
 pub(super) fn write(database: &Database, rows: &Pending) -> Result<(), StateError> {
     let mut transaction = database.begin_write()?;
     transaction.set_durability(redb::Durability::Immediate)?;
-    // Otherwise opening the file after a crash would read all of it.
+    // Without quick repair, opening the file after a crash would scan all of it.
     transaction.set_quick_repair(true);
     for table in Table::ALL {
         if rows.is_empty(*table) {
@@ -109,7 +109,7 @@ pub(super) fn write(database: &Database, rows: &Pending) -> Result<(), StateErro
     Ok(())
 }
 
-/// A database without a file.
+/// Creates an in-memory database.
 #[cfg(any(test, feature = "fuzzing"))]
 pub(super) fn in_memory() -> Result<Database, StateError> {
     let database = Builder::new().create_with_backend(redb::backends::InMemoryBackend::new())?;
@@ -117,7 +117,7 @@ pub(super) fn in_memory() -> Result<Database, StateError> {
     Ok(database)
 }
 
-/// A database on any backend, with `cache` bytes of page cache. For tests that count reads.
+/// Creates a database on `backend` with `cache` bytes of page cache, for tests that count reads.
 #[cfg(test)]
 pub(super) fn on(backend: impl StorageBackend, cache: usize) -> Result<Database, StateError> {
     let database = Builder::new().set_cache_size(cache).create_with_backend(backend)?;
@@ -125,7 +125,7 @@ pub(super) fn on(backend: impl StorageBackend, cache: usize) -> Result<Database,
     Ok(database)
 }
 
-/// A file whose fsync does nothing, for [`Variant::SkipFsyncCheckpoint`].
+/// A backend whose fsync is a no-op, for [`Variant::SkipFsyncCheckpoint`].
 #[derive(Debug)]
 struct Unsynced(FileBackend);
 

@@ -83,17 +83,17 @@ thread_local! {
     static SEEDED: RefCell<Option<State>> = const { RefCell::new(None) };
 }
 
-/// The index that the seeded state stands at.
+/// The applied index of the seeded store.
 const LAST: u64 = 11;
 
-/// Applies a command to a state that has a little of everything. It must have an outcome: an error would end
-/// every process that applies it.
+/// Applies a command to a store seeded with a variety of rows. Panics unless it produces an outcome, because
+/// an error would terminate every node that applies the command.
 fn apply(envelope: Envelope) {
     SEEDED.with_borrow_mut(|seeded| {
         let state = seeded.get_or_insert_with(seed);
         let entry =
             ApplyEntry { index: LAST + 1, log_id: Bytes::new(), envelope: Some(envelope), membership: None };
-        // Twice, as a retry is.
+        // Apply it twice to simulate a retry.
         let again = ApplyEntry { index: LAST + 2, ..entry.clone() };
         match batch(state.overlay(), &[entry, again], &state.versions, Planted::NONE) {
             Ok((outcomes, ..)) => assert_eq!(outcomes.len(), 2),
@@ -102,7 +102,7 @@ fn apply(envelope: Envelope) {
     });
 }
 
-/// A name can be read again from a key that begins or ends with it.
+/// Checks that a repository name round-trips through keys that start or end with it.
 fn repo_keys(repo: &RepoName) {
     let digest = Digest::sha256(b"");
     let key = key::repo_digest(repo, &digest);
@@ -113,7 +113,7 @@ fn repo_keys(repo: &RepoName) {
     assert_eq!(key::repo_name(rest).as_ref(), Some(repo));
 }
 
-/// A digest can be read again from a key, and lies in the range of its partition.
+/// Checks that a digest round-trips through its key, and that the key is in its partition's range.
 fn digest_keys(digest: &Digest) {
     let key = key::digest(digest);
     assert_eq!(key::split_digest(&key), Some((*digest, &[][..])));

@@ -1,8 +1,8 @@
-//! The state hash: a sum over all rows, updated with each change.
+//! The state hash: an incrementally updated sum of all row hashes.
 //!
-//! Nodes that applied the same entries have the same sum, whatever the batches were. It finds nodes whose
-//! states differ, but is no defence against forgery. For a manifest's bytes only their digest is hashed,
-//! which is the key.
+//! Nodes that applied the same entries have the same hash, regardless of batching. It detects divergence
+//! between nodes, but does not protect against forgery. For a manifest body, only its key, the digest, is
+//! hashed.
 
 use trow_raft_types::{Algorithm, Hasher};
 
@@ -15,7 +15,7 @@ use crate::proto;
 /// Hashes are compared at log indexes that are a multiple of this.
 pub(super) const EVERY: u64 = 16;
 
-/// What one row adds to the sum.
+/// Returns one row's contribution to the state hash.
 pub(super) fn of_row(table: Table, key: &[u8], value: &[u8]) -> u64 {
     let value = if table == Table::Body { &[] } else { value };
     let mut hasher = Hasher::new(Algorithm::Sha256);
@@ -26,7 +26,7 @@ pub(super) fn of_row(table: Table, key: &[u8], value: &[u8]) -> u64 {
     hasher.finish().number()
 }
 
-/// A hash and the index it is of.
+/// A state hash and the log index at which it was taken.
 pub(super) struct HashAt {
     pub(super) hash: u64,
     pub(super) at: u64,
@@ -43,7 +43,7 @@ impl Row for HashAt {
     }
 }
 
-/// The hash at the last multiple of [`EVERY`], and that index; zeros before the first entry.
+/// Returns the hash at the last multiple of [`COMPARE_INTERVAL`] and that index; zeros before any entry.
 pub(super) fn reported(rows: &impl Rows) -> Result<(u64, u64), StateError> {
     let found: Option<HashAt> = rows.row(Table::Consensus, meta::HASH_AT)?;
     Ok(found.map_or((0, 0), |one| (one.hash, one.at)))

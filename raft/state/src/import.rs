@@ -1,7 +1,7 @@
-//! Makes a new state file from the rows that another node sent, or that a backup has.
+//! Builds a new metadata store file from a peer's snapshot or a backup.
 //!
-//! Each row is checked before it is written. The file is complete and durable when [`Import::finish`] has returned.
-//! Memory does not grow with the state.
+//! Each row is validated before it is written. The file is complete and durable once [`Import::finish`]
+//! returns. Memory use is independent of the store's size.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -12,17 +12,17 @@ use super::incoming::{ImportError, IncomingRows};
 use super::key::Table;
 use super::{StateError, View, export, file};
 
-/// Rows are written in durable transactions of about this many bytes. So redb need not hold them all, and the
-/// log does not have to wait for one long fsync at the end.
+/// The approximate size in bytes of each durable transaction. Batching bounds redb's memory use, and avoids
+/// one long final fsync that would stall the log.
 const BATCH: usize = 8 << 20;
 
-/// A state file under construction.
+/// A metadata store file under construction.
 pub struct Import {
     incoming: IncomingRows,
     file: NewRows,
 }
 
-/// A file, and the rows that are not written to it yet.
+/// The destination database and the rows buffered for it.
 struct NewRows {
     database: Database,
     rows: Vec<(Table, Vec<u8>, Vec<u8>)>,
@@ -30,25 +30,25 @@ struct NewRows {
 }
 
 impl Import {
-    /// Begins a new file at `path`.
+    /// Starts an import into a new file at `path`.
     pub fn create(path: &Path) -> Result<Import, StateError> {
         let file = NewRows { database: file::create(path)?, rows: Vec::new(), bytes: 0 };
         Ok(Import { incoming: IncomingRows::default(), file })
     }
 
-    /// A new state file at `path` with the rows of `view`.
+    /// Copies the rows of `view` into a new file at `path`.
     pub fn copy(view: &View, path: &Path) -> Result<(), ImportError> {
         let mut import = Import::create(path)?;
         export::write(view, &mut Taking(&mut import), &mut |_| Ok(()))?;
         import.finish()
     }
 
-    /// Adds the next bytes. They may begin and end in the middle of a row.
+    /// Consumes the next chunk of the stream, which need not be aligned to row boundaries.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), ImportError> {
         self.incoming.push(bytes, |table, key, value| self.file.add(table, key, value))
     }
 
-    /// To be called after the last bytes.
+    /// Completes the import after the last bytes have been pushed.
     pub fn finish(mut self) -> Result<(), ImportError> {
         self.incoming.finish()?;
         Ok(self.file.write()?)
@@ -62,7 +62,7 @@ impl NewRows {
         if self.bytes >= BATCH { self.write() } else { Ok(()) }
     }
 
-    /// Writes the rows that are in memory, durably.
+    /// Durably writes the buffered rows.
     fn write(&mut self) -> Result<(), StateError> {
         let mut transaction = self.database.begin_write()?;
         transaction.set_durability(redb::Durability::Immediate)?;
@@ -81,7 +81,7 @@ impl NewRows {
     }
 }
 
-/// Lets an import be written to.
+/// Adapts an [`Import`] to [`Write`].
 struct Taking<'i>(&'i mut Import);
 
 impl Write for Taking<'_> {

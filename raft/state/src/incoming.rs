@@ -1,6 +1,6 @@
-//! Splits a stream into rows and checks them; see [`super::export`] for the format.
+//! Splits a snapshot stream into rows and validates them. See [`super::export`] for the format.
 //!
-//! Each row is checked by itself, and at the end all of them must have the state hash that is among them.
+//! Each row is validated individually. At the end, the rows must match the state hash included in the stream.
 
 use trow_raft_types::command::max_level;
 use trow_raft_types::limits::RPC_MAX;
@@ -9,17 +9,17 @@ use super::export::HEAD;
 use super::key::{Table, meta};
 use super::{StateError, hash, valid};
 
-/// The longest key and the longest value that are accepted. Rows that entries can make are shorter.
+/// The maximum key and value lengths accepted. Log entries can only produce shorter rows.
 const KEY_MAX: usize = 4 << 10;
 const VALUE_MAX: usize = RPC_MAX;
 
-/// The rows cannot be made into a state.
+/// An error importing rows into a metadata store.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
-    /// The sender is broken, or somebody else has its key.
+    /// The data is invalid: the sender is faulty or its key is compromised.
     #[error("invalid snapshot data: {0}")]
     Forged(String),
-    /// This node's disk failed, or the state has a higher feature level than this build.
+    /// The local disk failed, or the data has a feature level that this build does not support.
     #[error(transparent)]
     State(#[from] StateError),
 }
@@ -28,19 +28,19 @@ fn forged(why: impl Into<String>) -> ImportError {
     ImportError::Forged(why.into())
 }
 
-/// A stream of rows that is being read.
+/// An incremental parser for a stream of rows.
 #[derive(Default)]
 pub(super) struct IncomingRows {
-    /// The beginning of a row whose end has not come yet.
+    /// Buffered bytes of an incomplete row.
     begun: Vec<u8>,
     last: Option<(u8, Vec<u8>)>,
-    /// The state hash of the rows so far, and the one that is among them.
+    /// The hash of the rows read so far. `claimed` is the state hash included in the stream.
     hash: u64,
     claimed: u64,
 }
 
 impl IncomingRows {
-    /// Gives `take` the rows that end in `bytes`. These may begin and end in the middle of a row.
+    /// Calls `take` for each row that `bytes` completes. Chunks need not be aligned to row boundaries.
     pub(super) fn push(
         &mut self,
         bytes: &[u8],
@@ -66,7 +66,7 @@ impl IncomingRows {
         if self.last.as_ref().is_some_and(|(number, key)| (*number, key.as_slice()) >= place) {
             return Err(forged(format!("rows of table {} are out of order", table.name())));
         }
-        // Checked here, because rows that this build does not know would follow.
+        // Check the level now, before reaching rows that this build does not recognize.
         if table == Table::Meta && key == meta::LEVEL {
             let level = value.try_into().map_or(0, u64::from_be_bytes);
             if level > u64::from(max_level()) {
@@ -85,7 +85,7 @@ impl IncomingRows {
         Ok(table)
     }
 
-    /// To be called after the last bytes.
+    /// Checks that the stream is complete and matches its hash. Call it after the last bytes.
     pub(super) fn finish(&self) -> Result<(), ImportError> {
         if !self.begun.is_empty() {
             return Err(forged("truncated in the middle of a row"));
@@ -100,7 +100,7 @@ impl IncomingRows {
 /// A table's number, a key and a value.
 type Row<'b> = (u8, &'b [u8], &'b [u8]);
 
-/// The first row of `bytes`, if it is complete.
+/// Parses the first row of `bytes`, or returns `None` if it is incomplete.
 fn next(bytes: &[u8]) -> Result<Option<Row<'_>>, ImportError> {
     let Some((&[number, a, b, c, d, e, f, g, h], rest)) = bytes.split_first_chunk::<HEAD>() else {
         return Ok(None);

@@ -1,69 +1,72 @@
-//! What applied entries really changed, told to whoever keeps an account of it.
+//! The effective changes of applied entries, reported for the audit log.
 //!
-//! A [`Record`] depends only on the rows and the entry, so it is the same on all nodes. An entry that was refused, was a
-//! retry, changed nothing, or is the nodes' own bookkeeping has none.
+//! A [`Record`] depends only on the metadata and the entry, so it is identical on all nodes. Rejected entries,
+//! retries, no-ops and internal bookkeeping produce no record.
 
 use trow_raft_types::{ClusterId, Digest, Member, NodeId, Origin, Reference, RepoName, Tag};
 
-/// Keeps the account.
+/// A consumer of applied changes.
 pub trait Journal: Send + Sync {
-    /// Must not wait. After a crash, entries since the last checkpoint come again. Entries that came as a snapshot, or
-    /// were applied by an earlier process, show as a batch that begins after the end of the one before.
+    /// Receives a batch of applied entries. Must not block.
+    ///
+    /// After a crash, entries since the last checkpoint are delivered again. Entries that were installed from a
+    /// snapshot or applied by an earlier process appear as a gap between batches.
     fn applied(&self, batch: Batch);
 
-    /// Makes all batches so far durable. It is called before the state is, because their entries never come again then.
-    /// Blocks.
+    /// Makes all batches received so far durable. Blocks.
+    ///
+    /// Called before each checkpoint, because checkpointed entries are never delivered again.
     fn sync(&self);
 }
 
-/// The entries after the log index `after`, up to `through`.
+/// The changes made by the entries after log index `after`, up to and including `through`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Batch {
-    /// Whose log they are in.
+    /// The cluster whose log contains the entries.
     pub cluster: ClusterId,
-    /// The index before the first. 0 for the batch that founds the cluster.
+    /// The index before the first entry, or 0 for the batch that bootstraps the cluster.
     pub after: u64,
-    /// The index of the last.
+    /// The index of the last entry.
     pub through: u64,
-    /// Those that changed something.
+    /// One record for each entry that changed something.
     pub records: Vec<Record>,
 }
 
-/// An entry that changed something.
+/// The changes made by one entry.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Record {
-    /// Its log index.
+    /// The entry's log index.
     pub index: u64,
-    /// The proposer's clock in milliseconds since 1970.
+    /// The proposer's clock in milliseconds since the Unix epoch.
     pub now: u64,
-    /// On whose behalf.
+    /// The actor on whose behalf the entry was proposed.
     pub actor: String,
     /// The proposer, if it is a member.
     pub node: Option<Member>,
-    /// The client's request.
+    /// The origin of the client request.
     pub origin: Origin,
-    /// At least one.
+    /// The changes. Never empty.
     pub changes: Vec<Change>,
 }
 
-/// One thing that changed.
+/// A change to one object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// A tag was set or removed, or a manifest came or went without one.
+    /// A tag was set or removed, or an untagged manifest was added or removed.
     Image(Image, ImageAction),
-    /// The same for an image of another registry that somebody removed from the cache.
+    /// An upstream image was explicitly removed from the cache.
     Uncached(Image),
     /// A pin was added.
     Pinned(RepoName, Reference),
     /// A pin was removed.
     Unpinned(RepoName, Reference),
-    /// A document has a new revision, which is the entry's index.
+    /// A policy was replaced. Its new revision is the entry's index.
     Document(Document),
-    /// All tokens were voided.
+    /// All tokens were revoked.
     LoggedOut,
-    /// The robot of this name.
+    /// The robot account with this name changed.
     Robot(String, RobotAction),
-    /// The member of this id and name.
+    /// The member with this ID and name changed.
     Member(NodeId, String, MemberAction),
 }
 
@@ -72,60 +75,60 @@ pub enum Change {
 pub struct Image {
     /// The repository.
     pub repo: RepoName,
-    /// The tag that the change is about, if there is one.
+    /// The affected tag, if any.
     pub tag: Option<Tag>,
-    /// The manifest.
+    /// The manifest's digest.
     pub digest: Digest,
 }
 
-/// What happened to an image.
+/// The kind of change to an image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ImageAction {
-    /// A client pushed it.
+    /// The image was pushed by a client.
     Pushed,
-    /// It was put back.
+    /// The image was restored.
     Restored,
-    /// The tag was deleted, and its manifest stays.
+    /// The tag was deleted and its manifest was kept.
     Untagged,
     /// The manifest was deleted.
     Deleted,
-    /// Retention deleted it.
+    /// The image was deleted by the retention policy.
     Expired,
-    /// It was removed beyond undo.
+    /// The image was removed irreversibly.
     Purged,
 }
 
-/// An agreed document.
+/// The kind of a replicated policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Document {
-    /// The access document.
+    /// The access policy.
     Access,
-    /// The rules that the Roles of Kubernetes amount to.
+    /// The access rules derived from Kubernetes Roles.
     Roles,
     /// The admission policy.
     Policy,
-    /// The rules of retention.
+    /// The retention policy.
     Retention,
 }
 
-/// What happened to a robot.
+/// The kind of change to a robot account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RobotAction {
-    /// It is new.
+    /// The account was created.
     Created,
-    /// It has a new secret.
+    /// The account's secret was rotated.
     Rotated,
-    /// It is gone.
+    /// The account was deleted.
     Deleted,
 }
 
-/// What happened to a member. That it is retired while it is silent, or has another address, is bookkeeping.
+/// The kind of change to a member. Retiring an unreachable member and changing an address are not reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberAction {
-    /// It is new.
+    /// The member joined.
     Joined,
-    /// It began to leave.
+    /// The member started draining.
     Draining,
-    /// It is gone.
+    /// The member was removed.
     Removed,
 }

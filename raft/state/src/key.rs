@@ -1,26 +1,25 @@
-//! The tables of the state and how their keys are made.
+//! The metadata store's tables and key encodings.
 //!
-//! Rows are read in the byte order of their keys. A repository name has no NUL in it, so keys of the form
-//! `name NUL rest` are sorted by name, and rows of different repositories are never mixed. A digest is one
-//! byte for the algorithm and then its raw bytes, so the digests of a partition are contiguous within an
-//! algorithm.
+//! Rows are sorted bytewise by key. Repository names contain no NUL, so keys of the form `name NUL rest` sort
+//! by name and each repository's rows are contiguous. A digest is encoded as an algorithm byte followed by its
+//! raw bytes, so a partition's digests are contiguous within each algorithm.
 
 use redb::TableDefinition;
 use trow_raft_types::{Algorithm, Digest, NodeId, PartitionId, Reference, RepoName, Tag};
 
-/// A table's definition: bytes to bytes.
+/// A redb table definition with byte keys and values.
 pub(super) type Definition = TableDefinition<'static, &'static [u8], &'static [u8]>;
 
 macro_rules! tables {
     ($($(#[$doc:meta])* $name:ident = $text:literal,)*) => {
-        /// One table of the state.
+        /// A table of the metadata store.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[repr(u8)]
         pub(super) enum Table { $($(#[$doc])* $name,)* }
         impl Table {
-            /// All of them. A table's number is its place here, and part of the state hash and of snapshots.
+            /// All tables. A table's position here is its number, which is part of the state hash and snapshots.
             pub(super) const ALL: &'static [Table] = &[$(Table::$name,)*];
-            /// The name in the file.
+            /// Returns the table's name in the database file.
             pub(super) const fn name(self) -> &'static str { match self { $(Table::$name => $text,)* } }
         }
     };
@@ -29,7 +28,7 @@ macro_rules! tables {
 tables! {
     /// This node's position in the log. Not part of the state hash.
     Consensus = "consensus",
-    /// Single values: see [`meta`].
+    /// Singleton values: see [`meta`].
     Meta = "meta",
     /// node → member.
     Member = "member",
@@ -53,7 +52,7 @@ tables! {
     Manifest = "manifest",
     /// digest → the manifest's bytes.
     Body = "body",
-    /// digest, repository → nothing: the repositories that have the manifest.
+    /// digest, repository → nothing: the repositories that contain the manifest.
     BodyIn = "body_in",
     /// repository, tag → tag.
     Tag = "tag",
@@ -65,69 +64,69 @@ tables! {
     Proposer = "proposer",
     /// node, boot, seq → the outcome.
     Recent = "recent",
-    /// repository, digest → state time: when a manifest of an upstream registry was last requested.
+    /// repository, digest → cluster time at which a cached manifest was last requested.
     Cached = "cached",
     /// repository, reference → nothing.
     Pin = "pin",
-    /// revision → the policy's document. Only the current one.
+    /// revision → the admission policy. Only the current revision is kept.
     Policy = "policy",
-    /// digest → which keys of the current policy signed it.
+    /// digest → the keys of the current policy that signed the manifest.
     Verdict = "verdict",
-    /// log index → digest: the verdicts by their age.
+    /// log index → digest: verdicts ordered by age.
     VerdictAt = "verdict_at",
     /// name → a secret that only the nodes can decrypt.
     Sealed = "sealed",
-    /// state time, repository, digest → [`RELEASED`] or nothing: links that no manifest uses, by their age.
+    /// cluster time, repository, digest → [`RELEASED`] or nothing: unreferenced links ordered by age.
     UnusedLink = "unused_link",
-    /// state time, digest → nothing: blobs without a link, by their age.
+    /// cluster time, digest → nothing: unlinked blobs ordered by age.
     UnlinkedBlob = "unlinked_blob",
-    /// repository, digest → a deleted manifest that can be put back.
+    /// repository, digest → a deleted manifest that can be restored.
     Deleted = "deleted",
     /// blob, repository, manifest → nothing: the blobs of deleted manifests.
     DeletedUse = "deleted_use",
-    /// repository, tag, log index → where the tag was until that entry.
+    /// repository, tag, log index → the tag's target before that entry.
     FormerTag = "former_tag",
-    /// log index, repository, reference → state time: deleted manifests and former tags by their age.
+    /// log index, repository, reference → cluster time: deleted manifests and former tags ordered by age.
     Undo = "undo",
     /// node, log index, digest → nothing: purged blobs whose files the node may still have.
     Purged = "purged",
-    /// revision → the rules of retention. Only the current ones.
+    /// revision → the retention policy. Only the current revision is kept.
     Retention = "retention",
-    /// digest → when the manifest was last pulled. Under the empty key: until when pulls are not known.
+    /// digest → time of the last pull. The empty key stores the time until which pulls are unknown.
     Pulled = "pulled",
-    /// digest, name → who runs the manifest.
+    /// digest, name → the workloads that run the manifest.
     Running = "running",
-    /// repository, reference → when its notice began.
+    /// repository, reference → the start of its retention notice period.
     Due = "due",
-    /// backup → state time until which it keeps blobs from being reclaimed.
+    /// backup → cluster time at which its garbage collection hold expires.
     Backup = "backup",
-    /// revision → the access document. Only the current one.
+    /// revision → the access policy. Only the current revision is kept.
     Access = "access",
-    /// revision → the rules that the Roles of Kubernetes amount to. Only the current ones.
+    /// revision → the access rules derived from Kubernetes Roles. Only the current revision is kept.
     Roles = "roles",
-    /// name → revision and robot.
+    /// name → revision and robot account.
     Robot = "robot",
-    /// receiver of events → the log index up to which it has them.
+    /// event sink → the log index up to which events have been delivered.
     Delivered = "delivered",
-    /// Progress of the migration of foreign layers: see [`migration`].
+    /// Progress of the foreign layer migration: see [`migration`].
     Migration = "migration",
 }
 
-/// Marks a link that is unused because its manifest was deleted, and that no client has asked for since.
+/// Marks a link that is unreferenced because its manifest was deleted, and has not been requested since.
 pub(super) const RELEASED: &[u8] = &[1];
 
 impl Table {
-    /// The definition for redb.
+    /// Returns the redb table definition.
     pub(super) const fn definition(self) -> Definition {
         TableDefinition::new(self.name())
     }
 
-    /// Whether its rows are part of the state hash.
+    /// Returns whether the table's rows are included in the state hash.
     pub(super) const fn is_agreed(self) -> bool {
         !matches!(self, Table::Consensus)
     }
 
-    /// Whether its rows are about the nodes of one cluster, and so are in no backup. All other tables are.
+    /// Returns whether the table is specific to one cluster's nodes. Backups include all other tables.
     pub(super) const fn is_about_nodes(self) -> bool {
         use Table::{Away, Backup, Delivered, Member, Partition, Proposer, Purged, Recent, Removed, Sealed};
         matches!(
@@ -137,7 +136,7 @@ impl Table {
     }
 }
 
-/// Keys of single values: first those of [`Table::Meta`], then those of [`Table::Consensus`].
+/// Keys of singleton values: first those in [`Table::Meta`], then those in [`Table::Consensus`].
 pub(super) mod meta {
     pub(crate) const CLUSTER: &[u8] = b"cluster";
     pub(crate) const LEVEL: &[u8] = b"level";
@@ -161,28 +160,29 @@ pub(super) mod meta {
     pub(crate) const ROLES: &[u8] = b"roles";
     pub(crate) const ROBOTS: &[u8] = b"robots";
     pub(crate) const LOG_OUTS: &[u8] = b"log_outs";
-    /// When the last successful backup ended, in milliseconds since 1970.
+    /// The completion time of the last successful backup, in Unix milliseconds.
     pub(crate) const BACKED_UP_AT: &[u8] = b"backed_up_at";
-    /// There while a restore runs: the node that finishes it, or 0.
+    /// Present during a restore: the ID of the node that finishes it, or 0.
     pub(crate) const RESTORING: &[u8] = b"restoring";
-    /// The prefix of the keys below. Programs of lower levels keep any single value, so a recovery needs no level.
+    /// The prefix of the following keys. Builds at lower feature levels preserve unknown singleton values, so
+    /// recovery does not depend on the feature level.
     pub(crate) const ORIGIN: &[u8] = b"origin/";
-    /// The node that began this cluster from another one's state.
+    /// The node that bootstrapped this cluster from another cluster's metadata.
     pub(crate) const FOUNDER: &[u8] = b"origin/founder";
-    /// Before the id of a cluster whose nodes this one took over: the last entry that it has of that one.
+    /// Followed by a replaced cluster's ID: the index of the last entry inherited from that cluster.
     pub(crate) const REPLACED: &[u8] = b"origin/replaced/";
-    /// Before the same id: the term and the leader of that entry, and the last entry known to be committed.
+    /// Followed by the same ID: that entry's term and leader, and the last index known to be committed.
     pub(crate) const REPLACED_TERM: &[u8] = b"origin/term/";
     pub(crate) const REPLACED_LEADER: &[u8] = b"origin/leader/";
     pub(crate) const REPLACED_COMMITTED: &[u8] = b"origin/committed/";
-    /// When this cluster began, by its founder's clock, in milliseconds since 1970.
+    /// This cluster's bootstrap time by the founder's clock, in Unix milliseconds.
     pub(crate) const BEGAN_AT: &[u8] = b"origin/began_at";
-    /// Before the id of a node that a recovery declared lost: the cluster that began with that recovery.
+    /// Followed by the ID of a node that a recovery declared lost: the cluster that the recovery created.
     pub(crate) const DECLARED_LOST: &[u8] = b"origin/lost/";
-    /// Before the id of a cluster whose backup was restored: which backup.
+    /// Followed by the ID of a cluster whose backup was restored: the backup's ID.
     pub(crate) const RESTORED: &[u8] = b"origin/restored/";
 
-    /// The key for `cluster` after one of these prefixes.
+    /// Returns the key for `cluster` under one of these prefixes.
     pub(crate) fn of_cluster(prefix: &[u8], cluster: u64) -> Vec<u8> {
         [prefix, &cluster.to_be_bytes()].concat()
     }
@@ -194,7 +194,7 @@ pub(super) mod meta {
     pub(crate) const HASH_AT: &[u8] = b"hash_at";
 }
 
-/// Prefixes of the keys of [`Table::Migration`]. Its rows have no value.
+/// Key prefixes of [`Table::Migration`], whose rows have empty values.
 pub(super) mod migration {
     /// Precedes the repository and digest of the last manifest that was scanned.
     pub(crate) const CURSOR: u8 = 0;
@@ -204,13 +204,13 @@ pub(super) mod migration {
     /// Precedes the digest of a layer that the migration found without any link.
     pub(crate) const RESCUED: u8 = 2;
 
-    /// The key of `rest` under one of these prefixes.
+    /// Returns the key for `rest` under one of these prefixes.
     pub(crate) fn key(prefix: u8, rest: &[u8]) -> Vec<u8> {
         [&[prefix], rest].concat()
     }
 }
 
-/// The digest as a key's part.
+/// Appends the encoded digest to `key`.
 pub(super) fn push_digest(key: &mut Vec<u8>, digest: &Digest) {
     key.push(match digest.algorithm() {
         Algorithm::Sha256 => 1,
@@ -219,7 +219,7 @@ pub(super) fn push_digest(key: &mut Vec<u8>, digest: &Digest) {
     key.extend_from_slice(digest.as_bytes());
 }
 
-/// The digest at the beginning of `key`, and what follows it.
+/// Splits `key` into its leading digest and the remainder.
 pub(super) fn split_digest(key: &[u8]) -> Option<(Digest, &[u8])> {
     let (first, rest) = key.split_first()?;
     let algorithm = match first {
@@ -237,7 +237,7 @@ pub(super) fn digest(digest: &Digest) -> Vec<u8> {
     key
 }
 
-/// What the keys of digests that begin with `bytes` begin with, for each algorithm.
+/// Returns, for each algorithm, the key prefix of the digests that start with `bytes`.
 pub(super) fn digest_prefixes(bytes: &[u8]) -> [Vec<u8>; 2] {
     [1, 2].map(|algorithm| [&[algorithm], bytes].concat())
 }
@@ -250,7 +250,7 @@ pub(super) fn partition(partition: PartitionId) -> [u8; 2] {
     partition.index().to_be_bytes()
 }
 
-/// The prefix of all keys of a repository.
+/// Returns the prefix of all keys of a repository.
 pub(super) fn repo(repo: &RepoName) -> Vec<u8> {
     let mut key = Vec::with_capacity(repo.as_str().len() + 1 + 2 * 65);
     key.extend_from_slice(repo.as_str().as_bytes());
@@ -258,7 +258,7 @@ pub(super) fn repo(repo: &RepoName) -> Vec<u8> {
     key
 }
 
-/// The name at the beginning of `key`, and what follows its NUL.
+/// Splits `key` into its leading repository name and the remainder after the NUL.
 pub(super) fn split_repo(key: &[u8]) -> Option<(RepoName, &[u8])> {
     let end = key.iter().position(|byte| *byte == 0)?;
     Some((std::str::from_utf8(&key[..end]).ok()?.parse().ok()?, &key[end + 1..]))
@@ -270,7 +270,7 @@ pub(super) fn repo_digest(name: &RepoName, digest: &Digest) -> Vec<u8> {
     key
 }
 
-/// A key of `use` (blob, manifest), `child` (child, parent) or `referrer` (subject, manifest).
+/// Encodes a key of `use` (blob, manifest), `child` (child, parent) or `referrer` (subject, manifest).
 pub(super) fn edge(name: &RepoName, to: &Digest, from: &Digest) -> Vec<u8> {
     let mut key = repo_digest(name, to);
     push_digest(&mut key, from);
@@ -295,40 +295,40 @@ pub(super) fn tag_of(name: &RepoName, digest: &Digest, tag: &Tag) -> Vec<u8> {
     key
 }
 
-/// A tag has no colon, so the text says which of the two it is.
+/// Encodes a repository and a reference. Tags contain no colon, so they cannot be confused with digests.
 pub(super) fn pin(name: &RepoName, reference: &Reference) -> Vec<u8> {
     let mut key = repo(name);
     key.extend_from_slice(reference.to_string().as_bytes());
     key
 }
 
-/// The repository and the reference of a pin.
+/// Decodes a key created by [`pin`].
 pub(super) fn split_pin(key: &[u8]) -> Option<(RepoName, Reference)> {
     let (name, rest) = split_repo(key)?;
     Some((name, std::str::from_utf8(rest).ok()?.parse().ok()?))
 }
 
-/// A log index, for rows that are sorted by age.
+/// Encodes a log index, for rows sorted by age.
 pub(super) fn index(index: u64) -> [u8; 8] {
     index.to_be_bytes()
 }
 
-/// A key that is sorted by a log index, a state time or a node first.
+/// Encodes a key that sorts first by a log index, cluster time or node ID.
 pub(super) fn numbered(number: u64, rest: &[u8]) -> Vec<u8> {
     [&number.to_be_bytes(), rest].concat()
 }
 
-/// The number at the beginning of `key`, and what follows it.
+/// Splits `key` into its leading number and the remainder.
 pub(super) fn split_number(key: &[u8]) -> Option<(u64, &[u8])> {
     key.split_first_chunk().map(|(number, rest)| (u64::from_be_bytes(*number), rest))
 }
 
-/// The digest that `key` is.
+/// Decodes a key that consists of exactly one digest.
 pub(super) fn only_digest(key: &[u8]) -> Option<Digest> {
     split_digest(key).filter(|(_, rest)| rest.is_empty()).map(|(digest, _)| digest)
 }
 
-/// The repository and the digest that `key` is.
+/// Decodes a key that consists of exactly a repository and a digest.
 pub(super) fn split_repo_digest(key: &[u8]) -> Option<(RepoName, Digest)> {
     split_repo(key).and_then(|(name, rest)| Some((name, only_digest(rest)?)))
 }
@@ -337,7 +337,7 @@ pub(super) fn deleted_use(blob: &Digest, name: &RepoName, manifest: &Digest) -> 
     [digest(blob), repo_digest(name, manifest)].concat()
 }
 
-/// The prefix of all former places of a tag.
+/// Returns the key prefix of a tag's previous targets.
 pub(super) fn former_tags(name: &RepoName, of: &Tag) -> Vec<u8> {
     [tag(name, of), vec![0]].concat()
 }
@@ -346,7 +346,7 @@ pub(super) fn former_tag(name: &RepoName, of: &Tag, until: u64) -> Vec<u8> {
     [&former_tags(name, of)[..], &index(until)].concat()
 }
 
-/// The tag in a key of [`Table::FormerTag`].
+/// Extracts the tag from a [`Table::FormerTag`] key.
 pub(super) fn tag_of_former(key: &[u8]) -> Option<Tag> {
     let (name, _) = split_repo(key)?.1.split_last_chunk::<9>()?;
     std::str::from_utf8(name).ok()?.parse().ok()
@@ -370,7 +370,7 @@ pub(super) fn recent(node: NodeId, boot: u64, seq: u64) -> [u8; 24] {
     key
 }
 
-/// The first key after all that begin with `prefix`, if there is one.
+/// Returns the exclusive upper bound of the keys that start with `prefix`, if there is one.
 pub(super) fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.last_mut() {
@@ -383,7 +383,7 @@ pub(super) fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
     None
 }
 
-/// The keys of one algorithm's digests in one partition: the first, and the end, which is not included.
+/// Returns the half-open key range of a partition's digests for one algorithm.
 pub(super) fn partition_range(algorithm: Algorithm, partition: PartitionId) -> (Vec<u8>, Vec<u8>) {
     let number = match algorithm {
         Algorithm::Sha256 => 1,
@@ -397,7 +397,7 @@ pub(super) fn partition_range(algorithm: Algorithm, partition: PartitionId) -> (
     (bound(index), bound(index + 1))
 }
 
-/// The repository name at the end of a key.
+/// Decodes the repository name at the end of a key.
 pub(super) fn repo_name(bytes: &[u8]) -> Option<RepoName> {
     std::str::from_utf8(bytes).ok()?.parse().ok()
 }

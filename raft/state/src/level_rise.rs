@@ -1,9 +1,9 @@
-//! When the feature level rises after an upgrade.
+//! The rollback window before the feature level is raised after an upgrade.
 //!
-//! The leader notes since when every member supports a higher level, and raises the level after a delay. Until
-//! then the version before can come back. The note lies in the agreed state and counts in state time, so it
-//! holds whoever leads. It is no secret. It is kept by [`Command::PutSealed`] because all versions in a
-//! cluster know that command and apply it alike.
+//! The leader records when all members began to support a higher level, and raises the level after a delay.
+//! Until then, nodes can be downgraded. The record is replicated and uses cluster time, so it survives leader
+//! changes. Although it is not a secret, it is stored with [`Command::PutSealed`], because every version in a
+//! cluster supports that command and applies it identically.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -14,32 +14,32 @@ use trow_raft_types::{Command, Member, NodeId};
 
 use crate::{StateError, View, proto};
 
-/// The name of the note among the sealed rows.
+/// The name under which the window is stored among the sealed secrets.
 const NAME: &str = "level-rise";
 
-/// The feature level that introduced [`Command::PutSealed`]. Below it the level rises at once.
+/// The feature level that introduced [`Command::PutSealed`]. Below it, the level is raised immediately.
 pub(crate) const NOTED_FROM: u32 = 3;
 
-/// Since when every member supports a higher feature level.
+/// The period between all members supporting a higher feature level and that level being raised.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Note {
-    /// The highest level that all of them support.
+    /// The highest level that all members support.
     pub(crate) level: u32,
-    /// Since when, in milliseconds of state time.
+    /// The start of the window, in milliseconds of cluster time.
     pub(crate) since: u64,
-    /// After how many milliseconds the level rises; 0 once an administrator has ended the wait.
+    /// The length of the window in milliseconds, or 0 once an administrator has ended it.
     pub(crate) delay: u64,
-    /// The members. The delay begins anew when another one joins.
+    /// The members that the window covers. It restarts when another member joins.
     pub(crate) members: BTreeSet<NodeId>,
 }
 
 impl Note {
-    /// Whether it is about `level`, and about all of `members`.
+    /// Returns whether the window is for `level` and covers all of `members`.
     pub(crate) fn covers(&self, level: u32, members: &[Member]) -> bool {
         self.level == level && members.iter().all(|member| self.members.contains(&member.id))
     }
 
-    /// When the level rises, in state time.
+    /// Returns the cluster time at which the level is raised.
     pub(crate) fn ends(&self) -> u64 {
         self.since.saturating_add(self.delay)
     }
@@ -56,12 +56,12 @@ impl Note {
     }
 }
 
-/// The note as the state has it.
+/// The rollback window as read from the metadata store, with its revision.
 #[derive(Clone, Debug, Default)]
 pub struct Noted {
-    /// None when there is none, or the level has risen since.
+    /// `None` if there is no window or the level has since been raised.
     pub note: Option<Note>,
-    /// The log index of the row, which the next one has to name.
+    /// The log index of the stored row, which the next write must pass as its `base`.
     base: u64,
 }
 
@@ -70,19 +70,19 @@ impl Noted {
     pub fn read(view: &View) -> Result<Noted, StateError> {
         let Some(row) = view.sealed(NAME)? else { return Ok(Noted::default()) };
         let level = view.level()?;
-        // A note that cannot be read is replaced, and the delay begins anew.
+        // A window that cannot be decoded is replaced, which restarts the delay.
         let note = Note::decode(&row.ciphertext).filter(|note| note.level > level);
         Ok(Noted { note, base: row.index })
     }
 
-    /// Puts `note` in its place, or takes it back.
+    /// Returns the command that replaces the stored window with `note`, or clears it.
     pub fn replace(&self, note: Option<&Note>) -> Command {
         let ciphertext = note.map(Note::encode).unwrap_or_default().into();
         Command::PutSealed { name: NAME.to_owned(), base: self.base, ciphertext }
     }
 }
 
-/// What `command` says, if it writes the note or takes it back.
+/// Returns a description of `command` if it sets or clears the rollback window.
 pub fn describe(command: &Command) -> Option<String> {
     let Command::PutSealed { name, ciphertext, .. } = command else { return None };
     if name != NAME {
@@ -98,25 +98,25 @@ pub fn describe(command: &Command) -> Option<String> {
     })
 }
 
-/// The highest feature level that all of `members` support.
+/// Returns the highest feature level that all of `members` support.
 pub(crate) fn supported(members: &[Member]) -> u32 {
     members.iter().map(|member| member.max_level).min().unwrap_or_default()
 }
 
-/// A rise of the feature level that is to come.
+/// A pending increase of the feature level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LevelRise {
-    /// The level to which it rises.
+    /// The new feature level.
     pub level: u32,
-    /// In how long, in state time. That stands still without a leader, and lags by a minute at most.
+    /// The remaining cluster time, which stops while there is no leader and lags by at most a minute.
     pub left: Duration,
 }
 
 impl LevelRise {
-    /// The next rise, if every member supports a higher level and the delay is not over.
+    /// Returns the pending increase, if every member supports a higher level and the window is still open.
     ///
     /// # Errors
-    /// The state failed.
+    /// Fails if the metadata store cannot be read.
     pub fn next(view: &View) -> Result<Option<LevelRise>, StateError> {
         let members = view.members()?;
         let level = supported(&members);
@@ -126,11 +126,11 @@ impl LevelRise {
         Ok(Some(LevelRise { level, left }))
     }
 
-    /// The command after which the leader raises the level at once, and the level to which it does. None if no
-    /// higher one is supported by every member.
+    /// Returns the new level and the command that makes the leader raise it immediately. Returns `None` unless
+    /// every member supports a higher level.
     ///
     /// # Errors
-    /// The state failed.
+    /// Fails if the metadata store cannot be read.
     pub fn finish(view: &View) -> Result<Option<(u32, Command)>, StateError> {
         let members = view.members()?;
         let level = supported(&members);

@@ -3,12 +3,13 @@
 use serde::{Deserialize, Serialize};
 use trow_raft_types::{ClusterId, NodeId};
 
-/// Where a node's log ends. Of two nodes, the one with the greater end has every committed entry that the other has.
+/// The ID of the last entry in a node's log. Of two nodes, the one with the greater value has every committed
+/// entry that the other has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogEnd {
     /// The term of the last entry.
     pub term: u64,
-    /// The node that led then. openraft orders the leaders of one term by it.
+    /// The leader that created the entry. openraft uses it to order leaders within a term.
     pub leader: NodeId,
     /// The index of the last entry.
     pub index: u64,
@@ -17,16 +18,16 @@ pub struct LogEnd {
 /// A cluster that a recovery or a restore replaced, and how much of its log the successor has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ancestor {
-    /// Its id.
+    /// The ID of the replaced cluster.
     pub cluster: ClusterId,
     /// The last entry that the successor has. Versions before feature level 10 recorded no term, which reads as 0.
     pub end: LogEnd,
-    /// The last entry that was known to be committed. Every log of that cluster agrees up to here.
+    /// The index of the last entry known to be committed. All logs of that cluster agree up to this index.
     pub committed: u64,
 }
 
 impl Ancestor {
-    /// The index up to which two successors of the same cluster certainly have the same entries.
+    /// Returns the index up to which two successors of the same cluster are known to have identical entries.
     fn agrees_until(&self, other: &Ancestor) -> u64 {
         let has_same_leader = (self.end.term, self.end.leader) == (other.end.term, other.end.leader);
         if has_same_leader {
@@ -37,12 +38,12 @@ impl Ancestor {
     }
 }
 
-/// What a node had when it left its cluster for another one.
+/// A summary of a node's log at the time it left its cluster for another one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
     /// The cluster that it left.
     pub cluster: ClusterId,
-    /// The clusters that this one had replaced.
+    /// The clusters that `cluster` had replaced.
     pub ancestors: Vec<Ancestor>,
     /// The end of its log.
     pub end: LogEnd,
@@ -53,14 +54,14 @@ pub struct History {
 /// The part of a [`History`] that another cluster lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Divergence {
-    /// Both have the same entries up to this index.
+    /// The last index up to which both logs have the same entries.
     pub after: u64,
-    /// How many entries follow it.
+    /// The number of entries after that index.
     pub entries: u64,
 }
 
 impl History {
-    /// What a cluster with these `ancestors` lacks; `None` if it has every change that clients made.
+    /// Returns the entries that a cluster with these `ancestors` lacks, or `None` if it has all client changes.
     pub fn divergence(&self, ancestors: &[Ancestor]) -> Option<Divergence> {
         let find = |cluster| ancestors.iter().find(|ancestor| ancestor.cluster == cluster);
         let after = match find(self.cluster) {
@@ -70,7 +71,7 @@ impl History {
                 if self.last_change.index <= end.index && !has_later_leader(self.last_change) {
                     return None;
                 }
-                // A later leader may have overwritten the uncommitted entries that the successor took.
+                // A later leader may have overwritten the uncommitted entries that the successor adopted.
                 if has_later_leader(self.end) { *committed } else { end.index }
             }
             // Log indexes continue across recoveries, so the latest common ancestor has the highest.

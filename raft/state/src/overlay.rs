@@ -1,7 +1,7 @@
-//! The state after one batch: the rows of the file, and over them those that are not in the file yet.
+//! The rows as of one batch: the checkpoint file, overlaid with changes that are not yet flushed.
 //!
-//! What is read from an overlay never changes. It keeps old pages of the file and old rows in memory from
-//! being freed, so it must not live much longer than a request.
+//! An overlay is immutable to its readers. It pins old file pages and in-memory rows, so it must not live much
+//! longer than a request.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -15,12 +15,10 @@ use super::rows::{Rows, Visit};
 
 type Tables = Vec<ReadOnlyTable<&'static [u8], &'static [u8]>>;
 
-/// The file as one transaction left it. All readers share it, because opening a table costs a search in a
-/// tree.
+/// A read transaction's view of the file. All readers share it, because opening a table costs a tree lookup.
 pub(super) struct Base {
     tables: Tables,
-    /// Keeps the database open. Otherwise it would be closed when a snapshot replaces it, and refuse its
-    /// readers. Dropped after the tables.
+    /// Keeps the database open for existing readers after a snapshot replaces it. Dropped after `tables`.
     _database: Arc<Database>,
 }
 
@@ -35,11 +33,11 @@ impl Base {
     }
 }
 
-/// See the module.
+/// The checkpoint and the in-memory layers above it. See the module documentation.
 pub(super) struct Overlay {
-    /// Rows that are not in the file, the newest first.
+    /// Unflushed changes, newest layer first.
     pub(super) layers: Vec<Arc<Pending>>,
-    /// The last batch that is visible.
+    /// The last visible batch.
     pub(super) batch: u64,
     pub(super) base: Arc<Base>,
 }
@@ -61,7 +59,7 @@ impl Rows for Overlay {
         let mut base = self.base.tables[table as usize].range::<&[u8]>((Bound::Included(from), end))?;
         let mut filed = base.next().transpose()?;
         loop {
-            // The smallest next key. If several layers have it, the newest counts.
+            // Find the smallest next key. If several layers contain it, the newest wins.
             let mut first: Option<(usize, &[u8])> = None;
             for (number, layer) in layers.iter().enumerate() {
                 if let Some(key) = layer.key()

@@ -1,12 +1,11 @@
-//! Rows that were applied and are not in the file yet.
+//! Applied changes that have not been flushed to the file.
 //!
-//! Most changes hit a random place in their table, so writing each batch to the file would cost a page or two
-//! for every row. Here a change costs as much as in any map, and [`State::save`](super::State::save) writes
-//! many at once, in the order of their keys. It is the in-memory table of an LSM tree (O'Neil et al. 1996),
-//! over a B-tree.
+//! Most changes hit a random position in their table, so writing each batch to the file would cost a page or
+//! two per row. Here a change costs one map insertion, and [`State::save`](super::State::save) writes many at
+//! once in key order. This is the memtable of an LSM tree (O'Neil et al. 1996), placed over a B-tree.
 //!
-//! Each row is kept as it was after each batch that changed it, so that a reader goes on seeing the state
-//! after one batch. All versions are dropped together.
+//! A row has one version for each batch that changed it, so readers keep a consistent view as of one batch.
+//! All versions are dropped together.
 
 use std::collections::BTreeMap;
 use std::collections::VecDeque;
@@ -17,26 +16,26 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use super::key::Table;
 
 const TABLES: usize = Table::ALL.len();
-/// About how many bytes a version takes in memory besides its key and value.
+/// The approximate memory overhead of a version in bytes, excluding its key and value.
 const OVERHEAD: usize = 120;
-/// Number of keys that a reader takes at once, at first and at most.
+/// The initial and maximum number of keys that a range scan copies at a time.
 const FIRST: usize = 4;
 const MOST: usize = 512;
 
-/// A row's bytes; none when it was removed.
+/// A row's bytes, or `None` for a tombstone.
 pub(super) type Value = Option<Arc<[u8]>>;
 
 type Key = Box<[u8]>;
 type ByKey = BTreeMap<Key, Vec<Version>>;
 
-/// A row as it was after a batch.
+/// A row's value as of one batch.
 #[derive(Debug)]
 struct Version {
     batch: u64,
     value: Value,
 }
 
-/// The rows of some batches.
+/// The row versions written by a sequence of batches.
 #[derive(Debug)]
 pub(super) struct Pending {
     tables: [RwLock<ByKey>; TABLES],
@@ -54,7 +53,7 @@ impl Pending {
         self.tables[table as usize].read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// About how many bytes of memory it takes.
+    /// Returns the approximate memory use in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }
@@ -63,12 +62,12 @@ impl Pending {
         self.rows(table).is_empty()
     }
 
-    /// The row as it is after `batch`. None if no batch up to that one has changed it.
+    /// Returns the row as of `batch`, or `None` if no batch up to that one changed it.
     pub(super) fn get(&self, table: Table, key: &[u8], batch: u64) -> Option<Value> {
         seen(self.rows(table).get(key)?, batch)
     }
 
-    /// Changes the row in `batch`, which must not be earlier than any batch that changed it before.
+    /// Writes the row in `batch`, which must not precede any batch that already changed it.
     pub(super) fn put(&self, table: Table, key: &[u8], value: Value, batch: u64) {
         let mut rows = self.tables[table as usize].write().unwrap_or_else(PoisonError::into_inner);
         let len = |value: &Value| value.as_ref().map_or(0, |value| value.len());
@@ -93,7 +92,7 @@ impl Pending {
         }
     }
 
-    /// Adds the changes of later batches.
+    /// Merges in the changes of later batches.
     pub(super) fn absorb(&self, later: Pending) {
         self.bytes.fetch_add(later.bytes(), Ordering::Relaxed);
         for (table, later) in self.tables.iter().zip(later.tables) {
@@ -111,7 +110,7 @@ impl Pending {
         }
     }
 
-    /// Shows `see` the last version of each row of a table, in the order of the keys.
+    /// Calls `see` with the latest version of each row in `table`, in key order.
     pub(super) fn last<E>(
         &self,
         table: Table,
@@ -125,7 +124,7 @@ impl Pending {
         Ok(())
     }
 
-    /// The rows from `from` up to but not including `to` as they are after `batch`.
+    /// Returns the rows in `from..to` as of `batch`.
     pub(super) fn range<'p>(
         &'p self,
         table: Table,
@@ -140,17 +139,17 @@ impl Pending {
     }
 }
 
-/// The version of a row that a reader sees after `batch`.
+/// Returns the version of a row that is visible as of `batch`.
 fn seen(versions: &[Version], batch: u64) -> Option<Value> {
     let last = versions.iter().rev().find(|version| version.batch <= batch);
     last.map(|version| version.value.clone())
 }
 
-/// Rows of a table, ascending. Only a few are copied at a time, so that no writer waits long for a reader.
+/// An ascending cursor over a table. It copies rows in small pages, so that it never blocks a writer for long.
 pub(super) struct Range<'p> {
     pending: &'p Pending,
     table: Table,
-    /// Where the next page begins; unbounded when there is none.
+    /// The start of the next page, or `Unbounded` if the range is exhausted.
     from: Bound<Key>,
     to: Option<&'p [u8]>,
     batch: u64,
@@ -159,12 +158,12 @@ pub(super) struct Range<'p> {
 }
 
 impl Range<'_> {
-    /// The key that comes next.
+    /// Returns the next key without advancing.
     pub(super) fn key(&self) -> Option<&[u8]> {
         self.rows.front().map(|(key, _)| &key[..])
     }
 
-    /// The row that comes next. It may be a removed one.
+    /// Returns the next row, which may be a tombstone.
     pub(super) fn next(&mut self) -> Option<(Key, Value)> {
         let row = self.rows.pop_front();
         if self.rows.is_empty() {
@@ -173,7 +172,7 @@ impl Range<'_> {
         row
     }
 
-    /// Copies rows until there is at least one, or the range ends.
+    /// Copies pages until at least one row is buffered or the range is exhausted.
     fn fill(&mut self) {
         while self.rows.is_empty() {
             let from = match &self.from {

@@ -1,15 +1,15 @@
-//! Decides which members own which partition.
+//! Assigns partitions to members.
 //!
-//! Rendezvous hashing decides which members a partition prefers, and quotas how many partitions each member
-//! should own. What is in place stays, unless a quota is missed by more than a few percent.
+//! Rendezvous hashing ranks the members for each partition, and quotas determine how many partitions each
+//! member should own. Existing assignments are kept unless a quota is missed by more than a few percent.
 //!
-//! Only the leader plans, and its plan takes effect through `SetPartitions`. So it does not matter if other
-//! versions would plan differently.
+//! Only the leader plans, and its plan takes effect through `SetPartitions`, so different versions need not
+//! produce the same plan.
 //!
-//! - **Invariant:** a live and ready owner loses a partition only if another live and ready owner stays, or
-//!   if it may own nothing any more. In that case it stays as a source until the new owners are ready.
-//! - **Invariant:** the owners of a partition are in two zones if there are members in two zones, even if the
-//!   members of a small zone then own more than their share.
+//! - **Invariant:** a live, ready owner loses a partition only if another live, ready owner remains, or if it
+//!   is no longer eligible to own partitions. In that case it remains a source until the new owners are ready.
+//! - **Invariant:** if the members span two zones, so do the owners of each partition, even if the members of
+//!   a small zone then own more than their share.
 
 mod balance;
 mod board;
@@ -24,14 +24,14 @@ use trow_raft_types::{Member, NodeId, Partition, PartitionId};
 
 use board::Board;
 
-/// The partitions whose owners should change, each with its new owners, preferred first. Empty when all is
-/// well.
+/// Returns the partitions whose owners should change, each with its new owners in order of preference. The
+/// result is empty if no change is needed.
 ///
-/// `current` is indexed by partition, and only those in it are planned. `live` are the members that are up. The
-/// others keep what they own, and get nothing new as long as a live one can take it.
+/// `current` is indexed by partition, and only its partitions are planned. `live` is the set of members that
+/// are up. Other members keep their partitions, and receive new ones only if no live member is available.
 ///
-/// To be called again whenever members, partitions (also their `ready`) or `live` have changed: a partition
-/// may have one owner more than `rf` until the new owners are ready.
+/// Call this again whenever `members`, `live` or the partitions change, including their `ready` flags. A
+/// partition may have one owner more than `rf` until its new owners are ready.
 pub fn plan(
     members: &[Member],
     current: &[Partition],

@@ -1,4 +1,4 @@
-//! Reading ahead of apply the rows that a command will need.
+//! Prefetches the rows that a command will need before it is applied.
 
 use trow_raft_types::Command;
 
@@ -6,10 +6,10 @@ use super::key::{self, Table};
 use super::rows::Rows as _;
 use super::{StateError, View};
 
-/// Reads the rows that applying `command` will read, so that their pages are in memory by then.
+/// Reads the rows that applying `command` will read, to bring their pages into memory.
 ///
-/// Only a new manifest is worth it: it has a place of its own among all others. Other commands read the same
-/// few rows again and again.
+/// Only a new manifest benefits, because its rows fall at a position of their own in large tables. Other
+/// commands repeatedly read the same few rows.
 pub fn prefetch(view: &View, command: &Command) -> Result<(), StateError> {
     if let Command::PutManifest { repo, manifest, tags, .. } = command {
         let rows = view.rows();

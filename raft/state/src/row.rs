@@ -1,6 +1,6 @@
-//! The rows of the state, and how they are encoded.
+//! Row types of the metadata store and their encodings.
 //!
-//! A row must have the same bytes on every node, because the state hash is computed from them.
+//! A row must encode to the same bytes on every node, because the state hash is computed from them.
 
 mod retention;
 mod robot;
@@ -23,71 +23,71 @@ pub use undo::{DeletedManifest, Ending, FormerTag};
 /// A durable blob.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlobRow {
-    /// Its length in bytes.
+    /// The length in bytes.
     pub size: u64,
-    /// Members other than the owners that must hold it until W owners do; ascending.
+    /// Non-owners that must store the blob until W owners do, in ascending order.
     pub away: Vec<NodeId>,
-    /// Every member denied having it. Clients are told that it does not exist.
+    /// Whether every member reported the blob missing. Clients are told that a lost blob does not exist.
     pub lost: bool,
-    /// State time in milliseconds since which no repository links it.
+    /// The cluster time in milliseconds since which the blob has had no links.
     pub unlinked_since: Option<u64>,
-    /// Log index of the last entry with evidence of it.
+    /// The log index of the last entry with evidence of a replica.
     pub evidence_at: u64,
 }
 
-/// The link of a blob in a repository. Times are state time in milliseconds.
+/// A blob's link in a repository. Times are cluster time in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LinkRow {
-    /// When it was linked.
+    /// The time at which the link was created.
     pub linked_at: u64,
-    /// When it was last asked for, or lost its last use. The grace period begins then.
+    /// The start of the grace period: when the link was last requested or lost its last reference.
     pub wanted_at: u64,
 }
 
-/// A manifest in a repository; its bytes are in [`super::View::body`].
+/// A manifest in a repository. [`super::View::body`] returns its bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ManifestRow {
-    /// Its media type, as served.
+    /// The media type with which the manifest is served.
     pub media_type: String,
     /// `artifactType`, or the config's media type.
     pub artifact_type: Option<String>,
-    /// What it refers to.
+    /// The digest of the manifest's `subject`.
     pub subject: Option<Digest>,
-    /// The proposer's clock when it was first pushed, in milliseconds since 1970.
+    /// The time of the first push by the proposer's clock, in Unix milliseconds.
     pub pushed_at: u64,
-    /// Who first pushed it.
+    /// The actor that first pushed the manifest.
     pub by: String,
-    /// Length of its bytes.
+    /// The length of the manifest in bytes.
     pub size: u64,
-    /// Log index of the entry that put it here.
+    /// The log index of the entry that stored the manifest.
     pub index: u64,
-    /// Blobs it needs, ascending.
+    /// The required blobs, in ascending order.
     pub blobs: Vec<Digest>,
-    /// Manifests it needs, ascending.
+    /// The required child manifests, in ascending order.
     pub children: Vec<Digest>,
-    /// Layers that need not be in the repository, but are used like `blobs` if they are; ascending.
+    /// Layers that may be absent from the repository, but are treated like `blobs` if present. In ascending order.
     pub foreign_layers: Vec<Digest>,
-    /// Its place in the order of pushes; `None` if it was stored below feature level 10.
+    /// The position in push order, or `None` if stored below feature level 10.
     pub order: Option<PushOrder>,
 }
 
-/// About how many bytes of the state a tag of a cached manifest takes.
+/// The estimated size in bytes of a cached manifest's tag in the store.
 pub(super) const TAG: u64 = 1 << 10;
-/// About how many bytes a manifest's row takes, and each reference to a blob or child.
+/// The estimated size in bytes of a manifest's row, and of each reference to a blob or child.
 const EDGE: u64 = 256;
 
 impl ManifestRow {
-    /// Every blob that it references, whether or not that was pushed.
+    /// Returns every blob that the manifest references, whether or not it was pushed.
     pub fn referenced_blobs(&self) -> impl Iterator<Item = &Digest> {
         self.blobs.iter().chain(&self.foreign_layers)
     }
 
-    /// Its place in the order of pushes. Older rows have only the log index of their last change.
+    /// Returns the position in push order. Older rows fall back to the log index of their last change.
     pub fn push_order(&self) -> PushOrder {
         self.order.unwrap_or(PushOrder::at(self.index))
     }
 
-    /// About how many bytes of the state it takes.
+    /// Returns the manifest's estimated size in the store, in bytes.
     pub fn weight(&self) -> u64 {
         weight(self.size, &self.blobs, &self.children)
     }
@@ -102,25 +102,25 @@ fn weight(size: u64, blobs: &[Digest], children: &[Digest]) -> u64 {
     size + EDGE * (1 + blobs.len() + children.len()) as u64
 }
 
-/// Where a tag points.
+/// A tag's current target and history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TagRow {
-    /// The manifest.
+    /// The digest of the target manifest.
     pub digest: Digest,
     /// Log index of the entry that last moved the tag.
     pub revision: u64,
-    /// The proposer's clock at that time, in milliseconds since 1970; for display.
+    /// The time of that move by the proposer's clock, in Unix milliseconds. For display.
     pub at: u64,
-    /// Who moved it.
+    /// The actor that moved the tag.
     pub by: String,
-    /// Where it pointed before, newest first, at most [`trow_raft_types::limits::TAG_HISTORY`].
+    /// Previous targets, newest first, limited to [`crate::limits::TAG_HISTORY`].
     pub history: Vec<TagMove>,
-    /// The place of its last move in the order of pushes; `None` if that was below feature level 10.
+    /// The last move's position in push order, or `None` if it occurred below feature level 10.
     pub order: Option<PushOrder>,
 }
 
 impl TagRow {
-    /// As [`ManifestRow::push_order`].
+    /// Returns the position in push order, like [`ManifestRow::push_order`].
     pub fn push_order(&self) -> PushOrder {
         self.order.unwrap_or(PushOrder::at(self.revision))
     }
@@ -136,55 +136,55 @@ fn decode_order(order: proto::PushOrder) -> PushOrder {
     PushOrder { index: order.index, source }
 }
 
-/// What a tag pointed to before.
+/// A previous target of a tag.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TagMove {
-    /// The manifest.
+    /// The digest of the target manifest.
     pub digest: Digest,
-    /// Log index of the entry that moved the tag there.
+    /// The log index of the entry that moved the tag to this target.
     pub revision: u64,
-    /// The proposer's clock at that time, in milliseconds since 1970.
+    /// The time of that move by the proposer's clock, in Unix milliseconds.
     pub at: u64,
-    /// Who moved it.
+    /// The actor that moved the tag.
     pub by: String,
 }
 
-/// The policy of admission, or the rules of retention.
+/// A revision of a policy document, such as the admission or retention policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PolicyRow {
     /// Log index of the entry that set it.
     pub revision: u64,
-    /// The document as it was set.
+    /// The document, exactly as submitted.
     pub document: Bytes,
 }
 
-/// Which keys of the current policy signed a manifest.
+/// The keys of the current policy that signed a manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct VerdictRow {
     /// Log index of the entry that last added a key.
     pub(super) index: u64,
-    /// The keys' names, ascending.
+    /// The key names, in ascending order.
     pub(super) signed_by: Vec<String>,
 }
 
 /// A secret that only the nodes can decrypt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SealedRow {
-    /// Log index of the entry that put it here.
+    /// The log index of the entry that stored the secret.
     pub index: u64,
-    /// The secret, encrypted.
+    /// The encrypted secret.
     pub ciphertext: Bytes,
 }
 
-/// A row that can be encoded.
+/// A row type with a binary encoding.
 pub(super) trait Row: Sized {
     /// The table's name, for errors.
     const TABLE: &'static str;
-    /// The row's bytes.
+    /// Encodes the row.
     fn encode(&self) -> Vec<u8>;
-    /// The row of `bytes`, if it is one.
+    /// Decodes a row, or returns `None` if `bytes` is invalid.
     fn decode(bytes: &[u8]) -> Option<Self>;
-    /// As `decode`, with the error that ends the process.
+    /// Like `decode`, but returns a fatal error if `bytes` is invalid.
     fn read(bytes: &[u8]) -> Result<Self, StateError> {
         Self::decode(bytes).ok_or(StateError::Row { table: Self::TABLE })
     }
@@ -353,7 +353,7 @@ impl Row for Partition {
     }
 }
 
-/// A member's row; the id is the key.
+/// Encodes a member's row, omitting the ID, which is the key.
 pub(super) fn encode_member(member: &Member) -> Vec<u8> {
     proto::Member {
         name: member.name.clone(),
@@ -368,7 +368,7 @@ pub(super) fn encode_member(member: &Member) -> Vec<u8> {
     .encode_to_vec()
 }
 
-/// The member `id` of its row's bytes.
+/// Decodes the row of member `id`.
 pub(super) fn decode_member(id: NodeId, bytes: &[u8]) -> Result<Member, StateError> {
     let unreadable = || StateError::Row { table: "member" };
     let row = proto::Member::decode(bytes).map_err(|_| unreadable())?;

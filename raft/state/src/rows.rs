@@ -1,6 +1,6 @@
-//! Reads rows, for readers of the state and for apply.
+//! Row accessors shared by views and the apply path.
 //!
-//! Both use the same functions, so that they cannot disagree about what a key means.
+//! Sharing them ensures that both interpret keys in the same way.
 
 use std::collections::BTreeSet;
 
@@ -12,15 +12,15 @@ use super::key::{self, Table, after_prefix, meta};
 use super::row::{self, BlobRow, LinkRow, ManifestRow, Row, TagRow};
 use crate::backup::STAGING_REPO;
 
-/// Is called with each key and value, and returns whether to go on.
+/// A callback that receives each key and value, and returns whether to continue.
 pub(super) type Visit<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> Result<bool, StateError>;
 
-/// The rows of one consistent state.
+/// Read access to a consistent set of rows.
 pub(super) trait Rows {
-    /// The value at `key`.
+    /// Returns the value at `key`.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StateError>;
 
-    /// Visits the rows from `from` up to but not including `to`, ascending.
+    /// Visits the rows in `from..to` in ascending order.
     fn scan(&self, table: Table, from: &[u8], to: Option<&[u8]>, visit: Visit<'_>) -> Result<(), StateError>;
 
     fn has(&self, table: Table, key: &[u8]) -> Result<bool, StateError> {
@@ -41,7 +41,7 @@ pub(super) trait Rows {
         Ok(found)
     }
 
-    /// The keys that begin with `prefix`, without it.
+    /// Returns the keys that start with `prefix`, with the prefix stripped.
     fn suffixes(&self, table: Table, prefix: &[u8]) -> Result<Vec<Vec<u8>>, StateError> {
         let mut found = Vec::new();
         self.scan_prefix(table, prefix, &mut |key, _| {
@@ -51,7 +51,7 @@ pub(super) trait Rows {
         Ok(found)
     }
 
-    /// What `read` makes of each row whose key begins with `prefix`. It gets the rest of the key, and the value.
+    /// Decodes each row under `prefix` with `read`, which receives the rest of the key and the value.
     fn collect<T>(
         &self,
         table: Table,
@@ -69,7 +69,7 @@ pub(super) trait Rows {
         Ok(found)
     }
 
-    /// The manifests that have the blob: those of repositories that link it, and deleted ones.
+    /// Returns the manifests that reference the blob, in repositories that link it or among deleted manifests.
     fn users_of(&self, blob: &Digest) -> Result<Vec<(RepoName, Digest)>, StateError>
     where
         Self: Sized,
@@ -83,7 +83,7 @@ pub(super) trait Rows {
         Ok(users)
     }
 
-    /// The backups whose hold lasts.
+    /// Returns the backups with an active hold.
     fn backups(&self) -> Result<Vec<BackupId>, StateError>
     where
         Self: Sized,
@@ -95,7 +95,8 @@ pub(super) trait Rows {
         Ok(holds.into_iter().filter(|(_, until)| *until > now).map(|(id, _)| BackupId(id)).collect())
     }
 
-    /// A repository that has a manifest, a deleted one or a blob. What is cached or staged for a restore does not count.
+    /// Returns any repository that has a manifest, deleted manifest or blob, ignoring cached content and blobs
+    /// staged for a restore.
     fn any_repo_in_use(&self) -> Result<Option<RepoName>, StateError> {
         for table in [Table::Manifest, Table::Deleted, Table::Link] {
             let mut from = Vec::new();
@@ -110,7 +111,7 @@ pub(super) trait Rows {
         Ok(None)
     }
 
-    /// The repository of the first row from `from` on.
+    /// Returns the repository of the first row at or after `from`.
     fn next_repo(&self, table: Table, from: &[u8]) -> Result<Option<RepoName>, StateError> {
         let mut found = None;
         self.scan(table, from, None, &mut |key, _| {
@@ -120,7 +121,7 @@ pub(super) trait Rows {
         Ok(found)
     }
 
-    /// How many keys begin with `prefix`.
+    /// Returns the number of keys that start with `prefix`.
     fn count_prefix(&self, table: Table, prefix: &[u8]) -> Result<u64, StateError> {
         let mut count = 0;
         self.scan_prefix(table, prefix, &mut |_, _| {
@@ -137,7 +138,7 @@ pub(super) trait Rows {
         self.get(table, key)?.map(|bytes| T::read(&bytes)).transpose()
     }
 
-    /// A single number; 0 if it was never set.
+    /// Returns the number stored at `key`, or 0 if it is unset.
     fn number(&self, table: Table, key: &[u8]) -> Result<u64, StateError> {
         match self.get(table, key)? {
             None => Ok(0),
@@ -163,12 +164,12 @@ pub(super) trait Rows {
         Ok(members)
     }
 
-    /// The members that count at the current feature level; see [`counted`].
+    /// Returns the members that count towards W at the current feature level. See [`counted`].
     fn counted(&self) -> Result<BTreeSet<NodeId>, StateError> {
         Ok(counted(&self.members()?, self.number(Table::Meta, meta::LEVEL)? as u32))
     }
 
-    /// W for the current members and replication factor.
+    /// Returns the write quorum W for the current members and replication factor.
     fn needed(&self) -> Result<usize, StateError> {
         Ok(write_quorum(self.number(Table::Meta, meta::RF)? as u32, self.counted()?.len()))
     }
@@ -194,7 +195,7 @@ pub(super) trait Rows {
         self.row(Table::Link, &key::repo_digest(repo, digest))
     }
 
-    /// Whether the link is marked as [`key::RELEASED`].
+    /// Returns whether the link is marked as [`key::RELEASED`].
     fn is_released(&self, repo: &RepoName, digest: &Digest, link: &LinkRow) -> Result<bool, StateError> {
         let at = key::numbered(link.wanted_at, &key::repo_digest(repo, digest));
         Ok(self.get(Table::UnusedLink, &at)?.is_some_and(|mark| mark == key::RELEASED))

@@ -16,10 +16,10 @@ use crate::overlay::{Base, Overlay};
 use crate::pending::Pending;
 use crate::{FileOptions, StateError, View, apply, export, file, versions};
 
-/// The state of one node; see the module.
+/// A node's metadata store. See the module documentation.
 #[derive(Debug)]
 pub struct State {
-    /// Shared with the views, which may outlive the state when a snapshot replaces it.
+    /// Shared with views, which may outlive the store when a snapshot replaces it.
     database: Arc<redb::Database>,
     planted: Planted,
     pub(crate) versions: Arc<versions::Versions>,
@@ -28,50 +28,50 @@ pub struct State {
     applying: Mutex<()>,
 }
 
-/// What the next view sees.
+/// The layers from which new views are created.
 #[derive(Debug)]
 struct Shown {
     base: Arc<Base>,
-    /// Rows that a checkpoint is writing to the file.
+    /// Changes that a checkpoint is flushing to the file.
     frozen: Option<Arc<Pending>>,
-    /// Rows that are newer than those.
+    /// Changes newer than `frozen`.
     active: Arc<Pending>,
-    /// The number of the last batch, counted from the start of the process.
+    /// The number of the last published batch, counted from process start.
     batch: u64,
 }
 
-/// A committed entry.
+/// A committed log entry.
 #[derive(Clone, Debug)]
 pub struct ApplyEntry {
-    /// Its log index.
+    /// The log index.
     pub index: u64,
-    /// Its log id, encoded by consensus. It is only stored here.
+    /// The log ID, encoded by the consensus layer and opaque to the store.
     pub log_id: Bytes,
-    /// The command, if it carries one.
+    /// The entry's command, if any.
     pub envelope: Option<Envelope>,
-    /// The membership, if it carries one, encoded by consensus. It is only stored here.
+    /// The entry's membership, if any, encoded by the consensus layer and opaque to the store.
     pub membership: Option<Bytes>,
 }
 
-/// What [`State::export`] wrote.
+/// The digest and size of a file written by [`State::export`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Exported {
     /// SHA-256 of the file.
     pub digest: Digest,
-    /// Its length in bytes.
+    /// The file's length in bytes.
     pub len: u64,
 }
 
 impl State {
-    /// Opens the state in `file`, or makes an empty one there.
+    /// Opens the store at `file`, creating an empty one if it does not exist.
     ///
     /// # Errors
-    /// The file is in use, damaged, or of a feature level above this build's.
+    /// Fails if the file is in use, corrupt, or at a feature level that this build does not support.
     pub fn open(file: &Path, planted: Planted) -> Result<State, StateError> {
         State::open_with(file, planted, &FileOptions::default())
     }
 
-    /// An empty state without a file.
+    /// Creates an empty in-memory store.
     #[cfg(any(test, feature = "fuzzing"))]
     pub(crate) fn in_memory() -> Result<State, StateError> {
         State::on(file::in_memory()?, Planted::NONE)
@@ -108,22 +108,23 @@ impl State {
         Overlay { layers, batch: shown.batch, base: shown.base.clone() }
     }
 
-    /// The state as it is now. The view never changes.
+    /// Returns an immutable view of the current state.
     pub fn view(&self) -> Result<View, StateError> {
         Ok(View::new(self.overlay(), self.versions.clone()))
     }
 
-    /// Applies committed entries as one batch, and returns the outcome of each.
+    /// Applies committed entries as one batch and returns the outcome of each.
     ///
-    /// The result is durable only after a checkpoint. Reads the file: call it on a thread of its own.
+    /// The changes are durable only after a checkpoint. Performs blocking reads, so call it on a dedicated
+    /// thread.
     ///
     /// # Errors
-    /// Nothing was applied; the process must end.
+    /// On error, nothing was applied and the process must exit.
     pub fn apply(&self, entries: &[ApplyEntry]) -> Result<Vec<Applied>, StateError> {
         self.apply_recorded(entries).map(|(applied, _)| applied)
     }
 
-    /// As [`State::apply`], and says what the entries changed.
+    /// Like [`State::apply`], but also returns the journal records of the changes.
     pub fn apply_recorded(&self, entries: &[ApplyEntry]) -> Result<(Vec<Applied>, Vec<Record>), StateError> {
         let _applying = self.applying.lock().unwrap_or_else(PoisonError::into_inner);
         let (applied, changes, records) =
@@ -132,20 +133,20 @@ impl State {
         Ok((applied, records))
     }
 
-    /// The changes become visible when the number of the last batch is raised.
+    /// Adds `changes` to the overlay. They become visible when the batch number is incremented.
     pub(crate) fn publish(&self, changes: Pending) {
         let active = self.shown().active.clone();
         active.absorb(changes);
         self.shown_mut().batch += 1;
     }
 
-    /// About how many bytes of changes no checkpoint has begun to write.
+    /// Returns the approximate size in bytes of the changes not yet frozen for a checkpoint.
     pub fn pending(&self) -> usize {
         self.shown().active.bytes()
     }
 
-    /// Begins a checkpoint of everything applied so far, which [`State::save`] ends. Returns whether there is
-    /// anything to write. If an earlier checkpoint has not ended, `save` ends that one.
+    /// Starts a checkpoint of all applied changes, which [`State::save`] completes. Returns whether there is
+    /// anything to write. If an earlier checkpoint is unfinished, `save` completes that one instead.
     pub fn freeze(&self) -> bool {
         let _applying = self.applying.lock().unwrap_or_else(PoisonError::into_inner);
         let mut shown = self.shown_mut();
@@ -155,11 +156,11 @@ impl State {
         shown.frozen.is_some()
     }
 
-    /// Makes durable what was frozen, and returns the state as it was then. Entries may be applied meanwhile.
-    /// Blocks: call it on a thread of its own.
+    /// Durably writes the frozen changes and returns a view of the checkpoint. Entries may be applied
+    /// concurrently. Blocks, so call it on a dedicated thread.
     ///
     /// # Errors
-    /// The process must end. An fsync that failed is never tried again.
+    /// On error, the process must exit. A failed fsync is never retried.
     pub fn save(&self) -> Result<View, StateError> {
         let frozen = self.shown().frozen.clone();
         if let Some(frozen) = frozen {
@@ -171,34 +172,33 @@ impl State {
         Ok(self.saved())
     }
 
-    /// The state as it is on disk.
+    /// Returns a view of the last checkpoint on disk.
     pub fn saved(&self) -> View {
         let shown = self.shown();
         let saved = Overlay { layers: Vec::new(), batch: shown.batch, base: shown.base.clone() };
         View::new(saved, self.versions.clone())
     }
 
-    /// Makes everything applied so far durable, and returns the index of its last entry. For callers that
-    /// apply nothing meanwhile.
+    /// Makes all applied changes durable and returns the applied index. The caller must not apply entries
+    /// concurrently.
     ///
     /// # Errors
-    /// The process must end. An fsync that failed is never tried again.
+    /// On error, the process must exit. A failed fsync is never retried.
     pub fn checkpoint(&self) -> Result<u64, StateError> {
         self.freeze();
         self.save()?.applied()
     }
 
-    /// To be called before another state replaces this one: it makes all [`Stamp`]s of this one void.
+    /// Invalidates all [`Stamp`]s of this store. Must be called before another store replaces it.
     pub fn retire(&self) {
         self.versions.retire();
     }
 
-    /// Writes all rows of `view` to a new file at `to`, in the format in which they are sent. The file is not
-    /// durable. `go_on` is called now and then with the number of bytes written so far, and can end the
-    /// export by an error.
+    /// Writes all rows of `view` to a new file at `to` in the snapshot format, without syncing it. `go_on` is
+    /// called periodically with the number of bytes written, and can abort the export by returning an error.
     ///
     /// # Errors
-    /// `to` exists, or cannot be written, or `go_on` returned an error. The file is incomplete then.
+    /// Fails if `to` exists or cannot be written, or if `go_on` fails. The file is then incomplete.
     pub fn export(
         view: &View,
         to: &Path,

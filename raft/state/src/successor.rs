@@ -1,4 +1,4 @@
-//! The state of a cluster that takes another one's place, and that of a backup. `apply/successor.rs` has the changes.
+//! Derives the metadata of a successor cluster or a backup. The row changes are in `apply/successor.rs`.
 
 use std::sync::Arc;
 
@@ -13,17 +13,18 @@ use super::versions::Versions;
 use super::writer::Writer;
 use super::{State, StateError, View};
 
-/// The log index at which a cluster begins whose rows name indexes up to `last`. It is one at which hashes are compared.
+/// Returns the first log index of a cluster whose rows refer to indexes up to `last`. It is always an index
+/// at which state hashes are compared.
 pub fn first_index_after(last: u64) -> u64 {
     (last / EVERY).saturating_add(1).saturating_mul(EVERY)
 }
 
-/// Makes a copy of a survivor's state the first one of a new cluster, durably.
+/// Durably converts a copy of a survivor's metadata into a new cluster's initial metadata.
 pub fn recover(copy: &State, beginning: &Beginning, losses: &Losses) -> Result<(), StateError> {
     edit(copy, |writer| successor::recover(writer, beginning, losses))
 }
 
-/// Makes the state of a backup the first one of a new cluster with the members of `nodes`, durably.
+/// Durably converts a backup's metadata into the initial metadata of a new cluster with the members of `nodes`.
 pub fn restore(
     copy: &State,
     beginning: &Beginning,
@@ -44,7 +45,7 @@ fn edit(
     copy.checkpoint().map(drop)
 }
 
-/// What a backup has of `view`. The state itself is not touched.
+/// Returns a view with only the rows of `view` that belong in a backup. The store is not modified.
 pub(super) fn for_backup(view: &View) -> Result<View, StateError> {
     let Overlay { layers, batch, base } = view.rows();
     let rows = || Overlay { layers: layers.clone(), batch: *batch, base: base.clone() };

@@ -1,6 +1,6 @@
-//! Checks that bytes from another node are a row that this build can read.
+//! Validates rows received from another node.
 //!
-//! A row that passes can be read later without an error. An unreadable row would end the process.
+//! A row that passes can later be decoded by this build. Decoding an invalid row would terminate the process.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -16,11 +16,11 @@ use super::row::{
 };
 use crate::proto;
 
-/// Whether `key` and `value` are a row of `table`. A manifest's bytes must be those of its digest.
+/// Returns whether `key` and `value` form a valid row of `table`. A manifest body must match its digest.
 pub(super) fn row(table: Table, key: &[u8], value: &[u8]) -> bool {
     match table {
         Table::Consensus if key == meta::HASH_AT => HashAt::decode(value).is_some(),
-        // Consensus checks these itself.
+        // The consensus layer validates these values.
         Table::Consensus if key == meta::LOG_ID || key == meta::MEMBERSHIP => true,
         Table::Consensus | Table::Meta => number(value).is_some(),
         Table::Member => number(key).is_some_and(|id| row::decode_member(NodeId(id), value).is_ok()),
@@ -81,12 +81,12 @@ fn partition(key: &[u8]) -> bool {
     key.try_into().is_ok_and(|index| PartitionId::new(u16::from_be_bytes(index)).is_some())
 }
 
-/// What follows the number at the beginning of `key`.
+/// Returns the remainder of `key` after its leading number.
 fn after_number(key: &[u8]) -> Option<&[u8]> {
     key::split_number(key).map(|(_, rest)| rest)
 }
 
-/// Whether `key` is a repository and as many digests.
+/// Returns whether `key` consists of a repository followed by exactly `digests` digests.
 fn in_repo(key: &[u8], digests: usize) -> bool {
     let Some((_, mut rest)) = key::split_repo(key) else { return false };
     for _ in 0..digests {

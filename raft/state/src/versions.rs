@@ -1,15 +1,14 @@
-//! Tells whether rows have changed since they were read, without reading them again. For caches of tags and
-//! manifests.
+//! Invalidation for tag and manifest caches: detects whether rows have changed without rereading them.
 //!
-//! The keys are hashed to slots. Each slot has the log index of the last batch that changed one of its rows.
-//! A [`Stamp`] has the log index of the view that was read, and the slots of the rows. It holds while none of
-//! the slots has a later index.
+//! Keys are hashed to slots. Each slot stores the log index of the last batch that changed one of its rows.
+//! A [`Stamp`] records the log index of a view and the slots of the rows read from it. It is valid while none
+//! of those slots has a later index.
 //!
-//! [`Writer`](super::writer::Writer) updates the slots before the batch can be seen. So if a stamp holds
-//! after index `i` was applied, the rows are as they are at `i` or later. A reader may cache what it read at
-//! any later time, because the stamp is as old as the view. When a snapshot replaces the state, all its
-//! stamps become void before the switch. Rows that share a slot may void a stamp without need, but never let
-//! it hold by mistake.
+//! [`Writer`](super::writer::Writer) updates the slots before a batch becomes visible. If a stamp is valid
+//! after index `i` was applied, its rows are therefore current as of `i` or later. A reader may cache its
+//! result at any later time, because the stamp dates from the view. All stamps are invalidated before a
+//! snapshot replaces the store. Slot collisions may invalidate a stamp needlessly, but never leave a stale
+//! one valid.
 
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher as _;
@@ -18,13 +17,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::key::Table;
 
-/// One write in about this many voids the stamp of an unchanged row.
+/// The number of slots. About one write in this many invalidates the stamp of an unchanged row.
 const SLOTS: usize = 1 << 14;
 
-/// The slots of one state.
+/// The version slots of one metadata store.
 #[derive(Debug)]
 pub(super) struct Versions {
-    /// Those of rows, then those of whole repositories.
+    /// Slots for individual rows, followed by slots for whole repositories.
     slots: Box<[AtomicU64]>,
     hasher: RandomState,
     retired: AtomicBool,
@@ -41,8 +40,8 @@ impl Default for Versions {
 }
 
 impl Versions {
-    /// Notes that the batch whose first entry has `index` changes the row. To be called before any view can
-    /// see the change.
+    /// Records that the batch starting at `index` changes the row. Must be called before the change is visible to
+    /// any view.
     pub(super) fn changes(&self, table: Table, key: &[u8], index: u64) {
         if matches!(table, Table::Tag | Table::Manifest) {
             self.slots[self.slot(table, key)].fetch_max(index, Ordering::AcqRel);
@@ -51,7 +50,7 @@ impl Versions {
         }
     }
 
-    /// Makes all stamps void, because another state replaces this one.
+    /// Invalidates all stamps because the store is being replaced.
     pub(super) fn retire(&self) {
         self.retired.store(true, Ordering::Release);
     }
@@ -65,7 +64,7 @@ impl Versions {
     }
 }
 
-/// Tells whether rows are as they were when they were read; see the module.
+/// A token for checking whether rows have changed since they were read. See the module documentation.
 #[derive(Clone, Debug)]
 pub struct Stamp {
     versions: Arc<Versions>,
@@ -74,25 +73,25 @@ pub struct Stamp {
 }
 
 impl Stamp {
-    /// For two rows that were read from a view at index `at`.
+    /// Creates a stamp for two rows read from a view at index `at`.
     pub(super) fn new(versions: &Arc<Versions>, at: u64, rows: [(Table, &[u8]); 2]) -> Self {
         let slots = rows.map(|(table, key)| versions.slot(table, key));
         Stamp { versions: versions.clone(), at, slots }
     }
 
-    /// For all tags and manifests of a repository.
+    /// Creates a stamp for all tags and manifests of a repository.
     pub(super) fn of_repo(versions: &Arc<Versions>, at: u64, name: &str) -> Self {
         Stamp { versions: versions.clone(), at, slots: [versions.slot_of_repo(name.as_bytes()); 2] }
     }
 
-    /// Whether the rows are as they were.
+    /// Returns whether the rows are known to be unchanged.
     pub fn holds(&self) -> bool {
         let changed = |slot: &usize| self.versions.slots[*slot].load(Ordering::Acquire) > self.at;
         // Index 0 can also mean the state before the first entry.
         self.at > 0 && !self.versions.retired.load(Ordering::Acquire) && !self.slots.iter().any(changed)
     }
 
-    /// The log index of the view.
+    /// Returns the log index of the view.
     pub fn at(&self) -> u64 {
         self.at
     }

@@ -1,8 +1,8 @@
-//! A consistent state as of one log index, for readers. The parts of `view/` read cached repositories,
-//! policies, and what reclaiming, undo and retention need.
+//! Read access to the metadata store as of one log index. Submodules add queries for the pull-through cache,
+//! policies, garbage collection, undo and retention.
 //!
-//! A view never changes and blocks nobody. But it keeps old rows and old pages of the file from being freed,
-//! so it must not live much longer than a request.
+//! A view is immutable and blocks neither readers nor writers. It pins old rows and file pages, so it must not
+//! live much longer than a request.
 
 mod access;
 mod browse;
@@ -36,7 +36,7 @@ pub use page::{Page, Position};
 pub use undo::Undoable;
 pub use unused::{UnlinkedBlob, UnusedLink};
 
-/// A consistent state as of one log index. Cheap to make.
+/// A consistent view of the metadata as of one log index. Cheap to create.
 pub struct View {
     rows: Overlay,
     versions: Arc<Versions>,
@@ -48,14 +48,14 @@ impl fmt::Debug for View {
     }
 }
 
-/// Is called with a referrer and its descriptor, and returns whether to go on.
+/// A callback that receives each referrer and its descriptor, and returns whether to continue.
 pub type SeeReferrer<'s> = &'s mut dyn FnMut(Digest, &[u8]) -> Result<bool, StateError>;
 
 fn unreadable(table: Table) -> StateError {
     StateError::Row { table: table.name() }
 }
 
-/// The key at which to go on reading when `after` was the last one seen with this prefix.
+/// Returns the key at which to resume a scan of `prefix` whose last key suffix was `after`.
 fn resume(prefix: &[u8], after: Option<&[u8]>) -> Vec<u8> {
     let mut from = prefix.to_vec();
     if let Some(after) = after {
@@ -65,13 +65,13 @@ fn resume(prefix: &[u8], after: Option<&[u8]>) -> Vec<u8> {
     from
 }
 
-/// The key at which to go on after all rows of the repository `name`, which end below `name 0x01`. So the
-/// next repository is found by one search, however many rows this one has.
+/// Returns `name 0x01`, which sorts after all keys of repository `name`. One seek then finds the next
+/// repository, regardless of how many rows this one has.
 fn past(name: &str) -> Vec<u8> {
     [name.as_bytes(), &[1]].concat()
 }
 
-/// An error of any method means that the state failed, and ends the process.
+/// An error from any method is a metadata store failure, which is fatal to the process.
 impl View {
     pub(super) fn new(rows: Overlay, versions: Arc<Versions>) -> Self {
         View { rows, versions }
@@ -81,78 +81,78 @@ impl View {
         &self.rows
     }
 
-    /// The log index of the last entry in this state; 0 before the first.
+    /// Returns the applied index, or 0 before the first entry.
     pub fn applied(&self) -> Result<u64, StateError> {
         self.rows.number(Table::Consensus, meta::APPLIED)
     }
 
-    /// The log id of that entry, encoded by consensus.
+    /// Returns the log ID of the last applied entry, as encoded by the consensus layer.
     pub fn log_id(&self) -> Result<Option<Bytes>, StateError> {
         Ok(self.rows.get(Table::Consensus, meta::LOG_ID)?.map(Bytes::from))
     }
 
-    /// The last membership, encoded by consensus.
+    /// Returns the last applied membership, as encoded by the consensus layer.
     pub fn membership(&self) -> Result<Option<Bytes>, StateError> {
         Ok(self.rows.get(Table::Consensus, meta::MEMBERSHIP)?.map(Bytes::from))
     }
 
-    /// The cluster's id, once it has one.
+    /// Returns the cluster ID, or `None` before bootstrap.
     pub fn cluster(&self) -> Result<Option<ClusterId>, StateError> {
         let id = self.rows.number(Table::Meta, meta::CLUSTER)?;
         Ok(self.rows.has(Table::Meta, meta::CLUSTER)?.then_some(ClusterId(id)))
     }
 
-    /// The feature level; 0 before the cluster has an id.
+    /// Returns the feature level, or 0 before bootstrap.
     pub fn level(&self) -> Result<u32, StateError> {
         Ok(self.rows.number(Table::Meta, meta::LEVEL)? as u32)
     }
 
-    /// The replication factor; 0 before the cluster has an id.
+    /// Returns the replication factor, or 0 before bootstrap.
     pub fn rf(&self) -> Result<u32, StateError> {
         Ok(self.rows.number(Table::Meta, meta::RF)? as u32)
     }
 
-    /// State time in milliseconds: the sum of all ticks of leaders.
+    /// Returns the cluster time in milliseconds: the sum of all leaders' ticks.
     pub fn time(&self) -> Result<u64, StateError> {
         self.rows.number(Table::Meta, meta::TIME)
     }
 
-    /// The members, by id.
+    /// Returns all members, ordered by ID.
     pub fn members(&self) -> Result<Vec<Member>, StateError> {
         self.rows.members()
     }
 
-    /// One member.
+    /// Returns the member with this ID.
     pub fn member(&self, id: NodeId) -> Result<Option<Member>, StateError> {
         self.rows.member(id)
     }
 
-    /// The latest start of `node` whose proposals were applied.
+    /// Returns the latest boot number of `node` whose proposals were applied.
     pub fn boot_of(&self, node: NodeId) -> Result<Option<u64>, StateError> {
         super::apply::recent::boot_of(&self.rows, node)
     }
 
-    /// Whether the node was a member and was removed.
+    /// Returns whether the node was removed from the cluster.
     pub fn removed(&self, id: NodeId) -> Result<bool, StateError> {
         self.rows.has(Table::Removed, &key::node(id))
     }
 
-    /// The members that may hold new blobs: all but those that join or leave.
+    /// Returns the members that may store new blobs, which excludes joining and leaving members.
     pub fn counted(&self) -> Result<BTreeSet<NodeId>, StateError> {
         self.rows.counted()
     }
 
-    /// W: how many members must hold a blob before it exists.
+    /// Returns W, the number of members that must store a blob before it is committed.
     pub fn write_quorum(&self) -> Result<usize, StateError> {
         self.rows.needed()
     }
 
-    /// The owners and sources of one partition.
+    /// Returns a partition's owners and sources.
     pub fn partition(&self, id: PartitionId) -> Result<Partition, StateError> {
         self.rows.partition(id)
     }
 
-    /// All partitions, in order of their index; 1024 of them.
+    /// Returns all 1024 partitions in index order.
     pub fn partitions(&self) -> Result<Vec<Partition>, StateError> {
         let mut all = vec![Partition::default(); usize::from(PartitionId::COUNT)];
         self.rows.scan(Table::Partition, &[], None, &mut |key, value| {
@@ -164,17 +164,17 @@ impl View {
         Ok(all)
     }
 
-    /// Log index of the last change of placement: the `base` of the next one.
+    /// Returns the log index of the last placement change, which is the `base` for the next one.
     pub fn partitions_base(&self) -> Result<u64, StateError> {
         self.rows.number(Table::Meta, meta::PARTITIONS_BASE)
     }
 
-    /// A durable blob.
+    /// Returns the row of a durable blob.
     pub fn blob(&self, digest: &Digest) -> Result<Option<BlobRow>, StateError> {
         self.rows.blob(digest)
     }
 
-    /// At most `limit` blobs of a partition after `after`, in the order of their digests.
+    /// Returns up to `limit` blobs of a partition after `after`, in digest order.
     pub fn blobs_in(
         &self,
         partition: PartitionId,
@@ -200,7 +200,7 @@ impl View {
         Ok(found)
     }
 
-    /// At most `limit` blobs for which `node` is an away holder, after `after`.
+    /// Returns up to `limit` blobs after `after` for which `node` stores an away replica.
     pub fn away_on(
         &self,
         node: NodeId,
@@ -222,28 +222,28 @@ impl View {
         Ok(found)
     }
 
-    /// How many blobs have away holders.
+    /// Returns the number of blobs with away replicas.
     pub fn away_count(&self) -> Result<u64, StateError> {
         self.rows.number(Table::Meta, meta::AWAY)
     }
 
-    /// How many blobs are lost.
+    /// Returns the number of lost blobs.
     pub fn lost_count(&self) -> Result<u64, StateError> {
         self.rows.number(Table::Meta, meta::LOST)
     }
 
-    /// How many durable blobs there are, and the sum of their sizes.
+    /// Returns the number of durable blobs and their total size.
     pub fn blob_totals(&self) -> Result<(u64, u64), StateError> {
         let count = self.rows.number(Table::Meta, meta::BLOBS)?;
         Ok((count, self.rows.number(Table::Meta, meta::BLOB_BYTES)?))
     }
 
-    /// The blob's link in the repository.
+    /// Returns the blob's link in the repository.
     pub fn link(&self, repo: &RepoName, digest: &Digest) -> Result<Option<LinkRow>, StateError> {
         self.rows.link(repo, digest)
     }
 
-    /// The repositories that link the blob.
+    /// Returns the repositories that link the blob.
     pub fn repos_of(&self, digest: &Digest) -> Result<Vec<RepoName>, StateError> {
         let names = self.rows.suffixes(Table::LinkedIn, &key::digest(digest))?;
         names
@@ -252,24 +252,23 @@ impl View {
             .collect()
     }
 
-    /// A manifest of the repository.
+    /// Returns a manifest's row in the repository.
     pub fn manifest(&self, repo: &RepoName, digest: &Digest) -> Result<Option<ManifestRow>, StateError> {
         self.rows.manifest(repo, digest)
     }
 
-    /// A manifest's exact bytes, whichever repository has it. Check with [`View::manifest`] first that the
-    /// right one does.
+    /// Returns a manifest's exact bytes, regardless of repository. Callers must first check with
+    /// [`View::manifest`] that the requested repository contains it.
     pub fn body(&self, digest: &Digest) -> Result<Option<Bytes>, StateError> {
         Ok(self.rows.get(Table::Body, &key::digest(digest))?.map(Bytes::from))
     }
 
-    /// Where a tag points.
+    /// Returns a tag's row.
     pub fn tag(&self, repo: &RepoName, tag: &Tag) -> Result<Option<TagRow>, StateError> {
         self.rows.tag(repo, tag)
     }
 
-    /// A stamp that later tells whether the manifest, and the tag by which it was found, are still as they
-    /// are here.
+    /// Returns a stamp for detecting later changes to the manifest and to the tag that resolved to it.
     pub fn stamp(&self, repo: &RepoName, tag: Option<&Tag>, digest: &Digest) -> Result<Stamp, StateError> {
         let manifest = key::repo_digest(repo, digest);
         let manifest = (Table::Manifest, &manifest[..]);
@@ -278,7 +277,7 @@ impl View {
         Ok(Stamp::new(&self.versions, self.applied()?, [tag, manifest]))
     }
 
-    /// At most `limit` tags of the repository after `after`, in byte order.
+    /// Returns up to `limit` tags of the repository after `after`, in byte order.
     pub fn tags(&self, repo: &RepoName, after: Option<&str>, limit: usize) -> Result<Vec<Tag>, StateError> {
         let prefix = key::repo(repo);
         let from = resume(&prefix, after.map(str::as_bytes));
@@ -296,13 +295,13 @@ impl View {
         Ok(found)
     }
 
-    /// Whether the repository has a manifest or a linked blob.
+    /// Returns whether the repository has a manifest or a linked blob.
     pub fn repo_exists(&self, repo: &RepoName) -> Result<bool, StateError> {
         let prefix = key::repo(repo);
         Ok(self.rows.has_prefix(Table::Manifest, &prefix)? || self.rows.has_prefix(Table::Link, &prefix)?)
     }
 
-    /// At most `limit` repositories after `after`, in byte order, without those of upstream registries.
+    /// Returns up to `limit` repositories after `after` in byte order, excluding cached repositories.
     pub fn repos(&self, after: Option<&str>, limit: usize) -> Result<Vec<RepoName>, StateError> {
         let mut found: Vec<RepoName> = Vec::new();
         while found.len() < limit {
@@ -312,18 +311,18 @@ impl View {
         Ok(found)
     }
 
-    /// The first repository after `after` that begins with `prefix`, without those of upstream registries.
+    /// Returns the first repository after `after` that starts with `prefix`, excluding cached repositories.
     pub fn next_repo(&self, prefix: &str, after: Option<&str>) -> Result<Option<RepoName>, StateError> {
         let first = |from: &[u8]| self.first_repo(&[Table::Link, Table::Manifest], from, None);
         let mut name = first(&after.map(past).unwrap_or_default().max(prefix.into()))?;
-        // One search skips all of them.
+        // A single seek skips all cached repositories.
         if name.as_ref().is_some_and(RepoName::is_cached) {
             name = key::after_prefix(CACHED.as_bytes()).map_or(Ok(None), |after| first(&after))?;
         }
         Ok(name.filter(|name| name.as_str().starts_with(prefix)))
     }
 
-    /// The first repository that has a row in one of the `tables` from `from` up to `to`.
+    /// Returns the first repository with a row in `from..to` in any of `tables`.
     fn first_repo(
         &self,
         tables: &[Table],
@@ -343,10 +342,10 @@ impl View {
         Ok(first)
     }
 
-    /// The descriptor of one referrer.
+    /// Returns a referrer's descriptor.
     ///
     /// # Errors
-    /// The state file failed.
+    /// Fails if the store cannot be read.
     pub fn referrer(
         &self,
         repo: &RepoName,
@@ -356,11 +355,11 @@ impl View {
         Ok(self.rows.get(Table::Referrer, &key::edge(repo, subject, digest))?.map(Bytes::from))
     }
 
-    /// Calls `see` with each referrer from `from` on, ascending, until it returns false. There may be more of
-    /// them than fit in memory.
+    /// Calls `see` for each referrer in ascending order, starting at `from`, until it returns false. The full
+    /// list may not fit in memory.
     ///
     /// # Errors
-    /// The state file failed, or `see` did.
+    /// Fails if the store cannot be read or `see` fails.
     pub fn referrers(
         &self,
         repo: &RepoName,
@@ -378,14 +377,14 @@ impl View {
         })
     }
 
-    /// Whether a manifest of the repository uses the blob.
+    /// Returns whether a manifest in the repository references the blob.
     pub fn in_use(&self, repo: &RepoName, blob: &Digest) -> Result<bool, StateError> {
         self.rows.has_prefix(Table::Use, &key::repo_digest(repo, blob))
     }
 
-    /// The state hash, and its log index: the last multiple of 16 up to [`View::applied`].
+    /// Returns the state hash and its log index, which is the last multiple of 16 up to [`View::applied`].
     ///
-    /// Nodes with the same index must have the same hash. Written as 16 hex digits.
+    /// Nodes must have the same hash at the same index. It is displayed as 16 hex digits.
     pub fn state_hash(&self) -> Result<(u64, u64), StateError> {
         hash::reported(&self.rows)
     }

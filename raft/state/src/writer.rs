@@ -1,5 +1,5 @@
-//! Changes rows for one batch. Every change goes through here, so that the state hash, the counts and the
-//! [versions](super::versions) are always up to date.
+//! Writes the row changes of one batch. All changes go through this module, which keeps the state hash, the
+//! counters and the [versions](super::versions) up to date.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use super::versions::Versions;
 use super::{StateError, hash};
 use crate::journal::Record;
 
-/// The state before a batch, with what the batch changed so far.
+/// The rows before a batch, overlaid with the batch's changes so far.
 pub(super) struct Writer<'t> {
     /// The first layer is `changes`.
     rows: Overlay,
@@ -25,13 +25,13 @@ pub(super) struct Writer<'t> {
     versions: &'t Versions,
     /// Index of the batch's first entry.
     first: u64,
-    /// What the entry that is being applied has changed so far.
+    /// The changes made so far by the current entry.
     pub(super) notes: Notes,
-    /// What the entries before it changed.
+    /// The journal records of the batch's earlier entries.
     pub(super) records: Vec<Record>,
 }
 
-/// What one blob's row adds to the counts.
+/// One blob row's contribution to the counters.
 #[derive(Default)]
 struct Counts {
     blobs: u64,
@@ -62,13 +62,13 @@ impl Rows for Writer<'_> {
 }
 
 impl<'t> Writer<'t> {
-    /// On the state of `before`, for the batch that begins with the entry at `first`.
+    /// Creates a writer on top of `before` for the batch that starts at log index `first`.
     pub(super) fn open(mut before: Overlay, versions: &'t Versions, first: u64) -> Result<Self, StateError> {
         before.batch += 1;
         Writer::beside(before, versions, first)
     }
 
-    /// For changes that are never published. It does not see the batch that is applied to the state meanwhile.
+    /// Creates a writer whose changes are never published. It does not see a batch applied concurrently.
     pub(super) fn beside(
         mut before: Overlay,
         versions: &'t Versions,
@@ -88,7 +88,7 @@ impl<'t> Writer<'t> {
         })
     }
 
-    /// The last applied index; 0 before the first.
+    /// Returns the applied index, or 0 before the first entry.
     pub(super) fn applied(&self) -> Result<u64, StateError> {
         self.number(Table::Consensus, meta::APPLIED)
     }
@@ -103,9 +103,8 @@ impl<'t> Writer<'t> {
         Ok(())
     }
 
-    /// As [`Writer::put`], for a row that was not there before this batch. That saves a read of the file. If
-    /// there was such a row, the state hash would become wrong, so each caller must be sure that there is
-    /// none.
+    /// Like [`Writer::put`], but skips reading the old value from the file. The caller must guarantee that the
+    /// row did not exist before this batch, or the state hash becomes incorrect.
     pub(super) fn put_new(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StateError> {
         if self.changes.get(table, key, self.rows.batch).is_some() {
             return self.put(table, key, value);
@@ -123,7 +122,7 @@ impl<'t> Writer<'t> {
         self.changes.put(table, key, Some(value.into()), self.rows.batch);
     }
 
-    /// Removes the row; whether there was one.
+    /// Removes the row and returns whether it existed.
     pub(super) fn remove(&mut self, table: Table, key: &[u8]) -> Result<bool, StateError> {
         let Some(old) = self.rows.get(table, key)? else {
             return Ok(false);
@@ -148,12 +147,12 @@ impl<'t> Writer<'t> {
         self.put(table, key, &row.encode())
     }
 
-    /// Adds a row without a value.
+    /// Writes a row with an empty value.
     pub(super) fn mark(&mut self, table: Table, key: &[u8]) -> Result<(), StateError> {
         self.put(table, key, &[])
     }
 
-    /// As [`Writer::mark`], for a row that is not there; see [`Writer::put_new`].
+    /// Like [`Writer::mark`], for a row that does not exist yet. See [`Writer::put_new`].
     pub(super) fn mark_new(&mut self, table: Table, key: &[u8]) -> Result<(), StateError> {
         self.put_new(table, key, &[])
     }
@@ -170,18 +169,18 @@ impl<'t> Writer<'t> {
         self.set_number(Table::Meta, key, value.wrapping_add(plus).wrapping_sub(minus))
     }
 
-    /// Whether the manifest counts as cached. One that was pushed to a repository with such a name before
-    /// there was a cache does not.
+    /// Returns whether the manifest counts as cached. A manifest pushed under a cache repository name before the
+    /// cache was introduced does not.
     pub(super) fn is_cached(&self, repo: &RepoName, digest: &Digest) -> Result<bool, StateError> {
         Ok(repo.is_cached() && self.has(Table::Cached, &key::repo_digest(repo, digest))?)
     }
 
-    /// Changes the bytes that cached manifests take: `plus` are added, `minus` subtracted.
+    /// Adjusts the total size of cached manifests by adding `plus` and subtracting `minus` bytes.
     pub(super) fn count_cached(&mut self, plus: u64, minus: u64) -> Result<(), StateError> {
         self.add(meta::CACHED_BYTES, plus, minus)
     }
 
-    /// Writes or removes a blob with its away holders, and updates the counts and the index of unlinked blobs.
+    /// Writes or removes a blob and its away replicas, and updates the counters and the unlinked-blob index.
     pub(super) fn set_blob(&mut self, digest: &Digest, row: Option<&BlobRow>) -> Result<(), StateError> {
         let old = self.blob(digest)?;
         let (plus, minus) = (Counts::of(row), Counts::of(old.as_ref()));
@@ -213,7 +212,7 @@ impl<'t> Writer<'t> {
         }
     }
 
-    /// Notes that the entry at `index` was applied.
+    /// Records that the entry at `index` was applied.
     pub(super) fn advance(&mut self, index: u64, log_id: &[u8]) -> Result<(), StateError> {
         self.set_number(Table::Consensus, meta::APPLIED, index)?;
         self.put(Table::Consensus, meta::LOG_ID, log_id)?;

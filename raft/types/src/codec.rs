@@ -1,7 +1,6 @@
-//! Commands and their outcomes as protobuf, as they are in the log and in forwarded proposals.
+//! The protobuf encoding of commands and outcomes, used in the log and in forwarded proposals.
 //!
-//! Unknown fields and commands are an error: if this node applied the rest, its state would silently differ
-//! from that of the others.
+//! Unknown fields and commands are errors. A node that ignored them would silently diverge from the others.
 
 pub mod decode;
 pub mod encode;
@@ -18,45 +17,45 @@ use crate::id::NodeId;
 use crate::proto;
 use crate::request::{ClientRequest, TagPatterns};
 
-/// The bytes are not an entry that this build can apply.
+/// An error decoding an entry or an outcome.
 #[derive(Debug, thiserror::Error)]
 pub enum CodecError {
-    /// Not protobuf.
+    /// The bytes are not valid protobuf.
     #[error("corrupt data: {0}")]
     Damaged(#[from] prost::DecodeError),
-    /// A field or command of a later version.
+    /// The message contains a field or command from a later version.
     #[error("it contains {what} that this version does not support; upgrade Trow")]
     Unknown {
-        /// What is unknown.
+        /// A description of the unknown element.
         what: &'static str,
     },
-    /// Its feature level is above this build's.
+    /// The entry's feature level is higher than this build supports.
     #[error("it requires feature level {level}, but this version supports {supported}; upgrade Trow", supported = crate::command::max_level())]
     Level {
         /// The entry's level.
         level: u32,
     },
-    /// A value that cannot be.
+    /// A field has an invalid value.
     #[error("invalid {what}")]
     Invalid {
-        /// Which value.
+        /// A description of the field.
         what: &'static str,
     },
 }
 
 impl CodecError {
-    /// Whether a later version may have written the bytes, and this one is too old for them.
+    /// Returns whether the bytes may have been written by a later version that this build does not support.
     pub fn is_newer(&self) -> bool {
         matches!(self, CodecError::Unknown { .. } | CodecError::Level { .. })
     }
 }
 
-/// A digest as a protobuf field: its raw bytes. Their length tells the algorithm.
+/// Encodes a digest as its raw bytes. The length identifies the algorithm.
 pub fn digest_bytes(digest: &Digest) -> Bytes {
     Bytes::copy_from_slice(digest.as_bytes())
 }
 
-/// The digest of a protobuf field.
+/// Decodes a digest from its raw bytes.
 pub fn digest_from(bytes: &[u8]) -> Result<Digest, InvalidDigest> {
     match bytes.len() {
         32 => Digest::new(Algorithm::Sha256, bytes),
@@ -64,7 +63,7 @@ pub fn digest_from(bytes: &[u8]) -> Result<Digest, InvalidDigest> {
     }
 }
 
-/// The bytes of an entry's command.
+/// Encodes the payload of a log entry.
 pub fn encode_envelope(envelope: &Envelope) -> Bytes {
     proto::Envelope {
         node: envelope.node.0,
@@ -81,10 +80,10 @@ pub fn encode_envelope(envelope: &Envelope) -> Bytes {
     .into()
 }
 
-/// The command of an entry's bytes. Shares `bytes` where it can.
+/// Decodes the payload of a log entry, sharing `bytes` instead of copying where possible.
 ///
 /// # Errors
-/// See [`CodecError`]. If the entry is committed, the process must end.
+/// See [`CodecError`]. If the entry is committed, the process must exit.
 pub fn decode_envelope(bytes: Bytes) -> Result<Envelope, CodecError> {
     let envelope: proto::Envelope = exactly(bytes, "a field")?;
     if envelope.level > max_level() {
@@ -106,7 +105,7 @@ pub fn decode_envelope(bytes: Bytes) -> Result<Envelope, CodecError> {
     })
 }
 
-/// The bytes of an outcome.
+/// Encodes the result of an applied command.
 pub fn encode_applied(applied: &Applied) -> Bytes {
     let refusal = match &applied.outcome {
         Outcome::Done => None,
@@ -115,7 +114,7 @@ pub fn encode_applied(applied: &Applied) -> Bytes {
     proto::Applied { index: applied.index, refusal }.encode_to_vec().into()
 }
 
-/// The outcome of `bytes`.
+/// Decodes the result of an applied command.
 ///
 /// # Errors
 /// See [`CodecError`].
@@ -128,10 +127,10 @@ pub fn decode_applied(bytes: Bytes) -> Result<Applied, CodecError> {
     Ok(Applied { index: applied.index, outcome })
 }
 
-/// Decodes a message, and refuses fields that this build does not know.
+/// Decodes a message and rejects unknown fields.
 ///
-/// prost ignores them. But it encodes each message in only one way, so a message that would be encoded
-/// shorter than it was read had unknown fields.
+/// prost ignores unknown fields, but its encoding is deterministic. A message whose re-encoded length is
+/// shorter than the input therefore had unknown fields.
 fn exactly<M: Message + Default>(bytes: Bytes, what: &'static str) -> Result<M, CodecError> {
     let len = bytes.len();
     let message = M::decode(bytes)?;

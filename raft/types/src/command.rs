@@ -1,7 +1,7 @@
-//! The complete list of ways in which metadata can change, and the outcomes.
+//! All commands that change metadata, and their outcomes.
 //!
-//! A [`Command`] has only parsed values, so that apply never parses what a client sent. The log holds the
-//! protobuf form of all this, see `proto/entry.proto`.
+//! A [`Command`] contains only parsed values, so the state machine never parses client input. The log stores
+//! the protobuf encoding defined in `proto/entry.proto`.
 
 use std::sync::OnceLock;
 
@@ -15,28 +15,30 @@ use crate::push_order::SourceOrder;
 use crate::request::ClientRequest;
 use crate::robot::Robot;
 
-/// The highest feature level whose commands this version can apply. Levels 5 and 9 have no command of their own; 5
-/// brought policies that ask for labels of namespaces.
+/// The highest feature level that this version supports. Levels 5 and 9 add no commands. Level 5 introduced
+/// policies that match namespace labels.
 pub const LEVEL: u32 = 10;
 
-/// The feature level that brought reclaiming, undo and retention.
+/// The feature level that introduced garbage collection, undo and retention.
 pub const RECLAIM_LEVEL: u32 = 6;
 
-/// The feature level that brought restoring, and backups that keep blobs from being reclaimed.
+/// The feature level that introduced restores, and backup holds that pause garbage collection.
 pub const BACKUP_LEVEL: u32 = 7;
 
-/// The feature level that brought the access document, robots, events, and [`ClientRequest`] in entries.
+/// The feature level that introduced the access policy, robot accounts, events and [`ClientRequest`].
 pub const ACCESS_LEVEL: u32 = 8;
 
-/// The feature level that brought the write-ahead file of the log.
+/// The feature level that introduced the write-ahead log file.
 pub const WAL_LEVEL: u32 = 9;
 
-/// The feature level that added references to all layers of a manifest, the order of pushes, and the time of the last
-/// successful backup.
+/// The feature level that introduced references to all layers of a manifest, the push order, and the time of
+/// the last successful backup.
 pub const DATA_SAFETY_LEVEL: u32 = 10;
 
-/// The highest feature level whose commands this process can apply: [`LEVEL`], but in a debug build with
-/// `TROW_NEXT_LEVEL=1` one more. So upgrades can be tested before there is a next version.
+/// Returns the highest feature level that this process supports.
+///
+/// This is [`LEVEL`], or one higher in a debug build with `TROW_NEXT_LEVEL=1`, which allows testing upgrades
+/// before the next version exists.
 pub fn max_level() -> u32 {
     static IS_NEXT: OnceLock<bool> = OnceLock::new();
     let is_next =
@@ -44,36 +46,36 @@ pub fn max_level() -> u32 {
     LEVEL + u32::from(*IS_NEXT.get_or_init(is_next))
 }
 
-/// The actor of commands that a node proposes by itself. No user can have this name.
+/// The actor of commands that a node proposes on its own behalf. No user can have this name.
 pub const SYSTEM: &str = "system";
 
-/// A command and who proposes it: the content of a log entry.
+/// The payload of a log entry: a command and the identity of its proposer.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Envelope {
     /// The proposing node.
     pub node: NodeId,
     /// The proposer's persisted start counter.
     pub boot: u64,
-    /// Counts the proposer's commands since that start. A retry keeps it.
+    /// The proposal's sequence number within `boot`. A retry reuses it.
     pub seq: u64,
-    /// The proposer's clock in milliseconds since 1970; for display only.
+    /// The proposer's clock in milliseconds since the Unix epoch. Used only for display.
     pub now: u64,
-    /// On whose behalf: a user, or [`SYSTEM`].
+    /// The user on whose behalf the command is proposed, or [`SYSTEM`].
     pub actor: String,
-    /// The feature level that defines what the command means.
+    /// The feature level that defines the command's semantics.
     pub level: u32,
-    /// What to do.
+    /// The command to apply.
     pub command: Command,
-    /// The client's request that led to it. Empty below [`ACCESS_LEVEL`], and for what nodes propose by themselves.
+    /// The client request that caused the command. Empty below [`ACCESS_LEVEL`] and for internal commands.
     pub request: ClientRequest,
 }
 
 /// A compare-and-set condition on a tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TagCondition {
-    /// `If-None-Match: *`: the tag must not be there.
+    /// `If-None-Match: *`: the tag must not exist.
     Absent,
-    /// `If-Match: "<digest>"`: the tag must be there and point to this.
+    /// `If-Match: "<digest>"`: the tag must exist and point to this digest.
     Is(Digest),
 }
 
@@ -82,24 +84,24 @@ pub enum TagCondition {
 pub struct NewManifest {
     /// The digest of `bytes`.
     pub digest: Digest,
-    /// Its media type, as served.
+    /// The media type with which the manifest is served.
     pub media_type: String,
     /// `artifactType`, or the config's media type for an image manifest without one.
     pub artifact_type: Option<String>,
-    /// The exact bytes.
+    /// The manifest, byte for byte.
     pub bytes: Bytes,
-    /// Blobs that must be linked in the repository; a set, in order.
+    /// Blobs that must be linked in the repository, as an ordered set.
     pub blobs: Vec<Digest>,
-    /// Manifests that must be in the repository; a set, in order.
+    /// Child manifests that must exist in the repository, as an ordered set.
     pub children: Vec<Digest>,
     /// `subject`, which need not exist.
     pub subject: Option<Digest>,
-    /// The descriptor's JSON as the referrers API lists it; present with `subject`.
+    /// The JSON descriptor that the referrers API returns. Present if `subject` is.
     pub descriptor: Option<Bytes>,
-    /// Layers that need not be in the repository, but are used like `blobs` if they are; a set, in order.
-    /// `None` if they are not stated, as in all entries below [`DATA_SAFETY_LEVEL`].
+    /// Layers that need not exist in the repository but are referenced like `blobs` if they do, as an ordered
+    /// set. `None` if unspecified, as in all entries below [`DATA_SAFETY_LEVEL`].
     pub foreign_layers: Option<Vec<Digest>>,
-    /// For a copy, its place in the order of its source. It also applies to the tags that are pushed with it.
+    /// For a copied manifest, its push order in the source registry. Also applies to the tags pushed with it.
     pub source_order: Option<SourceOrder>,
 }
 
@@ -108,63 +110,63 @@ pub struct NewManifest {
 pub struct ForeignLayers {
     /// The repository.
     pub repo: RepoName,
-    /// The manifest, which may be a deleted one.
+    /// The manifest's digest. The manifest may have been deleted.
     pub manifest: Digest,
-    /// As [`NewManifest::foreign_layers`].
+    /// See [`NewManifest::foreign_layers`].
     pub layers: Vec<Digest>,
 }
 
-/// How far the migration of foreign layers has read the stored manifests.
+/// The progress of the foreign layer migration through the stored manifests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ScanProgress {
-    /// Up to and including this manifest.
+    /// All manifests up to and including this one have been scanned.
     Through(RepoName, Digest),
-    /// To the end.
+    /// All manifests have been scanned.
     Complete,
 }
 
-/// A manifest that something in Kubernetes runs, or would run.
+/// A manifest that a Kubernetes workload runs or is configured to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Running {
-    /// The manifest, in whatever repository.
+    /// The manifest's digest, regardless of repository.
     pub digest: Digest,
-    /// The `repository:tag` by which its users name it; empty if they name its digest.
+    /// The `repository:tag` by which the workloads reference it. Empty if they reference it by digest.
     pub via: String,
-    /// Some of its users, such as `Pod shop/web-0`.
+    /// A sample of the workloads that use it, such as `Pod shop/web-0`.
     pub users: Vec<String>,
     /// The log index at which it was first seen.
     pub first_seen: u64,
-    /// State time in milliseconds since which it has no users any more.
+    /// The cluster time in milliseconds since which no workload has used it.
     pub gone_since: Option<u64>,
 }
 
-/// How far a restore is.
+/// The phase of a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestoreStep {
-    /// It is given up.
+    /// The restore is cancelled.
     Cancel,
     /// The blobs of the backup are being pushed.
     Fill,
-    /// The node is about to begin the restored cluster. No other may, or there would be two.
+    /// The node is about to start the restored cluster. Only one node may, or there would be two clusters.
     Finish,
 }
 
-/// Every way the state can change.
+/// A change to the metadata store.
 #[derive(Clone, Debug, PartialEq)]
 #[allow(missing_docs, reason = "the fields are the nouns of the variant's sentence")]
 #[allow(clippy::large_enum_variant, reason = "few are in memory at a time")]
 pub enum Command {
-    /// The first command of a cluster: gives it its id. Refused if it has one.
+    /// Assigns the cluster its ID, as its first command. Rejected if it already has one.
     Bootstrap { cluster: ClusterId, rf: u32, level: u32 },
-    /// Commits a blob that W members hold, and links it in `repo`.
+    /// Commits a blob that W members have stored, and links it in `repo`.
     CommitBlob { repo: RepoName, digest: Digest, size: u64, evidence: Vec<Evidence> },
     /// Links a blob that is linked in `from` into `to` as well.
     MountBlob { from: RepoName, to: RepoName, digest: Digest },
     /// Restarts the grace period of unused links.
     WantLinks { links: Vec<(RepoName, Digest)> },
-    /// Removes a link; refused while a manifest of the repository uses it.
+    /// Removes a link. Rejected while a manifest in the repository references it.
     DeleteLink { repo: RepoName, digest: Digest },
-    /// Stores a manifest and points tags to it; `sparse` skips the check of blobs and children.
+    /// Stores a manifest and points tags to it. `sparse` skips the check that its blobs and children exist.
     PutManifest {
         repo: RepoName,
         manifest: NewManifest,
@@ -176,117 +178,119 @@ pub enum Command {
     DeleteManifest { repo: RepoName, digest: Digest },
     /// Removes a tag.
     DeleteTag { repo: RepoName, tag: Tag, condition: Option<TagCondition> },
-    /// Removes links that were not used, and blobs that were not linked, since state time `before`, in
-    /// milliseconds. Apply checks each of them again.
+    /// Garbage-collects links that have been unused, and blobs that have been unlinked, since cluster time
+    /// `before`, in milliseconds. Each is checked again when the command is applied.
     Reclaim { links: Vec<(RepoName, Digest)>, blobs: Vec<Digest>, before: u64 },
-    /// Advances state time by what the leader's monotonic clock measured, in milliseconds.
+    /// Advances cluster time by `elapsed` milliseconds, as measured by the leader's monotonic clock.
     Tick { elapsed: u64 },
-    /// Adds a member as `Joining`, or updates the addresses, name, weight and level of one.
+    /// Adds a member as `Joining`, or updates an existing member's addresses, name, weight and level.
     ChangeMember { member: Member },
-    /// Moves a member along: joining → active, active ↔ retired, → draining.
+    /// Changes a member's state: joining → active, active ↔ retired, → draining.
     SetMemberState { node: NodeId, state: MemberState },
-    /// Removes a member for good; its id is remembered as removed.
+    /// Removes a member permanently and records its ID as removed.
     RemoveMember { node: NodeId },
-    /// Makes all earlier evidence of the node void.
+    /// Invalidates all earlier evidence from the node.
     FenceStore { node: NodeId, generation: Generation },
-    /// Gives partitions new owners. `base` must be the log index of the last such change.
+    /// Assigns new owners to partitions. `base` must be the log index of the previous assignment.
     SetPartitions { owners: Vec<(PartitionId, Vec<NodeId>)>, base: u64 },
-    /// The node has all blobs that the state knew of each partition at the given index.
+    /// Reports that the node stores all blobs that each partition had at the given log index.
     PartitionReady { node: NodeId, generation: Generation, partitions: Vec<(PartitionId, u64)> },
-    /// Owners hold these blobs now, so that the members outside the owners need not any more.
+    /// Records that the owners now store these blobs, so their away replicas are no longer needed.
     SettleBlobs { blobs: Vec<(Digest, Vec<Evidence>)> },
-    /// Every member denied having these blobs when it was asked, after index `seen` was applied. A blob with
-    /// later evidence is not lost: it was pushed again in the meantime.
+    /// Marks blobs as lost because no member had them when queried after index `seen` was applied. A blob with
+    /// later evidence has been pushed again and is not marked.
     SetLost { digests: Vec<Digest>, seen: u64 },
     /// Raises the cluster's feature level.
     SetLevel { level: u32 },
     /// Changes the replication factor.
     SetRf { rf: u32 },
-    /// Stores a manifest of an upstream registry's repository, whose blobs and children need not be here.
-    /// Points a tag to it if the tag still has the revision that it had before the upstream was asked; 0
-    /// stands for no tag.
+    /// Caches a manifest from an upstream registry. Its blobs and children need not be present.
+    /// Points the tag to it if the tag still has the revision from before the upstream request. Revision 0
+    /// means that the tag did not exist.
     PutCached { repo: RepoName, manifest: NewManifest, tag: Option<(Tag, u64)> },
-    /// As [`Command::PutCached`], without the bytes, for a manifest that is cached already. Refused if it is
-    /// not.
+    /// Like [`Command::PutCached`], but omits the bytes of a manifest that is already cached. Rejected if the
+    /// manifest is not cached.
     TagCached { repo: RepoName, digest: Digest, tag: Tag, seen: u64 },
-    /// Removes manifests of an upstream registry's repository and the tags that point to them.
+    /// Removes cached upstream manifests and the tags that point to them.
     DropCached { repo: RepoName, digests: Vec<Digest> },
-    /// Notes that cached manifests were requested, which restarts the time after which they are removed.
+    /// Records that cached manifests were requested, which restarts their expiry period.
     WantCached { manifests: Vec<(RepoName, Digest)> },
-    /// Removes cached manifests that were not requested since state time `before`, in milliseconds. Apply
-    /// checks each of them again, and keeps those that are pinned or are a child of another manifest.
+    /// Evicts cached manifests that have not been requested since cluster time `before`, in milliseconds. Each
+    /// is checked again when the command is applied. Pinned manifests and children of other manifests are kept.
     ReclaimCached { manifests: Vec<(RepoName, Digest)>, before: u64 },
-    /// Adds and removes pins. What a pinned reference leads to stays cached.
+    /// Adds and removes pins. Content reachable from a pinned reference stays cached.
     SetPins { add: Vec<(RepoName, Reference)>, remove: Vec<(RepoName, Reference)> },
-    /// Replaces the admission policy and forgets all verdicts. The log index becomes its revision. Setting
-    /// the current policy again changes nothing. `base` is the revision that must be current, or 0 if there
-    /// must be no policy.
+    /// Replaces the admission policy and clears all signature verification results. The log index becomes the
+    /// policy's revision. Setting an identical policy is a no-op. `base` is the expected current revision, or 0
+    /// if no policy may exist.
     SetPolicy { base: Option<u64>, document: Bytes },
-    /// Remembers by which keys of the policy a manifest is signed, in addition to those that are known. If
-    /// there are too many verdicts, the oldest goes. Refused if `revision` is not the current one.
+    /// Adds to the set of policy keys that are known to have signed a manifest. Evicts the oldest verification
+    /// result if there are too many. Rejected unless `revision` is the current policy revision.
     PutVerdict { digest: Digest, revision: u64, signed_by: Vec<String> },
-    /// Stores a secret that only the nodes can decrypt. `base` is the log index of the secret that it
-    /// replaces, or 0 if there must be none of this name.
+    /// Stores a secret that only the nodes can decrypt. `base` is the log index of the secret that it replaces,
+    /// or 0 if the name must not exist.
     PutSealed { name: String, base: u64, ciphertext: Bytes },
-    /// Removes a draining member as [`Command::RemoveMember`] does. Refused while any blob may depend on it.
+    /// Removes a draining member, like [`Command::RemoveMember`]. Rejected while any blob may depend on it.
     EndDrain { node: NodeId },
-    /// Adds links and blobs that became unused below [`RECLAIM_LEVEL`] to the index of such. With the last of them, the
-    /// grace period before the first reclaim begins.
+    /// Backfills the index of unused links and blobs with those that became unused below [`RECLAIM_LEVEL`]. The
+    /// last batch starts the grace period before the first garbage collection.
     IndexUnused { links: Vec<(RepoName, Digest)>, blobs: Vec<Digest>, is_last: bool },
-    /// Deletes those of the manifests that are there, and then those of the links that nothing uses.
+    /// Deletes the listed manifests that exist, then the listed links that are unreferenced.
     DeleteMany { repo: RepoName, manifests: Vec<Digest>, links: Vec<Digest> },
-    /// Puts deleted manifests back with their links, and points tags to manifests. Each tag comes with the revision that it
-    /// must have, or 0 if it must not be there.
+    /// Restores deleted manifests with their links, and points tags to manifests. Each tag has its expected
+    /// revision, or 0 if it must not exist.
     Restore { repo: RepoName, manifests: Vec<Digest>, tags: Vec<(Tag, Digest, u64)> },
-    /// Forgets what was deleted or moved up to the log index `through`: the oldest [`STEP`](crate::limits::STEP) of it.
+    /// Discards the oldest [`STEP`](crate::limits::STEP) undo records of deletions and tag moves up to log
+    /// index `through`.
     GiveUpUndo { through: u64 },
-    /// Removes manifests and blobs beyond undo, and asks every member to drop the files. Refused if another manifest, be it
-    /// a deleted one, has one of the blobs.
+    /// Removes manifests and blobs irreversibly, and instructs every member to delete the files. Rejected if
+    /// another manifest, even a deleted one, references one of the blobs.
     Purge { manifests: Vec<(RepoName, Digest)>, blobs: Vec<Digest> },
-    /// The node has dropped the files of the purge at this log index.
+    /// Reports that the node has deleted the files of the purge at log index `index`.
     PurgeDone { node: NodeId, index: u64 },
-    /// Replaces the rules of retention, as [`Command::SetPolicy`] does the policy.
+    /// Replaces the retention policy, in the same way as [`Command::SetPolicy`].
     SetRetention { base: Option<u64>, document: Bytes },
-    /// Notes that manifests were pulled. With `all`, a node has lost count, and every manifest counts as pulled.
+    /// Records that manifests were pulled. `all` means that a node lost track of its pulls, so every manifest
+    /// counts as pulled.
     NotePulls { digests: Vec<Digest>, all: bool },
-    /// Changes the list of what runs. `is_complete` says that it is up to date after this.
+    /// Updates the list of running images. `is_complete` means that the list is up to date after this change.
     SetRunning { set: Vec<Running>, remove: Vec<Running>, is_complete: bool },
-    /// Begins and ends the notice that tags and manifests get before retention deletes them.
+    /// Starts and ends the notice period of tags and manifests that are due for deletion by retention.
     SetDue { add: Vec<(RepoName, Reference)>, remove: Vec<(RepoName, Reference)> },
-    /// Deletes tags and untagged manifests whose notice is over, in this order. Each stays if it runs, or was pushed or
-    /// pulled after the log index `planned`. Refused if the rules were changed after that.
+    /// Deletes tags, then untagged manifests, whose notice period has ended. Keeps any that is running, or was
+    /// pushed or pulled after log index `planned`. Rejected if the retention policy changed after that index.
     DeleteDue { references: Vec<(RepoName, Reference)>, planned: u64 },
-    /// Keeps all blobs from being reclaimed for the next [`BACKUP_HOLD`](crate::limits::BACKUP_HOLD). With `renew` it is
-    /// refused unless the backup's hold has lasted until now.
+    /// Pauses garbage collection of blobs for [`BACKUP_HOLD`](crate::limits::BACKUP_HOLD). With `renew`, it is
+    /// rejected unless the backup's hold is still active.
     HoldForBackup { backup: BackupId, renew: bool },
-    /// Ends a backup's hold. Refused if it has not lasted until now.
+    /// Releases a backup's hold. Rejected unless the hold is still active.
     EndBackup { backup: BackupId },
     /// Records the proposer's clock as the time of the last successful backup.
     RecordBackup,
     /// One step of the migration that adds references to the foreign layers of manifests stored without them.
     AddForeignLayers { manifests: Vec<ForeignLayers>, progress: ScanProgress },
-    /// Takes a restore to its next step, for `node`. Meanwhile nothing is accepted that the backup would replace. Refused if
-    /// the cluster has images, or another member has taken the last step.
+    /// Advances the restore to its next phase on behalf of `node`. During a restore, changes that the backup
+    /// would overwrite are rejected. Rejected if the cluster has images, or another member is in the last phase.
     SetRestoring { node: NodeId, step: RestoreStep },
-    /// Replaces the access document, as [`Command::SetPolicy`] does the policy.
+    /// Replaces the access policy, in the same way as [`Command::SetPolicy`].
     SetAccess { base: Option<u64>, document: Bytes },
-    /// Replaces the rules that the Roles of Kubernetes amount to.
+    /// Replaces the access rules derived from Kubernetes Roles.
     SetRoles { document: Bytes },
-    /// Stores a robot. `base` is the revision of the one that it replaces, or 0 if there must be none of this name.
+    /// Stores a robot account. `base` is the revision that it replaces, or 0 if the name must not exist.
     PutRobot { name: String, base: u64, robot: Robot },
-    /// Removes a robot.
+    /// Removes a robot account.
     RemoveRobot { name: String },
-    /// Voids every token that was made so far.
+    /// Revokes all tokens issued so far.
     LogOut,
-    /// Replaces the list of receivers of events, each with the log index up to which it has been sent everything.
+    /// Replaces the list of event sinks, each with the log index up to which all events have been delivered.
     SetDelivered { receivers: Vec<(String, u64)> },
-    /// Changes nothing. Belongs to the level after the last, see [`max_level`].
+    /// A no-op at the next feature level, for upgrade tests. See [`max_level`].
     Probe,
 }
 
 impl Command {
-    /// The feature level that introduced the command. It is proposed only in a cluster of at least that
-    /// level, because older builds cannot apply it.
+    /// Returns the feature level that introduced the command. The command is proposed only if the cluster has
+    /// reached that level, because older builds cannot apply it.
     pub fn level(&self) -> u32 {
         match self {
             Command::Probe => LEVEL + 1,
@@ -339,28 +343,28 @@ impl Command {
     }
 }
 
-/// The outcome of a command, and its place in the log.
+/// The outcome of a command and its log index.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Applied {
-    /// The log index of the entry that had the effect. For a retry that is the first entry.
+    /// The log index of the entry that took effect. For a retry, this is the index of the original entry.
     pub index: u64,
-    /// What came of it.
+    /// The command's outcome.
     pub outcome: Outcome,
 }
 
 /// The outcome of a command.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
-    /// The state is as the command says, now or already before.
+    /// The command took effect, or the metadata was already in the requested state.
     Done,
-    /// It did not change the state.
+    /// The command was rejected and changed nothing.
     Refused(Refusal),
 }
 
-/// Why a command did not change the state.
+/// The reason why a command was rejected.
 ///
-/// The messages of `NameTaken` and `LevelUnsupported` must stay as they are: a node that joins looks for them
-/// in the answer of a member, which may run another version.
+/// The messages of `NameTaken` and `LevelUnsupported` must not change. A joining node matches them in the
+/// response of a member that may run a different version.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[allow(missing_docs, reason = "the message says it")]
 pub enum Refusal {

@@ -1,6 +1,6 @@
-//! Content digests, as the OCI image-spec's descriptor section defines them.
+//! Content digests, as defined in the descriptor section of the OCI image-spec.
 //!
-//! A [`Digest`] is valid by construction: [`FromStr`] and [`Digest::new`] are the only ways in.
+//! A [`Digest`] is valid by construction: [`FromStr`] and [`Digest::new`] validate their input.
 
 mod hasher;
 
@@ -21,7 +21,7 @@ pub enum Algorithm {
 }
 
 impl Algorithm {
-    /// The name before the colon.
+    /// Returns the algorithm identifier, which precedes the colon in a digest.
     pub fn as_str(self) -> &'static str {
         match self {
             Algorithm::Sha256 => "sha256",
@@ -29,7 +29,7 @@ impl Algorithm {
         }
     }
 
-    /// Size of a digest in bytes.
+    /// Returns the size of a digest in bytes.
     pub fn size(self) -> usize {
         match self {
             Algorithm::Sha256 => 32,
@@ -58,29 +58,29 @@ impl FromStr for Algorithm {
 #[serde(try_from = "String", into = "String")]
 pub struct Digest {
     algorithm: Algorithm,
-    /// Only the first `algorithm.size()` bytes count, the rest is zero.
+    /// Only the first `algorithm.size()` bytes are used. The rest are zero.
     bytes: [u8; 64],
 }
 
-/// The text is not a digest that Trow verifies.
+/// An error for a malformed or unsupported digest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidDigest {
-    /// No colon.
+    /// The colon is missing.
     #[error("a digest must have the form <algorithm>:<hex>")]
     Form,
-    /// Not sha256 or sha512.
+    /// The algorithm is neither sha256 nor sha512.
     #[error("the digest's algorithm must be sha256 or sha512")]
     Algorithm,
-    /// Wrong length, or not lower-case hex.
+    /// The encoded part has the wrong length or is not lower-case hex.
     #[error("the digest must have 64 (sha256) or 128 (sha512) lower-case hex digits")]
     Hex,
 }
 
 impl Digest {
-    /// A digest from raw bytes.
+    /// Creates a digest from raw bytes.
     ///
     /// # Errors
-    /// `bytes` is not as long as the algorithm says.
+    /// Fails if the length of `bytes` does not match the algorithm.
     pub fn new(algorithm: Algorithm, bytes: &[u8]) -> Result<Self, InvalidDigest> {
         if bytes.len() != algorithm.size() {
             return Err(InvalidDigest::Hex);
@@ -90,63 +90,63 @@ impl Digest {
         Ok(Digest { algorithm, bytes: all })
     }
 
-    /// The digest of `content`.
+    /// Computes the digest of `content`.
     pub fn of(algorithm: Algorithm, content: &[u8]) -> Self {
         let mut hasher = Hasher::new(algorithm);
         hasher.update(content);
         hasher.finish()
     }
 
-    /// The SHA-256 of `content`.
+    /// Computes the SHA-256 digest of `content`.
     pub fn sha256(content: &[u8]) -> Self {
         Digest::of(Algorithm::Sha256, content)
     }
 
-    /// The algorithm.
+    /// Returns the algorithm.
     pub fn algorithm(&self) -> Algorithm {
         self.algorithm
     }
 
-    /// The raw bytes, `algorithm().size()` of them.
+    /// Returns the `algorithm().size()` raw bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes[..self.algorithm.size()]
     }
 
-    /// Lower-case hex, without the algorithm.
+    /// Returns the digest in lower-case hex, without the algorithm.
     pub fn hex(&self) -> String {
         hex::encode(self.as_bytes())
     }
 
-    /// The first 64 bits; every algorithm gives more.
+    /// Returns the first 64 bits. Every algorithm produces more than that.
     pub fn number(&self) -> u64 {
         self.as_bytes().iter().take(8).fold(0, |number, byte| (number << 8) | u64::from(*byte))
     }
 
-    /// The partition: the first ten bits.
+    /// Returns the digest's partition, which is determined by its first ten bits.
     pub fn partition(&self) -> PartitionId {
         PartitionId((u16::from(self.bytes[0]) << 2) | u16::from(self.bytes[1] >> 6))
     }
 }
 
-/// One of the 1024 partitions of all digests. The blobs of a partition have the same owners.
+/// One of the 1024 partitions of the digest space. All blobs in a partition have the same owners.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PartitionId(u16);
 
 impl PartitionId {
-    /// How many there are.
+    /// The number of partitions.
     pub const COUNT: u16 = 1024;
 
-    /// The partition numbered `index`, if below [`Self::COUNT`].
+    /// Returns the partition with this index, or `None` unless `index` is below [`Self::COUNT`].
     pub fn new(index: u16) -> Option<Self> {
         (index < Self::COUNT).then_some(PartitionId(index))
     }
 
-    /// All, ascending.
+    /// Returns all partitions in ascending order.
     pub fn all() -> impl DoubleEndedIterator<Item = Self> + ExactSizeIterator {
         (0..Self::COUNT).map(PartitionId)
     }
 
-    /// 0 to 1023.
+    /// Returns the index, from 0 to 1023.
     pub fn index(self) -> u16 {
         self.0
     }
@@ -184,7 +184,7 @@ impl From<Digest> for String {
 
 impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // In one piece and on the stack, since every pull writes a digest.
+        // Every pull formats a digest, so build the text on the stack and write it in one call.
         let (mut text, name) = ([b':'; "sha512:".len() + 128], self.algorithm.as_str());
         let text = &mut text[..name.len() + 1 + 2 * self.as_bytes().len()];
         text[..name.len()].copy_from_slice(name.as_bytes());

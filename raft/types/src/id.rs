@@ -1,4 +1,4 @@
-//! Identities that outlive a process: nodes, clusters and store generations.
+//! Persistent identifiers for nodes, clusters and blob store generations.
 
 use std::fmt;
 use std::str::FromStr;
@@ -40,29 +40,30 @@ macro_rules! hex_id {
 }
 
 hex_id! {
-    /// A node's identity: the first 64 bits of the SHA-256 of its TLS public key (SPKI, DER).
+    /// A node ID: the first 64 bits of the SHA-256 of the node's TLS public key (SPKI, DER).
     ///
-    /// The key is made once, on the node's disk. A node that lost its disk comes back as another node.
+    /// The key is generated once and stored on the node's disk. A node that loses its disk gets a new ID.
     NodeId;
-    /// A cluster's identity: a random number in the first command of the cluster.
+    /// A cluster ID: a random number assigned by the cluster's first command.
     ClusterId;
-    /// A backup's identity: a random number.
+    /// A backup ID: a random number.
     BackupId;
 }
 
-/// The text is not 16 lower-case hex digits.
+/// An error for an ID that is not 16 lower-case hex digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("an ID must be 16 lower-case hex digits")]
 pub struct InvalidId;
 
 impl NodeId {
-    /// The id of the node that owns the key whose SubjectPublicKeyInfo (DER) is `spki`.
+    /// Derives a node ID from the DER-encoded SubjectPublicKeyInfo of the node's key.
     pub fn of_key(spki: &[u8]) -> Self {
         NodeId(Digest::sha256(spki).number())
     }
 }
 
-/// Counts how often a node's store was fenced. Evidence is valid only in the current generation.
+/// A fencing token that increases each time a node's blob store is fenced. Evidence is valid only in the
+/// current generation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Generation(pub u64);
 

@@ -1,4 +1,4 @@
-//! Members and placement, as the state has them.
+//! Cluster members and partition ownership, as recorded in the metadata store.
 
 use std::collections::BTreeSet;
 
@@ -6,45 +6,46 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{Generation, NodeId};
 
-/// One member. While it is `Joining` it counts for nothing.
+/// A cluster member. A `Joining` member does not count towards any quorum.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Who it is.
+    /// The node ID.
     pub id: NodeId,
-    /// What people call it; unique among members.
+    /// The human-readable name, unique among members.
     pub name: String,
     /// Failure domain; empty when not configured.
     pub zone: String,
     /// Whether it is joining, a full member, or leaving.
     pub state: MemberState,
-    /// The generation of its store. Evidence of an older one is void.
+    /// The generation of its blob store. Evidence from older generations is invalid.
     pub generation: Generation,
     /// The highest feature level it supports.
     pub max_level: u32,
-    /// Its weight in placement: GiB of its disk, at least 1.
+    /// The placement weight: the disk size in GiB, at least 1.
     pub weight: u32,
-    /// The last address for clients, `host:port`. For information only: discovery finds the real one.
+    /// The last known client address, `host:port`. Informational only: discovery finds the current address.
     pub client: String,
-    /// The last address for peers, `host:port`. For information only: discovery finds the real one.
+    /// The last known peer address, `host:port`. Informational only: discovery finds the current address.
     pub peer: String,
 }
 
-/// The state of a member. That it is down is only observed by others, and not part of it.
+/// The lifecycle state of a member. Reachability is observed by peers and is not part of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MemberState {
-    /// Added as a learner, and not caught up yet: it has no partitions, and its evidence does not count.
+    /// A learner that has not caught up yet. It owns no partitions, and its evidence does not count.
     Joining,
     /// A full member.
     Active,
-    /// Silent for longer than the grace period. It stays a member, but owns no partitions.
+    /// Unreachable for longer than the grace period. It remains a member but owns no partitions.
     Retired,
-    /// Leaving. It owns no partitions and takes no new blobs, and is removed once no blob depends on it.
+    /// Leaving the cluster. It owns no partitions, accepts no new blobs, and is removed once no blob depends
+    /// on it.
     Draining,
 }
 
 impl MemberState {
-    /// The number that stands for it in rows and log entries.
+    /// Returns the numeric code used in rows and log entries.
     pub fn number(self) -> u32 {
         match self {
             MemberState::Joining => 1,
@@ -54,7 +55,7 @@ impl MemberState {
         }
     }
 
-    /// The state that `number` stands for.
+    /// Returns the state with this numeric code.
     pub fn from_number(number: u32) -> Option<MemberState> {
         match number {
             1 => Some(MemberState::Joining),
@@ -65,24 +66,26 @@ impl MemberState {
         }
     }
 
-    /// Whether the member may be given partitions.
+    /// Returns whether the member may be assigned partitions.
     pub fn may_own(self) -> bool {
         self == MemberState::Active
     }
 
-    /// Whether it is more than a joining member. See [`counted`] for who counts toward W.
+    /// Returns whether the member has finished joining. See [`write_quorum_members`] for the members that count
+    /// towards W.
     pub fn counts(self) -> bool {
         self != MemberState::Joining
     }
 }
 
-/// From this feature level on, members that leave do not count.
+/// The feature level from which draining members do not count towards W.
 const LEAVERS: u32 = 4;
 
-/// The members that count toward W and may hold new blobs, in a cluster at feature `level`.
+/// Returns the members that count towards W and may store new blobs, in a cluster at feature `level`.
 ///
-/// A member that leaves does not count: a blob could be acknowledged on a copy that is about to go. If all
-/// members are leaving they all count, so that the cluster goes on until another node joins.
+/// Draining members are excluded, because a blob could otherwise be acknowledged with a replica that is about
+/// to be removed. If all members are draining, they all count, so that the cluster stays available until
+/// another node joins.
 pub fn counted(members: &[Member], level: u32) -> BTreeSet<NodeId> {
     let full = || members.iter().filter(|member| member.state.counts());
     let stay: BTreeSet<NodeId> =
@@ -90,12 +93,12 @@ pub fn counted(members: &[Member], level: u32) -> BTreeSet<NodeId> {
     if level < LEAVERS || stay.is_empty() { full().map(|member| member.id).collect() } else { stay }
 }
 
-/// The statement of a node that it holds a blob, verified and fsynced, in this generation of its store.
+/// A node's confirmation that it has verified and fsynced a blob in this generation of its blob store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Evidence {
-    /// Who holds it.
+    /// The node that stores the blob.
     pub node: NodeId,
-    /// The generation of its store.
+    /// The generation of the node's blob store.
     pub generation: Generation,
 }
 
@@ -104,34 +107,35 @@ pub struct Evidence {
 pub struct Owner {
     /// The owning member.
     pub node: NodeId,
-    /// Log index of the last change of the partition's owners. `PartitionReady` must name it.
+    /// The log index of the last change to the partition's owners. `PartitionReady` must include it.
     pub added_at: u64,
-    /// Whether it has every blob of the partition that the state knew at `added_at`.
+    /// Whether the owner stores every blob that the partition had at `added_at`.
     pub ready: bool,
 }
 
-/// Who has a partition's blobs: its owners, and the former owners until all owners are ready.
+/// The placement of a partition: its owners, and its previous owners until all owners are ready.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Partition {
-    /// The agreed owners, preferred first.
+    /// The assigned owners, in order of preference.
     pub owners: Vec<Owner>,
-    /// Former owners, which may have what an owner still lacks.
+    /// Previous owners, which may store blobs that an owner still lacks.
     pub sources: Vec<NodeId>,
 }
 
 impl Partition {
-    /// Whether `node` is an owner.
+    /// Returns whether `node` is an owner.
     pub fn owned_by(&self, node: NodeId) -> bool {
         self.owners.iter().any(|owner| owner.node == node)
     }
 
-    /// Whether all owners are ready, and so no source is needed.
+    /// Returns whether all owners are ready, in which case the sources are no longer needed.
     pub fn is_ready(&self) -> bool {
         self.owners.iter().all(|owner| owner.ready)
     }
 }
 
-/// W: how many copies make a write durable, of `members` [`counted`] members at factor `rf`.
+/// Returns W, the number of replicas that make a write durable at replication factor `rf`. `members` is the
+/// number of [`write_quorum_members`].
 pub fn write_quorum(rf: u32, members: usize) -> usize {
     (rf as usize).min(members) / 2 + 1
 }

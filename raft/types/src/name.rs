@@ -1,4 +1,4 @@
-//! Repository names, tags and references, as the distribution-spec's "Pulling manifests" defines them.
+//! Repository names, tags and references, as defined in "Pulling manifests" in the OCI distribution-spec.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::digest::{Digest, InvalidDigest};
 
-/// The longest repository name, in bytes. Clients limit host and name together to 255.
+/// The maximum length of a repository name, in bytes. Clients limit host and name together to 255.
 pub const REPO_NAME_MAX: usize = 255;
-/// The prefix of the names of all repositories of upstream registries, and of no others.
+/// The name prefix reserved for pull-through cache repositories.
 pub const CACHED: &str = "f/";
-/// The longest tag, in bytes.
+/// The maximum length of a tag, in bytes.
 pub const TAG_MAX: usize = 128;
 
 /// A repository name: `[a-z0-9]+((\.|_|__|-+)[a-z0-9]+)*` components joined by `/`.
@@ -26,16 +26,16 @@ pub struct RepoName(Arc<str>);
 #[serde(try_from = "String", into = "String")]
 pub struct Tag(Arc<str>);
 
-/// How a manifest is named in a request: by digest or by tag.
+/// A reference to a manifest: a digest or a tag.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Reference {
-    /// Written with a colon, which no tag has.
+    /// A digest. Its text contains a colon, which a tag never does.
     Digest(Digest),
-    /// Anything else that is a valid tag.
+    /// A tag.
     Tag(Tag),
 }
 
-/// The text is not a repository name.
+/// An error for an invalid repository name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "a repository name must have at most 255 characters, in '/'-separated components of lower-case letters and \
@@ -43,36 +43,36 @@ pub enum Reference {
 )]
 pub struct InvalidRepoName;
 
-/// The text is not a tag.
+/// An error for an invalid tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a tag must have 1 to 128 letters, digits, '_', '.' or '-', and must not start with '.' or '-'")]
 pub struct InvalidTag;
 
-/// The text is neither a digest nor a tag.
+/// An error for a reference that is neither a valid digest nor a valid tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidReference {
-    /// It has a colon.
+    /// The text contains a colon but is not a valid digest.
     #[error(transparent)]
     Digest(#[from] InvalidDigest),
-    /// It has none.
+    /// The text contains no colon and is not a valid tag.
     #[error(transparent)]
     Tag(#[from] InvalidTag),
 }
 
 impl RepoName {
-    /// The name as text.
+    /// Returns the name as a string slice.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// Whether it is a repository of an upstream registry, of which Trow only has a cache.
+    /// Returns whether the repository is a pull-through cache of an upstream repository.
     pub fn is_cached(&self) -> bool {
         self.0.starts_with(CACHED)
     }
 }
 
 impl Tag {
-    /// The tag as text.
+    /// Returns the tag as a string slice.
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -5,38 +5,39 @@ use std::str::FromStr;
 
 use crate::id::ClusterId;
 
-/// The place of a tag or manifest in the order of pushes. Undelete, restore and recovery preserve it.
+/// The position of a tag or manifest in the push order. Undelete, restore and recovery preserve it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PushOrder {
-    /// The log index at which it first arrived in this registry.
+    /// The log index at which it was first pushed to this registry.
     pub index: u64,
-    /// Its place in the registry that it was copied from; `None` for an ordinary push.
+    /// Its position in the registry that it was copied from, or `None` for an ordinary push.
     pub source: Option<SourceOrder>,
 }
 
-/// The place of a copy in the order of its source. Only positions of the same source can be compared.
+/// The position of a copied image in its source's push order. Only positions from the same source are
+/// comparable.
 ///
-/// The text form is the id, a dot and the position, such as `00c0ffee00c0ffee.1207`.
+/// The text form is the ID, a dot and the position, such as `00c0ffee00c0ffee.1207`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SourceOrder {
-    /// The cluster that received the original push. Without a position, an id shared by the copies that tie.
+    /// The cluster that received the original push. If the position is unknown, an ID shared by tied copies.
     pub id: ClusterId,
     /// The log index of the original push, or 0 if the order is unknown.
     pub position: u64,
 }
 
-/// The text is not a [`SourceOrder`].
+/// An error for an invalid [`SourceOrder`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a push order must be 16 lower-case hex digits, a dot and a number")]
 pub struct InvalidOrder;
 
 impl PushOrder {
-    /// The order of an ordinary push at this log index.
+    /// Returns the order of an ordinary push at this log index.
     pub fn at(index: u64) -> PushOrder {
         PushOrder { index, source: None }
     }
 
-    /// The order that a copy made from `cluster` carries; `None` if it is unknown.
+    /// Returns the order to attach to a copy made from `cluster`, or `None` if it is unknown.
     pub fn for_copy(self, cluster: ClusterId) -> Option<SourceOrder> {
         Some(self.source.unwrap_or(SourceOrder { id: cluster, position: self.index }))
             .filter(SourceOrder::is_known)
@@ -44,12 +45,12 @@ impl PushOrder {
 }
 
 impl SourceOrder {
-    /// The order shared by a batch of copies whose source has no known order.
+    /// Returns the order shared by a batch of copies whose source has no known order.
     pub fn unknown(batch: u64) -> SourceOrder {
         SourceOrder { id: ClusterId(batch), position: 0 }
     }
 
-    /// Whether it has a position.
+    /// Returns whether the position is known.
     pub fn is_known(&self) -> bool {
         self.position > 0
     }

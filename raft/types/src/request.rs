@@ -1,36 +1,36 @@
-//! What a log entry says about the client's request that led to it.
+//! Details of the client request that caused a log entry.
 
 use crate::name::Tag;
 
-/// Longest texts of an [`Origin`], in bytes. Together they are below 512.
+/// Maximum lengths of the fields of an [`Origin`], in bytes. They total less than 512.
 const ID_MAX: usize = 128;
 const ADDRESS_MAX: usize = 46;
 const AGENT_MAX: usize = 160;
 const REGISTRY_MAX: usize = 160;
 
-/// The part of an entry that comes from a client's request and is not the command.
+/// The request context that a log entry stores alongside its command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientRequest {
-    /// Where it came from, for the audit trail.
+    /// The request's origin, for the audit log.
     pub origin: Origin,
-    /// The tags that the command must neither move nor remove.
+    /// Immutable tags, which the command must not move or delete.
     pub fixed_tags: TagPatterns,
 }
 
-/// Where a request came from. What is not known is empty.
+/// The origin of a request. Unknown fields are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Origin {
-    /// The request's id.
+    /// The request ID.
     pub id: String,
     /// The client's address.
     pub address: String,
-    /// Its `User-Agent`.
+    /// The client's `User-Agent`.
     pub agent: String,
-    /// The host by which it reached this registry.
+    /// The host name that the client used to reach this registry.
     pub registry: String,
 }
 
-/// Patterns of tags, in which `*` stands for any part.
+/// Tag patterns, in which `*` matches any substring.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TagPatterns(pub Vec<String>);
 
@@ -39,7 +39,7 @@ tokio::task_local! {
 }
 
 impl Origin {
-    /// Cuts each text to its limit.
+    /// Creates an origin, truncating each field to its maximum length.
     pub fn new(id: &str, address: &str, agent: &str, registry: &str) -> Origin {
         let cut = |text: &str, max| text[..text.floor_char_boundary(max)].to_owned();
         Origin {
@@ -50,30 +50,32 @@ impl Origin {
         }
     }
 
-    /// Runs `work`; all that it proposes has this origin. A task that is spawned within needs a scope of its own.
+    /// Runs `work` with this origin attached to all its proposals. Spawned tasks do not inherit the scope.
     pub async fn scope<T>(self, work: impl Future<Output = T>) -> T {
         CURRENT.scope(self, work).await
     }
 
-    /// The origin of the request that this task works for, if there is one.
+    /// Returns the origin of the request that the current task is serving, if any.
     pub fn current() -> Option<Origin> {
         CURRENT.try_with(Origin::clone).ok()
     }
 }
 
 impl TagPatterns {
-    /// Every tag.
+    /// Returns a pattern that matches every tag.
     pub fn all() -> TagPatterns {
         TagPatterns(vec!["*".to_owned()])
     }
 
-    /// Whether one of the patterns matches.
+    /// Returns whether any pattern matches `tag`.
     pub fn contains(&self, tag: &Tag) -> bool {
         self.0.iter().any(|pattern| within(pattern, tag.as_str()))
     }
 }
 
-/// Whether `pattern`, in which `*` is a wildcard, matches all of `text`. Apply depends on it, so its results must never change.
+/// Returns whether `pattern`, in which `*` is a wildcard, matches all of `text`.
+///
+/// The state machine depends on this function, so its results must never change.
 pub fn within(pattern: &str, text: &str) -> bool {
     let mut parts = pattern.split('*');
     let Some(mut rest) = parts.next().and_then(|first| text.strip_prefix(first)) else { return false };

@@ -1,22 +1,22 @@
-//! The names that an upstream's image has in this registry.
+//! The local names of an upstream image.
 //!
-//! They all lead to the same content: `f/<registry>/…` and every prefix that stands for the registry, each with all our
-//! host names.
+//! These are `f/<registry>/…` and every prefix that maps to the upstream registry, each combined with every
+//! hostname of this registry. They all refer to the same content.
 
 use trow_api_spec::repository_resolver::RepositoryResolver;
 use trow_api_spec::{Host, ImageName};
 use trow_raft_types::RepoName;
 
-/// A name of an upstream's image in this registry.
+/// A name of an upstream image in this registry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LocalName {
     pub(crate) name: ImageName,
-    /// How many segments of the name say which upstream it is, our host included.
+    /// Number of leading segments that identify the upstream, including this registry's hostname.
     below: usize,
 }
 
 impl LocalName {
-    /// Whether a pattern names this particular upstream, as `trow.example.com/f/docker.io/**` does.
+    /// Returns whether `pattern` targets this specific upstream, as `trow.example.com/f/docker.io/**` does.
     /// `trow.example.com/**` and `trow.example.com/f/**` do not.
     pub(crate) fn is_meant_by(&self, pattern: &str) -> bool {
         let segments: Vec<&str> = pattern.split('/').collect();
@@ -27,7 +27,7 @@ impl LocalName {
     }
 }
 
-/// The names of `image`, which is of an upstream, with each of our `hosts`.
+/// Returns the local names of the upstream image `image`, under each of `hosts`.
 pub(super) fn names(resolver: &RepositoryResolver, hosts: &[Host], image: &ImageName) -> Vec<LocalName> {
     // Official images of docker.io can be named without `library/`.
     let whole = image.path.as_str();
@@ -39,7 +39,7 @@ pub(super) fn names(resolver: &RepositoryResolver, hosts: &[Host], image: &Image
     for root in roots {
         let below = 2 + root.matches('/').count();
         for path in std::iter::once(whole).chain(short) {
-            // A name that is too long cannot be asked for.
+            // A name that is too long cannot be requested.
             let Ok(path) = format!("{root}/{path}").parse::<RepoName>() else { continue };
             let at = |host: &Host| ImageName { host: host.clone(), path: path.clone(), ..image.clone() };
             names.extend(hosts.iter().map(|host| LocalName { name: at(host), below }));

@@ -1,7 +1,7 @@
-//! Reads signatures from a repository: one of our own, or one of an upstream registry.
+//! Reads signatures from a local or an upstream repository.
 //!
-//! Reads are limited in size, and a blob is read only if the repository has it. "Not there" is never said of
-//! something that could not be read.
+//! Reads are limited in size, and a blob is read only if it belongs to the repository. A read failure is never
+//! reported as "not found".
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -21,40 +21,40 @@ use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
 use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
-/// Longest manifest, in bytes.
+/// Maximum manifest size, in bytes.
 const MANIFEST_MAX: u64 = 1 << 20;
-/// How many entries of a list of referrers are looked at.
+/// Maximum number of entries examined in a referrers list.
 const REFERRERS_MAX: usize = 1000;
 /// The artifact types of cosign's signatures.
 const ARTIFACT_TYPES: [&str; 2] = [BUNDLE, ARTIFACT];
 
 /// A repository to read signatures from.
 pub(super) enum SignatureReader {
-    /// One of our own.
+    /// A local repository.
     Own { metadata: Metadata, blobs: Arc<dyn Blobs>, repo: RepoName },
-    /// One of an upstream, read through the cache.
+    /// An upstream repository, read through the cache.
     Upstream { upstreams: Arc<dyn Upstreams>, name: UpstreamName },
 }
 
-/// Why something could not be read, in words for a user.
+/// A user-facing message that describes a read failure.
 pub(super) type ReadFailure = String;
 
 /// Referrers that may be signatures.
 #[derive(Default)]
 pub(super) struct Referrers {
-    /// Each digest once, the most likely ones first.
+    /// The distinct digests, with the most likely signatures first.
     pub(super) digests: Vec<Digest>,
-    /// Why some may be missing, if so.
+    /// The reason why the list may be incomplete, if any.
     pub(super) incomplete: Option<ReadFailure>,
 }
 
-/// The beginning of a list of referrers.
+/// The first page of a referrers list.
 #[derive(Default)]
 struct ReferrerList {
     manifests: Vec<Referrer>,
-    /// Whether there are more.
+    /// Whether the list has further entries.
     more: bool,
-    /// Why the list may be old or incomplete, if so.
+    /// The reason why the list may be stale or incomplete, if any.
     stale: Option<ReadFailure>,
 }
 
@@ -74,7 +74,7 @@ struct Referrer {
 }
 
 impl SignatureReader {
-    /// The manifest of a tag. None if there is no such tag.
+    /// Returns the manifest that `tag` points to, or `None` if the tag does not exist.
     pub(super) async fn tagged(&self, tag: &Tag) -> Result<Option<Bytes>, ReadFailure> {
         match self {
             SignatureReader::Own { metadata, repo, .. } => {
@@ -87,7 +87,7 @@ impl SignatureReader {
         }
     }
 
-    /// The manifest of this digest. None if it is not there.
+    /// Returns the manifest with this digest, or `None` if it does not exist.
     pub(super) async fn manifest(&self, digest: &Digest) -> Result<Option<Bytes>, ReadFailure> {
         match self {
             SignatureReader::Own { metadata, repo, .. } => own_manifest(metadata, repo, digest),
@@ -97,12 +97,12 @@ impl SignatureReader {
         }
     }
 
-    /// The referrers of an image that may be its signatures.
+    /// Returns the image's referrers that may be signatures.
     pub(super) async fn referrers(&self, image: &Digest) -> Result<Referrers, ReadFailure> {
         let ReferrerList { mut manifests, more, stale } = self.list(image, None).await?;
         let mut incomplete = stale.or_else(|| more.then(too_many));
         if more {
-            // The list was cut off, and signatures may come later in it. Ask for them by type.
+            // The list was truncated and may have omitted signatures, so query them by artifact type.
             for kind in ARTIFACT_TYPES {
                 match self.list(image, Some(kind)).await {
                     Ok(list) => manifests.extend(list.manifests),
@@ -113,7 +113,7 @@ impl SignatureReader {
         Ok(Referrers { digests: signature_candidates(&manifests), incomplete })
     }
 
-    /// The first referrers: all, or those of one type.
+    /// Returns the first page of referrers, optionally filtered by artifact type.
     async fn list(&self, image: &Digest, kind: Option<&str>) -> Result<ReferrerList, ReadFailure> {
         match self {
             SignatureReader::Own { metadata, repo, .. } => {
@@ -139,7 +139,7 @@ impl SignatureReader {
         }
     }
 
-    /// A blob of a manifest. None if it is not there or has another size.
+    /// Reads a blob. Returns `None` if it does not exist or its size differs from the descriptor's.
     pub(super) async fn blob(&self, descriptor: &Descriptor) -> Result<Option<Bytes>, ReadFailure> {
         let size = descriptor.size;
         let body = match self {
@@ -156,7 +156,7 @@ impl SignatureReader {
                 blobs.open(&descriptor.digest, size, 0..size).await.map_err(|error| error.to_string())?
             }
             SignatureReader::Upstream { upstreams, name } => {
-                // If the size differs no range is wanted, and the answer is `PullError::Range`.
+                // On a size mismatch no range is requested, which results in `PullError::Range`.
                 let all = |is: u64| (is == size).then_some(0..size);
                 match upstreams.blob(name, &descriptor.digest, &all).await {
                     Ok(content) => content.body,
@@ -191,9 +191,9 @@ async fn upstream_manifest(
     }
 }
 
-/// The digests of all referrers but attestations, the most likely signatures first. The artifact type is no proof: it
-/// depends on the tool that wrote the list, and cosign 3.0 writes that of the empty configuration. So referrers of
-/// other types come last instead of being left out.
+/// Returns the digests of all referrers except attestations, with the most likely signatures first. The artifact
+/// type is unreliable: it depends on the tool that wrote the list, and cosign 3.0 uses the empty config's
+/// media type. Referrers of other types are therefore sorted last instead of being excluded.
 fn signature_candidates(list: &[Referrer]) -> Vec<Digest> {
     let says = |one: &Referrer| one.annotations.as_ref().and_then(says_that_it_signs);
     let unlikely = |one: &Referrer| match one.artifact_type.as_deref() {
@@ -209,7 +209,7 @@ fn signature_candidates(list: &[Referrer]) -> Vec<Digest> {
     digests.filter(|digest| seen.insert(*digest)).collect()
 }
 
-/// The whole body. None if it does not have `size` bytes.
+/// Reads the entire body. Returns `None` if its length is not `size`.
 async fn whole(mut body: ByteStream, size: u64) -> Result<Option<Bytes>, ReadFailure> {
     let mut whole = Vec::new();
     while let Some(chunk) = body.next().await {

@@ -1,8 +1,7 @@
-//! Searches for signatures of one image, under its tag and among its referrers at the same time.
+//! Searches for an image's signatures, concurrently under its signature tag and among its referrers.
 //!
-//! One valid signature is enough, whatever else could not be read. "Not signed" is the result only if everything that
-//! may be a signature was read in both places. Sizes and numbers are limited, so the work does not grow with the
-//! signatures.
+//! One valid signature is sufficient, even if other reads fail. The result is "not signed" only if every
+//! candidate in both locations was read. Size and count limits bound the work, however many signatures exist.
 
 use std::collections::BTreeSet;
 
@@ -13,16 +12,16 @@ use trow_raft_types::Digest;
 
 use super::reader::{ReadFailure, SignatureReader, too_many};
 
-/// Most bytes of payloads and bundles that are read in each place.
+/// Maximum total size of the payloads and bundles read from each location, in bytes.
 const BYTES_MAX: u64 = 2 << 20;
 
-/// The keys to look for, by name.
+/// The named keys to verify against.
 pub(super) type Keys = [(String, PublicKey)];
 
-/// The names of the keys that signed the image, in ascending order.
+/// Returns the names of the keys that signed the image, in ascending order.
 ///
 /// # Errors
-/// No signature was found, and not everything could be read.
+/// Fails if no signature was found and some candidates could not be read.
 pub(super) async fn signed_by(
     reader: &SignatureReader,
     image: &Digest,
@@ -37,14 +36,14 @@ pub(super) async fn signed_by(
     Ok(names.into_iter().map(str::to_owned).collect())
 }
 
-/// The search in one place.
+/// The state of a search in one location.
 struct Search<'a> {
     image: &'a Digest,
     keys: &'a Keys,
     names: BTreeSet<&'a str>,
-    /// Bytes that may still be read.
+    /// The remaining read budget, in bytes.
     left: u64,
-    /// Signatures that may still be checked.
+    /// The remaining number of signatures that may be verified.
     checks: usize,
 }
 
@@ -57,7 +56,7 @@ impl<'a> Search<'a> {
         self.names.len() == self.keys.len()
     }
 
-    /// Checks the manifest under the tag.
+    /// Checks the manifest under the image's signature tag.
     async fn tagged(&mut self, reader: &SignatureReader) -> Result<(), ReadFailure> {
         let Some(tag) = simple_signing::tag(self.image) else { return Ok(()) };
         match reader.tagged(&tag).await? {
@@ -90,7 +89,7 @@ impl<'a> Search<'a> {
         failure.map_or(Ok(()), Err)
     }
 
-    /// Checks the signatures in a manifest. Its content tells which form they have, wherever it was found.
+    /// Checks the signatures in a manifest. The format is detected from the content, regardless of the location.
     async fn manifest(&mut self, reader: &SignatureReader, manifest: &[u8]) -> Result<(), ReadFailure> {
         if let Ok(descriptor) = bundle::content(manifest) {
             if let Some(bundle) = self.read(reader, &descriptor).await? {
@@ -100,7 +99,7 @@ impl<'a> Search<'a> {
         }
         let Ok(listed) = simple_signing::signatures(manifest) else { return Ok(()) };
         let mut failure = listed.more.then(too_many);
-        // Signatures of one image by several keys usually share the payload.
+        // Signatures of the same image by different keys usually share a payload.
         let mut last: Option<(Digest, bytes::Bytes)> = None;
         for (descriptor, signature) in &listed.signatures {
             if self.is_complete() {
@@ -118,7 +117,7 @@ impl<'a> Search<'a> {
                 Ok(None) => {}
                 Err(why) => failure = Some(why),
             }
-            // Checking signatures takes time, so let other tasks run.
+            // Signature verification is CPU-intensive, so yield to other tasks.
             tokio::task::yield_now().await;
         }
         failure.map_or(Ok(()), Err)
@@ -134,7 +133,7 @@ impl<'a> Search<'a> {
         reader.blob(descriptor).await
     }
 
-    /// Checks a signature with all keys.
+    /// Verifies a signature against all keys.
     fn check(&mut self, signed: Result<Signed, NotASignature>) -> Result<(), ReadFailure> {
         let signed = match signed {
             Ok(signed) => signed,

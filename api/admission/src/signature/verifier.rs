@@ -1,9 +1,9 @@
-//! Answers which keys signed an image, and remembers it.
+//! Determines which keys signed an image, and caches the results.
 //!
-//! - Questions about the same image at the same time share one search, which takes at most [`SEARCH_TIME`].
-//! - That an image is signed is stored in the cluster's metadata, by digest and policy revision, so it stays known when
-//!   the signature cannot be read any more. No question waits for that. A dry run stores nothing.
-//! - That an image is not signed is remembered for [`UNSIGNED_FOR`] only, since it may be signed any moment.
+//! - Concurrent queries for the same image share one search, which takes at most [`SEARCH_TIMEOUT`].
+//! - A positive result is saved in the metadata store by digest and policy revision, so it remains available if
+//!   the signature becomes unreadable. Queries do not wait for this write, and a dry run stores nothing.
+//! - A negative result is cached only for [`UNSIGNED_TTL`], because the image may be signed at any moment.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,18 +25,18 @@ use trow_raft_types::{Command, Digest, Outcome};
 use super::reader::SignatureReader;
 use super::search;
 
-/// Longest search for the signatures of an image. API servers wait 10 s for a webhook unless they are told otherwise.
+/// Timeout for the signature search of one image. API servers time out webhook calls after 10 s by default.
 pub const SEARCH_TIME: Duration = Duration::from_secs(5);
-/// How long "not signed" and "unknown" are remembered.
+/// How long "not signed" and "unknown" results are cached.
 pub const UNSIGNED_FOR: Duration = Duration::from_secs(3);
-/// How long this node remembers "signed" by itself, in case the cluster has not stored it.
+/// How long a "signed" result is cached locally, in case it was not saved in the metadata store.
 const SIGNED_FOR: Duration = Duration::from_secs(60);
-/// Searches at the same time on a node.
+/// Maximum number of concurrent searches per node.
 const AT_ONCE: usize = 32;
-/// Most answers that are remembered, running searches included.
+/// Maximum number of cache entries, including searches in progress.
 const ANSWERS_MAX: usize = 4096;
 
-/// Answers which keys signed an image. Cheap to clone; clones share what they remember.
+/// Determines which keys signed an image. Cheap to clone; clones share the cache.
 #[derive(Clone)]
 pub struct Verifier {
     inner: Arc<Inner>,
@@ -50,19 +50,20 @@ struct Inner {
     answers: Mutex<HashMap<Question, SharedSearch>>,
 }
 
-/// A search that is running, or its result.
+/// A search in progress, or its result.
 type SharedSearch = Shared<BoxFuture<'static, Answer>>;
 
-/// What the answer is for.
+/// The purpose of a verification, which determines whether its result is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Purpose {
-    /// The image is to run. If it is signed the cluster stores that.
+    /// The image is about to run. A positive result is saved in the metadata store.
     Run,
     /// A dry run: nothing is stored.
     DryRun,
 }
 
-/// The purpose is part of the question, so that a search for a dry run is not used where the result should be stored.
+/// The cache key of a search. It includes the purpose, so that a dry-run search is not reused when the result
+/// should be stored.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Question {
     purpose: Purpose,
@@ -90,17 +91,17 @@ impl Answer {
 }
 
 impl Verifier {
-    /// Reads from our own repositories, and from others through `upstreams`.
+    /// Creates a verifier that reads local repositories directly, and upstream repositories through `upstreams`.
     pub fn new(metadata: Metadata, blobs: Arc<dyn Blobs>, upstreams: Arc<dyn Upstreams>) -> Verifier {
         let (at_once, answers) = (Semaphore::new(AT_ONCE), Mutex::default());
         Verifier { inner: Arc::new(Inner { metadata, blobs, upstreams, at_once, answers }) }
     }
 
-    /// The names of those `keys` that signed the manifest `image`, in ascending order. If several did, some may be
-    /// missing. The keys are those of the policy's `revision`.
+    /// Returns the names of the `keys` that signed the manifest `image`, in ascending order. If several keys signed
+    /// it, some may be omitted. `keys` must belong to policy revision `revision`.
     ///
-    /// The answer comes from this node's metadata. If a signature of a moment ago must not be missed, the caller has to
-    /// confirm first that the metadata is up to date.
+    /// This reads the node's local metadata. To be sure of seeing a recently pushed signature, the caller must first
+    /// confirm that the metadata is current.
     pub async fn signed_by(
         &self,
         purpose: Purpose,
@@ -125,7 +126,7 @@ impl Verifier {
 }
 
 impl Inner {
-    /// The keys that the cluster's metadata says signed the image. None if it names none of `keys`.
+    /// Returns the `keys` that the metadata store records as signers of the image, or `None` if there are none.
     fn stored(
         &self,
         image: &Digest,
@@ -133,7 +134,7 @@ impl Inner {
         keys: &[(&str, &PublicKey)],
     ) -> Result<Option<Vec<String>>, StateError> {
         let view = self.metadata.local();
-        // In another revision a name may be that of another key.
+        // In a different revision, the same name may refer to a different key.
         if view.policy_revision()? != Some(revision) {
             return Ok(None);
         }
@@ -142,7 +143,7 @@ impl Inner {
         Ok((!names.is_empty()).then_some(names))
     }
 
-    /// The running search, a recent result, or a new search.
+    /// Returns the search in progress or a fresh cached result, and otherwise starts a new search.
     fn search_once(self: &Arc<Self>, question: Question) -> SharedSearch {
         let mut answers = self.answers();
         if let Some(search) = answers.get(&question)
@@ -156,12 +157,12 @@ impl Inner {
         if answers.len() >= ANSWERS_MAX {
             answers.retain(|_, search| search.peek().is_none());
         }
-        // A search goes on when nobody waits for it any more, so their number is limited.
+        // Searches continue after their callers have gone, so their number must be limited.
         if answers.len() >= ANSWERS_MAX {
             let why = "too many concurrent signature lookups; try again".to_owned();
             return future::ready(Answer::now(Fact::Unknown(why))).boxed().shared();
         }
-        // A task of its own, since whoever asked first may leave while others still wait.
+        // Run the search in its own task, because the first caller may be cancelled while others are still waiting.
         let task = tokio::spawn(self.clone().search(question.clone()));
         let search = async move {
             task.await.unwrap_or_else(|error| {
@@ -205,13 +206,13 @@ impl Inner {
     }
 
     fn answers(&self) -> MutexGuard<'_, HashMap<Question, SharedSearch>> {
-        // Every change under the lock is complete, so a panic of another holder spoils nothing.
+        // Poisoning is harmless, because no update under the lock leaves partial state.
         self.answers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Stores in the cluster's metadata that the image is signed. If that fails, it is searched for again once
-/// this node has forgotten its answer.
+/// Saves a positive result in the metadata store. If that fails, the search is repeated after the local cache
+/// entry expires.
 async fn store(metadata: Metadata, digest: Digest, revision: u64, signed_by: Vec<String>) {
     let command = Command::PutVerdict { digest, revision, signed_by };
     if !matches!(metadata.local().level(), Ok(level) if level >= command.level()) {

@@ -10,17 +10,17 @@ use subtle::ConstantTimeEq;
 pub struct AdminToken([u8; 32]);
 
 impl AdminToken {
-    /// The text in `admin.token`; white space around it does not count.
+    /// Creates the token from the contents of `admin.token`, ignoring surrounding whitespace.
     pub fn new(text: &str) -> Self {
         AdminToken(Sha256::digest(text.trim().as_bytes()).into())
     }
 
-    /// The hash of the token.
+    /// Returns the hash of the token.
     pub(super) fn hash(&self) -> &[u8; 32] {
         &self.0
     }
 
-    /// Whether `text` is the token. Takes the same time however much of it is right.
+    /// Returns whether `text` is the admin token, comparing in constant time.
     pub(super) fn is(&self, text: &[u8]) -> bool {
         let hash: [u8; 32] = Sha256::digest(text).into();
         self.0.ct_eq(&hash).into()

@@ -1,7 +1,7 @@
-//! Lets clients of `/v2` in, or tells them how to log in.
+//! Authenticates and authorizes `/v2` requests, and issues authentication challenges.
 //!
-//! Rights are checked at each request. A token grants nothing beyond its scopes, except what anonymous
-//! callers may do anyway.
+//! Permissions are checked on every request. A token grants nothing beyond its scopes, except for the
+//! permissions of anonymous callers.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -25,39 +25,39 @@ use super::token_endpoint::admit_login;
 use crate::audit::{RequestEvent, RequestKind};
 use crate::http::headers;
 
-/// The path where clients get tokens.
+/// The path of the token endpoint.
 const TOKEN_PATH: &str = "/v2/token";
 
-/// Lets clients in, or tells them how to log in.
+/// Authorizes `/v2` requests and issues authentication challenges.
 pub(crate) struct Authenticator {
     pub(crate) auth: Auth,
-    /// Whether it was logged that a proxy is not trusted.
+    /// Whether the warning about an untrusted proxy has been logged.
     warned: AtomicBool,
 }
 
-/// The right that a request needs.
+/// The permission that a request requires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
-    /// For this repository, by its full name.
+    /// Permission on one repository, identified by its full name.
     Repo(Verb, RepoName),
-    /// The request is about no one repository. Callers with a name are let in; others if they have the right to some
-    /// repository that begins with this.
+    /// The request targets no single repository. Named callers are always allowed. Other callers need the
+    /// permission on at least one repository with this prefix.
     Below(Verb, String),
 }
 
-/// The scope that a token needs for a request.
+/// The token scope that a request requires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RequiredScope {
-    /// No scope: `GET /v2/`. Clients decide by its answer whether to log in at all. As a mirror we do not ask
-    /// for a login, because Docker would send us the other registry's password.
+    /// `GET /v2/`, which needs no scope. Clients decide from its response whether to authenticate at all.
+    /// A mirror does not require a login, because Docker would send it the upstream registry's password.
     VersionCheck { as_mirror: bool },
-    /// None: the request is malformed, or is not about anything that has a scope.
+    /// No scope: the request is malformed, or its target has no scope.
     None,
-    /// The one for this resource, which has the name that the client wrote.
+    /// A scope for this resource, named as the client wrote it.
     For(Resource),
 }
 
-/// A request that asks to be let in.
+/// A request to be authorized.
 pub(crate) struct AccessRequest {
     pub(crate) client: Client,
     pub(crate) need: Need,
@@ -86,7 +86,7 @@ impl Need {
         }
     }
 
-    /// Why `who` is refused.
+    /// Returns the message that explains why `who` is denied.
     fn refusal(&self, who: &str) -> String {
         let what = match self.verb() {
             Verb::Pull => "pull from",
@@ -111,9 +111,9 @@ impl AccessRequest {
         }
     }
 
-    /// Whether a token that is not for this request may go on as an anonymous caller.
+    /// Returns whether a request outside its token's scopes may proceed with anonymous permissions.
     fn is_as_good_as_anonymous(&self, sender: &Sender, anonymous: &Rights) -> bool {
-        // By a document, the list for anyone may be shorter than the sender's, who would not notice.
+        // With an access policy, the anonymous catalog may be shorter than the caller's, who would not notice.
         let is_other_list = self.scope == RequiredScope::For(Resource::Catalog)
             && self.agreed.rules.revision().is_some()
             && sender.rights.has_name();
@@ -133,7 +133,7 @@ impl Authenticator {
         Authenticator { auth, warned: AtomicBool::new(false) }
     }
 
-    /// A request with this `need`, for which a token needs `scope`.
+    /// Builds an [`AccessRequest`] that requires the permission `need` and the token scope `scope`.
     pub(crate) fn access_request(
         &self,
         head: &Parts,
@@ -143,12 +143,12 @@ impl Authenticator {
         Ok(AccessRequest { client: self.auth.client(head), need, scope, agreed: self.auth.agreed()? })
     }
 
-    /// The sender, if it may do what it asks. Its name is added to the request's log lines. `streams` is whether the
-    /// request has a body, which the client may not be able to send again.
+    /// Authenticates and authorizes the request, and adds the caller's name to its span. `streams` is whether
+    /// the request has a body, which the client may be unable to resend.
     ///
     /// # Errors
-    /// 401 with a challenge if credentials are wrong or missing, or the token has too small a scope; 403 for a caller
-    /// without the right; 503 if the credentials cannot be checked now.
+    /// 401 with a challenge if credentials are invalid or missing, or the token's scope is insufficient. 403 if
+    /// the caller lacks the permission. 503 if the credentials cannot be verified now.
     pub(crate) async fn authorize(
         &self,
         request: &AccessRequest,
@@ -159,7 +159,7 @@ impl Authenticator {
         if request.scope == (RequiredScope::VersionCheck { as_mirror: false }) {
             let has_tokens = self.realm(request).is_some();
             match sender.proof {
-                // If the answer without credentials were 200, Docker would never send any.
+                // Docker never sends credentials if an unauthenticated version check returns 200.
                 Proof::None if has_tokens => return Err(self.asking(request, None, unauthorized(LOG_IN))),
                 Proof::None => {}
                 Proof::Password => {
@@ -211,10 +211,10 @@ impl Authenticator {
         Ok(Sender { name: caller.name().to_owned(), rights: agreed.rules.rights(caller), proof, scopes })
     }
 
-    /// The answer to a sender without the right.
+    /// Builds the error for a caller that lacks the required permission.
     fn refuse(&self, request: &AccessRequest, sender: &Sender) -> Error {
         let why = request.need.refusal(&sender.name);
-        // Clients send their first request without credentials to learn how to log in, which is no refusal yet.
+        // Clients first send a request without credentials to get a challenge. That is not audited as a denial.
         if sender.proof != Proof::None {
             self.record_refusal(request, sender, &why);
         }
@@ -234,7 +234,7 @@ impl Authenticator {
         self.asking(request, sender.proof.error(), unauthorized(how))
     }
 
-    /// Adds a refusal to the audit trail.
+    /// Records a denial in the audit log.
     pub(crate) fn record_refusal(&self, request: &AccessRequest, sender: &Sender, why: &str) {
         let (who, repository) = (Some(sender.name.as_str()), request.need.repo().map(RepoName::as_str));
         let event =
@@ -242,12 +242,13 @@ impl Authenticator {
         self.auth.parts().trail.record(&event);
     }
 
-    /// Adds to a reply how to log in, if the client should know, and that a robot's secret ends soon.
+    /// Adds an authentication challenge if the client needs one, and a warning if a robot account's secret
+    /// expires soon.
     pub(crate) fn add_headers(&self, request: &AccessRequest, sender: &Sender, response: &mut Response) {
         headers::warning(response, robot::warning(sender.rights.caller()));
         let challenge = match response.status() {
             StatusCode::UNAUTHORIZED => self.challenge(request, sender.proof.error()),
-            // podman, buildah and skopeo send no credentials later on unless this answer asked for them.
+            // podman, buildah and skopeo only send credentials later if this response has a challenge.
             StatusCode::OK
                 if matches!(request.scope, RequiredScope::VersionCheck { .. })
                     && sender.proof == Proof::None
@@ -267,8 +268,8 @@ impl Authenticator {
         }
     }
 
-    /// The URL where this client gets tokens. None if it should use a password: nobody can log in, not all nodes know
-    /// tokens, or it is not known by which URL the client came.
+    /// Returns the token endpoint URL for this client, or `None` if it should use basic authentication: logins
+    /// are not configured, not all nodes support tokens, or the URL that the client used is unknown.
     fn realm(&self, request: &AccessRequest) -> Option<String> {
         if !request.agreed.has_logins || !self.auth.all_nodes_know_tokens() {
             return None;
@@ -282,7 +283,7 @@ impl Authenticator {
         request.client.url(TOKEN_PATH)
     }
 
-    /// Puts the challenge for this client into an error that asks for a login.
+    /// Adds this client's challenge to a 401 error. Other errors are returned unchanged.
     fn asking(&self, request: &AccessRequest, token_error: Option<TokenError>, error: Error) -> Error {
         match error.problem() {
             Problem::Unauthorized => error.challenge(self.challenge(request, token_error)),

@@ -1,6 +1,6 @@
-//! Writes `WWW-Authenticate`, which asks a client to log in.
+//! Builds `WWW-Authenticate` challenges.
 //!
-//! There is always exactly one challenge: of several, Docker answers all and oras only the first.
+//! A response has exactly one challenge. Given several, Docker responds to all and oras only to the first.
 
 use std::borrow::Cow;
 
@@ -9,28 +9,28 @@ use trow_api_spec::{Error, Problem};
 
 use super::scope::Scope;
 
-/// Asks for a name and a password with each request.
+/// The challenge for basic authentication.
 pub(super) const BASIC: HeaderValue = HeaderValue::from_static("Basic realm=\"trow\", charset=\"UTF-8\"");
 
-/// The name of this registry in challenges for tokens.
+/// The `service` parameter of bearer challenges.
 const SERVICE: &str = "trow";
 
-/// What callers without credentials read where only users are let in.
+/// The error message for callers without credentials when authentication is required.
 pub(super) const LOG_IN: &str = "authentication required: log in with a password, robot secret or token";
 
-/// What was wrong with the token that a client sent, as RFC 6750 calls it.
+/// The RFC 6750 error code for a rejected token.
 ///
-/// It must be said: otherwise containerd sends the same token again, and containers/image does not ask for another
-/// scope.
+/// The challenge must include it. Otherwise containerd resends the same token, and containers/image does not
+/// request another scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TokenError {
-    /// The token is valid but not for this.
+    /// The token is valid, but its scopes do not cover the request.
     InsufficientScope,
-    /// The token has expired, was revoked, or never was one.
+    /// The token is expired, revoked or malformed.
     InvalidToken,
 }
 
-/// Asks for a token from `realm` with this scope.
+/// Builds a bearer challenge for a token from `realm` with `scope`.
 pub(super) fn bearer(realm: &str, scope: Option<&Scope>, error: Option<TokenError>) -> HeaderValue {
     let mut text = format!("Bearer realm=\"{realm}\",service=\"{SERVICE}\"");
     if let Some(scope) = scope {
@@ -45,7 +45,7 @@ pub(super) fn bearer(realm: &str, scope: Option<&Scope>, error: Option<TokenErro
     HeaderValue::from_str(&text).unwrap_or(BASIC)
 }
 
-/// 401 with the challenge for a password.
+/// Returns a 401 error with a basic authentication challenge.
 pub(crate) fn unauthorized(why: impl Into<Cow<'static, str>>) -> Error {
     Error::new(Problem::Unauthorized, why).challenge(BASIC)
 }

@@ -1,6 +1,6 @@
-//! Where a request comes from, and the URL by which its client reaches us, also through proxies.
+//! Determines a client's address and the URL that it uses to reach the registry, including through proxies.
 //!
-//! `X-Forwarded-For` and `X-Forwarded-Proto` count only if the connection comes from a trusted proxy.
+//! `X-Forwarded-For` and `X-Forwarded-Proto` are honored only on connections from a trusted proxy.
 
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
@@ -17,7 +17,7 @@ use crate::http::request_id;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
-/// How the names of headers begin that proxies add.
+/// Name prefixes of headers that proxies add.
 const PROXY_HEADERS: [&str; 9] = [
     "x-forwarded-",
     "forwarded",
@@ -30,14 +30,14 @@ const PROXY_HEADERS: [&str; 9] = [
     "cf-",
 ];
 
-/// Longest host that is accepted, with its port.
+/// Maximum length of a host, including the port.
 const HOST_MAX: usize = 260;
 
 /// A network or address in `server.trusted_proxies`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Network(IpNet);
 
-/// The text is not a network.
+/// The error for text that is not an IP address or CIDR range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected an IP address or CIDR range, such as 10.0.0.7, 10.0.0.0/8 or fd00::/8")]
 pub struct InvalidNetwork;
@@ -51,21 +51,20 @@ impl FromStr for Network {
     }
 }
 
-/// Where a request comes from.
+/// The client that sent a request.
 #[derive(Clone, Debug)]
 pub struct Client {
     /// The address of the client.
     pub(super) from: Option<IpAddr>,
-    /// The host that the client asked, as it wrote it: some clients compare it letter by letter.
+    /// The requested host, exactly as the client wrote it, because some clients compare it literally.
     host: Option<HeaderValue>,
-    /// `http` or `https`, as the client sees it. None if that is not known, since a proxy does not say it or is not
-    /// trusted.
+    /// `http` or `https`, as seen by the client. `None` if a proxy does not report it or is not trusted.
     scheme: Option<&'static str>,
     agent: Option<HeaderValue>,
 }
 
 impl Client {
-    /// `tls` is whether the listener speaks TLS.
+    /// Identifies the client of a request. `tls` is whether the listener uses TLS.
     pub(super) fn of(head: &Parts, proxies: &[Network], tls: bool) -> Client {
         let host = match head.uri.authority() {
             Some(authority) => HeaderValue::from_str(authority.as_str()).ok(),
@@ -79,7 +78,7 @@ impl Client {
         }
     }
 
-    /// An event for the audit trail that says where the request came from.
+    /// Returns an audit event with the client's address, user agent and requested host.
     pub(crate) fn event(&self, kind: RequestKind) -> RequestEvent<'_> {
         fn text(value: Option<&HeaderValue>) -> Option<&str> {
             std::str::from_utf8(value?.as_bytes()).ok()
@@ -88,7 +87,7 @@ impl Client {
         RequestEvent { from: self.from, agent, registry, ..RequestEvent::of(kind) }
     }
 
-    /// What log entries say of the request.
+    /// Returns the request details to store in Raft log entries.
     pub(super) fn origin(&self, with_address: bool) -> Origin {
         let RequestEvent { from, agent, registry, .. } = self.event(RequestKind::Denied);
         let id = request_id::current().map(|id| id.to_string()).unwrap_or_default();
@@ -96,28 +95,28 @@ impl Client {
         Origin::new(&id, &address, agent.unwrap_or_default(), registry.unwrap_or_default())
     }
 
-    /// Whether it came through a proxy that does not say by which scheme, or that is not trusted.
+    /// Returns whether the scheme is unknown, because a proxy does not report it or is not trusted.
     pub(super) fn is_proxied(&self) -> bool {
         self.scheme.is_none()
     }
 
-    /// The host that the client asked.
+    /// Returns the host that the client requested.
     pub fn host(&self) -> Option<&str> {
         self.host.as_ref()?.to_str().ok()
     }
 
-    /// Whether the client is known to speak TLS.
+    /// Returns whether the client is known to use TLS.
     pub fn is_https(&self) -> bool {
         self.scheme == Some("https")
     }
 
-    /// The URL of `path` on this registry, as this client reaches it.
+    /// Returns the URL of `path` on this registry, as seen by this client.
     pub(super) fn url(&self, path: &str) -> Option<String> {
         Some(format!("{}://{}{path}", self.scheme?, self.host.as_ref()?.to_str().ok()?))
     }
 }
 
-/// The address of the client: the last one on the way that is not a trusted proxy.
+/// Returns the client's address: the last hop that is not a trusted proxy.
 fn client_address(headers: &HeaderMap, extensions: &Extensions, proxies: &[Network]) -> Option<IpAddr> {
     let mut client = peer(extensions)?;
     let hops = headers.get_all(FORWARDED_FOR).iter().map(|hops| hops.to_str().unwrap_or_default());
@@ -130,7 +129,7 @@ fn client_address(headers: &HeaderMap, extensions: &Extensions, proxies: &[Netwo
 }
 
 fn scheme(head: &Parts, proxies: &[Network], tls: bool) -> Option<&'static str> {
-    // If we said `http` wrongly, clients would send passwords unencrypted. With TLS here `https` is safe to say.
+    // Wrongly assuming `http` would make clients send passwords unencrypted. On a TLS listener, `https` is safe.
     let unknown = tls.then_some("https");
     let Some(said) = head.headers.get(FORWARDED_PROTO) else {
         return if tls || suggests_proxy(head, proxies) { unknown } else { Some("http") };
@@ -142,7 +141,7 @@ fn scheme(head: &Parts, proxies: &[Network], tls: bool) -> Option<&'static str> 
     ["https", "http"].into_iter().find(|scheme| said.eq_ignore_ascii_case(scheme)).or(unknown)
 }
 
-/// Whether an unencrypted request may have reached a proxy over TLS.
+/// Returns whether a plaintext request may have passed through a TLS-terminating proxy.
 fn suggests_proxy(head: &Parts, proxies: &[Network]) -> bool {
     // nginx's default. No registry client uses it.
     head.version == http::Version::HTTP_10
@@ -153,7 +152,7 @@ fn suggests_proxy(head: &Parts, proxies: &[Network]) -> bool {
         || peer(&head.extensions).is_some_and(|peer| proxies.contains(&Network(peer.into())) && !is_for_loopback(head))
 }
 
-/// Whether the client addressed its own machine, so that a password sent there does not cross the network.
+/// Returns whether the client addressed a loopback host, where a password does not cross the network.
 fn is_for_loopback(head: &Parts) -> bool {
     let host = head.headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
     host.split(':').next() == Some("localhost") || address(host).is_some_and(|address| address.is_loopback())
@@ -167,14 +166,14 @@ fn trusts(proxies: &[Network], address: IpAddr) -> bool {
     proxies.iter().any(|proxy| proxy.0.contains(&address))
 }
 
-/// An address as proxies write it: some add the port.
+/// Parses a forwarded address, to which some proxies append a port.
 fn address(text: &str) -> Option<IpAddr> {
     let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
     let address = bare.parse().or_else(|_| text.parse::<SocketAddr>().map(|address| address.ip()));
     address.ok().map(|address| address.to_canonical())
 }
 
-/// Whether the host can stand in a URL and between quotes.
+/// Returns whether the host is safe to use in a URL and in a quoted string.
 fn is_host(text: &[u8]) -> bool {
     let plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(byte);
     (1..=HOST_MAX).contains(&text.len()) && text.iter().all(plain)

@@ -1,7 +1,6 @@
-//! Reads the credentials of a request.
+//! Extracts the credentials from a request, without verifying them.
 //!
-//! Only `Authorization` counts, whatever a proxy or client writes into `X-Forwarded-User` and the like. Whether the
-//! credentials are right is checked elsewhere.
+//! Only `Authorization` is used. Headers such as `X-Forwarded-User` are ignored.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -12,11 +11,11 @@ use http::header::AUTHORIZATION;
 pub(crate) enum Credentials {
     /// None were sent.
     None,
-    /// A token: the administrator's, one of ours, or one of another issuer.
+    /// A bearer token: the admin token, a token issued by Trow, or an OIDC token.
     Bearer(String),
-    /// A name and a password, which may be any bytes.
+    /// A username and a password. The password may contain any bytes.
     Basic { user: String, password: Vec<u8> },
-    /// Something else was sent.
+    /// A malformed, repeated or unsupported `Authorization` header.
     Unreadable,
 }
 

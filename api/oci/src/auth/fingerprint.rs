@@ -8,20 +8,21 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use trow_api_policy::access::Issuer;
 
-/// How many removed lines are remembered.
+/// Maximum number of removed htpasswd lines to track.
 const REMOVED_MAX: usize = 1 << 16;
 
-/// Stands for credentials as they were when a token was made. Part of tokens, so all nodes must compute the same.
+/// Identifies the credentials at the time a token was issued. Tokens contain it, so all nodes must compute
+/// the same value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Fingerprint(u64);
 
 impl Fingerprint {
-    /// The first bytes of a hash.
+    /// Creates a fingerprint from the first bytes of `hash`.
     pub(super) fn of(hash: &[u8]) -> Fingerprint {
         Fingerprint(hash.first_chunk().map_or(0, |first| u64::from_be_bytes(*first)))
     }
 
-    /// The fingerprint of an issuer: a name in the document may be given to another one.
+    /// Returns the fingerprint of an OIDC provider, whose name the access policy may reassign to another one.
     pub(super) fn of_issuer(issuer: &Issuer) -> Fingerprint {
         Fingerprint::of(&Sha256::digest(format!(
             "{}\n{}",
@@ -30,14 +31,14 @@ impl Fingerprint {
         )))
     }
 
-    /// The fingerprint of a user's line. The bcrypt hash in it is salted, so names and passwords cannot be guessed
-    /// from it.
+    /// Returns the fingerprint of a user's htpasswd line. The bcrypt hash is salted, so names and passwords
+    /// cannot be guessed from the fingerprint.
     pub(super) fn of_line(name: &str, hash: &str) -> Fingerprint {
         Fingerprint::of(&Sha256::digest(format!("{name}:{hash}")))
     }
 }
 
-/// The fingerprints of lines that were removed from the file of users, the latest ones.
+/// The fingerprints of the lines most recently removed from the htpasswd file.
 #[derive(Default)]
 pub(super) struct RemovedLines(VecDeque<Fingerprint>);
 

@@ -1,7 +1,7 @@
-//! Reads a file of users as `htpasswd -B` writes it: `name:bcrypt-hash` on each line.
+//! Parses htpasswd files as written by `htpasswd -B`, with one `name:bcrypt-hash` per line.
 //!
-//! A wrong password takes the same work to check whether the user exists or not, and whatever the costs of the hashes
-//! in the file are. An empty password is always wrong. Error messages never repeat a line.
+//! Rejecting a password takes the same work whether or not the user exists, regardless of the cost of the
+//! user's hash. An empty password is always rejected. Error messages never quote a line.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,16 +12,16 @@ use trow_api_policy::access::Caller;
 
 use super::fingerprint::Fingerprint;
 
-/// Longest name, in bytes; the limit of `htpasswd`.
+/// Maximum length of a username in bytes, as in `htpasswd`.
 const NAME_MAX: usize = 255;
-/// Highest cost, also the limit of `htpasswd`. Each step doubles the time, and a check at this cost takes seconds.
+/// Maximum bcrypt cost, as in `htpasswd`. Each step doubles the time, and a check at this cost takes seconds.
 const COST_MAX: u32 = 17;
 
 /// Users and the hashes of their passwords.
 #[derive(Default)]
 pub struct Htpasswd {
     users: BTreeMap<String, Hash>,
-    /// The highest cost of any hash. Each failed check costs as much.
+    /// The highest cost of any hash. Every failed check is padded to this cost.
     cost: u32,
 }
 
@@ -30,34 +30,34 @@ struct Hash {
     cost: u32,
 }
 
-/// A line that is not a user.
+/// An invalid line in an htpasswd file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {why}")]
 pub struct BadLine {
-    /// Counted from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// What is wrong, and what to do.
+    /// The problem and how to fix it.
     pub why: &'static str,
 }
 
-/// How much work a check was: 2^cost rounds of bcrypt for each hash that was computed.
+/// The work done by a password check: 2^cost bcrypt rounds for each hash computed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Work(pub u64);
 
-/// The lowest cost of bcrypt; also what a check costs when there are no users.
+/// Minimum bcrypt cost, and the cost of a check when there are no users.
 const COST_MIN: u32 = 4;
 
 impl Htpasswd {
-    /// Reads the whole file. Empty lines and comments that begin with `#` are skipped.
+    /// Parses a whole file, skipping empty lines and `#` comments.
     ///
     /// # Errors
-    /// All wrong lines.
+    /// Returns all invalid lines.
     pub fn parse(text: &str) -> Result<Htpasswd, Vec<BadLine>> {
         let (file, bad) = Htpasswd::parse_valid_lines(text);
         if bad.is_empty() { Ok(file) } else { Err(bad) }
     }
 
-    /// The users of the valid lines, and all other lines. A user with several lines is left out.
+    /// Returns the users on valid lines, and the invalid lines. A user with several lines is omitted.
     pub fn parse_valid_lines(text: &str) -> (Htpasswd, Vec<BadLine>) {
         let mut file = Htpasswd { users: BTreeMap::new(), cost: COST_MIN };
         let (mut bad, mut rejected) = (Vec::new(), Vec::new());
@@ -85,27 +85,27 @@ impl Htpasswd {
         (file, bad)
     }
 
-    /// How many users there are.
+    /// Returns the number of users.
     pub fn len(&self) -> usize {
         self.users.len()
     }
 
-    /// Whether nobody can log in.
+    /// Returns whether there are no users.
     pub fn is_empty(&self) -> bool {
         self.users.is_empty()
     }
 
-    /// The names of the users.
+    /// Returns the usernames.
     pub(super) fn names(&self) -> impl Iterator<Item = &String> {
         self.users.keys()
     }
 
-    /// The fingerprint of the user's line.
+    /// Returns the fingerprint of the user's line.
     pub(super) fn fingerprint(&self, name: &str) -> Option<Fingerprint> {
         Some(Fingerprint::of_line(name, &self.users.get(name)?.text))
     }
 
-    /// The fingerprints of the lines that `newer` does not have.
+    /// Returns the fingerprints of the lines that are absent from `newer`.
     pub(super) fn removed_fingerprints(&self, newer: &Htpasswd) -> impl Iterator<Item = Fingerprint> {
         let is_removed =
             |name: &str, hash: &Hash| newer.users.get(name).is_none_or(|now| now.text != hash.text);
@@ -113,8 +113,8 @@ impl Htpasswd {
         removed.map(|(name, hash)| Fingerprint::of_line(name, &hash.text))
     }
 
-    /// Whether the password is the user's, and how much work it was to find out. This is slow on purpose, so it must
-    /// not run on a thread that serves requests.
+    /// Verifies a user's password, and returns the result and the work done. This is deliberately slow, so it
+    /// must not run on a thread that serves requests.
     pub fn check(&self, name: &str, password: &[u8]) -> (bool, Work) {
         let decoy = Hash::decoy(self.cost.max(COST_MIN));
         let (known, hash) = match self.users.get(name) {
@@ -134,7 +134,7 @@ impl Htpasswd {
     }
 }
 
-/// The user on a line, or what is wrong with the line.
+/// Parses a line into a username and a hash.
 fn user(line: &str) -> Result<(&str, Hash), &'static str> {
     let (name, hash) = line.split_once(':').ok_or("expected name:hash, as written by `htpasswd -B`")?;
     if name.is_empty() || name.len() > NAME_MAX {
@@ -169,7 +169,7 @@ impl FromStr for Hash {
 }
 
 impl Hash {
-    /// A hash that no password is known for.
+    /// Returns a hash that matches no known password.
     fn decoy(cost: u32) -> Hash {
         Hash { text: format!("$2b${cost:02}${}", ".".repeat(53)), cost }
     }

@@ -1,7 +1,7 @@
-//! Finds out whose credentials or token a request has.
+//! Identifies the caller from a request's credentials or token.
 //!
-//! Nobody outside is asked and no quorum is needed, but for the key of an issuer that this node has not seen yet. A token
-//! ends when the credentials that it was given for change.
+//! This needs no external request and no quorum, except to get an OIDC provider key that this node has not seen
+//! yet. A token becomes invalid when the credentials that it was issued for change.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -30,86 +30,87 @@ use super::tokens::{Holder, LOGIN_PREFIX, Signer, Token, TokenKey, Tokens};
 use crate::audit::{RequestEvent, RequestKind, Trail};
 use crate::current_rules::CurrentRules;
 
-/// bcrypt looks at no more bytes of a password, and every signed token has more.
+/// bcrypt ignores any further bytes of a password, and every signed token is longer than this.
 const PASSWORD_MAX: usize = 72;
 
-/// What [`Auth`] is made of.
+/// The dependencies of [`Auth`].
 pub struct AuthParts {
     /// The metadata of the cluster.
     pub metadata: Metadata,
-    /// The rules that are in force.
+    /// The access rules in effect.
     pub rules: CurrentRules,
     /// The admin token.
     pub admin_token: AdminToken,
-    /// Derives the key of clients' tokens, the same on every node.
+    /// Derives the token signing key, which is the same on every node.
     pub token_key: TokenKey,
-    /// Checks the tokens of other issuers.
+    /// Verifies OIDC tokens.
     pub verifier: Arc<dyn TokenVerifier>,
-    /// Records logins and refusals.
+    /// Records logins and denials in the audit log.
     pub trail: Arc<dyn Trail>,
-    /// The settings.
+    /// The authentication settings.
     pub settings: AuthSettings,
 }
 
-/// Tells who a caller is. Cheap to clone.
+/// Authenticates callers. Cheap to clone.
 #[derive(Clone)]
 pub struct Auth(Arc<(AuthParts, Tokens)>);
 
-/// The agreed state that one request goes by.
+/// A snapshot of the replicated authentication state, used for the duration of one request.
 pub(super) struct Agreed {
     pub(super) rules: Arc<AccessRules>,
-    /// None while this node belongs to no cluster.
+    /// `None` until this node belongs to a cluster.
     pub(super) signer: Option<Signer>,
-    /// Whether anybody but the administrator can log in, or has reason to. If not, all is as in a registry without logins.
+    /// Whether an htpasswd file, a robot account or an access policy has been set up. If not, Trow behaves as if it
+    /// had no authentication, apart from the admin token.
     pub(super) has_logins: bool,
 }
 
-/// Credentials that are right.
+/// The result of a successful authentication.
 pub(super) struct Login {
     pub(super) caller: Caller,
-    /// Whom a token for them is made for. None if none can be made at this moment.
+    /// The subject of tokens issued for these credentials. `None` if no token can be issued right now.
     pub(super) holder: Option<Holder>,
     pub(super) ends: Ends,
 }
 
-/// When credentials end, in seconds since 1970.
+/// The expiry of credentials, in Unix seconds.
 #[derive(Clone, Copy)]
 pub(super) enum Ends {
-    /// When they are changed.
+    /// The credentials are valid until they are changed.
     Open,
-    /// They are the token of an issuer.
+    /// The credentials are an OIDC token.
     WithToken(u64),
-    /// They are what was given for such a token.
+    /// The credentials are a login token, such as one issued in exchange for an OIDC token.
     WithLogin(u64),
 }
 
 impl Auth {
-    /// Of these parts.
+    /// Creates an `Auth` from its dependencies.
     pub fn new(parts: AuthParts) -> Auth {
         let tokens = Tokens::new(parts.metadata.clone(), parts.token_key.clone());
         Auth(Arc::new((parts, tokens)))
     }
 
-    /// What it is made of.
+    /// Returns the dependencies.
     pub fn parts(&self) -> &AuthParts {
         &self.0.0
     }
 
-    /// Where a request comes from.
+    /// Identifies the client that sent a request.
     pub fn client(&self, head: &Parts) -> Client {
         let settings = &self.parts().settings;
         Client::of(head, &settings.trusted_proxies, settings.tls)
     }
 
-    /// What log entries say of a request.
+    /// Returns the request details to store in Raft log entries.
     pub fn origin(&self, client: &Client) -> Origin {
         client.origin(self.parts().settings.record_addresses)
     }
 
-    /// The users and robots that there are.
+    /// Returns the users, and the robot accounts that have an unexpired secret.
     ///
     /// # Errors
-    /// The state cannot be read.
+    /// Fails if the metadata store cannot be read.
     pub fn accounts(&self) -> Result<Accounts, StateError> {
         let (parts, now) = (self.parts(), robot::now());
         let robots = parts.metadata.local().robots()?.into_iter();
@@ -120,12 +121,12 @@ impl Auth {
         })
     }
 
-    /// The rights of the sender of a request to the administration, if `right` is among them. Its name is added to the
-    /// request's log lines.
+    /// Authenticates an admin API request, and returns the caller's permissions if they include `right`. Adds
+    /// the caller's name to the request's span.
     ///
     /// # Errors
-    /// 401 if the credentials are wrong, or give no right to the cluster at all; 403 if they give others; 503 if they
-    /// cannot be checked now.
+    /// 401 if the credentials are invalid or grant no cluster permission at all. 403 if they grant only other
+    /// cluster permissions. 503 if they cannot be verified now.
     pub async fn require(&self, right: ClusterRight, head: &Parts, client: &Client) -> Result<Rights, Error> {
         let agreed = self.agreed()?;
         let caller = self.log_in(&agreed, Credentials::of(&head.headers), client).await?.caller;
@@ -152,17 +153,17 @@ impl Auth {
         Err(if has_any { Error::new(Problem::Denied, why) } else { unauthorized(why) })
     }
 
-    /// The rights of the sender of a request, who may be anonymous.
+    /// Authenticates a request and returns the permissions of the caller, who may be anonymous.
     ///
     /// # Errors
-    /// 401 if the credentials are wrong; 503 if they cannot be checked now.
+    /// 401 if the credentials are invalid. 503 if they cannot be verified now.
     pub async fn identify(&self, head: &Parts, client: &Client) -> Result<Rights, Error> {
         let agreed = self.agreed()?;
         let caller = self.log_in(&agreed, Credentials::of(&head.headers), client).await?.caller;
         Ok(agreed.rules.rights(caller))
     }
 
-    /// Records that a request is refused, and returns the answer: 401 for an anonymous caller, 403 for others.
+    /// Records a denial in the audit log, and returns 401 for an anonymous caller or 403 for any other.
     pub fn refuse(&self, rights: &Rights, head: &Parts, client: &Client, why: String) -> Error {
         let reason = format!("{} {}: {why}", head.method, head.uri.path());
         self.parts().trail.record(&RequestEvent {
@@ -177,10 +178,10 @@ impl Auth {
         }
     }
 
-    /// The holder of an issuer's token, and when the token ends.
+    /// Verifies an OIDC token, and returns its caller and expiry time.
     ///
     /// # Errors
-    /// Why it is not accepted.
+    /// Returns the reason why the token is not accepted.
     pub async fn holder_of(
         &self,
         rules: &AccessRules,
@@ -191,7 +192,7 @@ impl Auth {
         Ok((holder, verified.expires_at))
     }
 
-    /// Whether all nodes know tokens, as far as this one has heard.
+    /// Returns whether all nodes support tokens, according to this node's metadata.
     pub(crate) fn all_nodes_know_tokens(&self) -> bool {
         self.0.1.all_nodes_know_them()
     }
@@ -203,12 +204,13 @@ impl Auth {
         Ok(Agreed { rules, signer: self.0.1.signer(log_outs), has_logins })
     }
 
-    /// Whether a bearer token is one that a client got for some scopes, and not one that stands for a password.
+    /// Returns whether a bearer token is a scoped token, as opposed to one that substitutes for a password.
     pub(super) fn is_scoped(&self, token: &str) -> bool {
         !token.starts_with(LOGIN_PREFIX) && !is_jwt(token) && !self.parts().admin_token.is(token.as_bytes())
     }
 
-    /// Who has these credentials. The name is added to the request's log lines, and a failure to the audit trail.
+    /// Authenticates `credentials`. Adds the caller's name to the request's span, or records the failure in the
+    /// audit log.
     pub(super) async fn log_in(
         &self,
         agreed: &Agreed,
@@ -236,7 +238,8 @@ impl Auth {
         checked
     }
 
-    /// The holder of a token and its scopes. None if the token is wrong, has expired, or its credentials have changed.
+    /// Returns a scoped token's caller and scopes, or `None` if the token is invalid or expired, or its
+    /// credentials have changed.
     pub(super) fn read_token(
         &self,
         agreed: &Agreed,
@@ -269,7 +272,7 @@ impl Auth {
             Credentials::None => return login(Caller::Anonymous, Some(Holder::Nobody)),
             Credentials::Bearer(token) if is_admin(token.as_bytes()) => return admin(),
             Credentials::Bearer(token) => return self.check_token(agreed, token).await?.ok_or_else(wrong),
-            // The command line takes a token file with a colon for NAME:SECRET, but an admin token may have one too.
+            // The CLI treats a token file with a colon as NAME:SECRET, but an admin token may also contain a colon.
             Credentials::Basic { user, password }
                 if is_admin(&[user.as_bytes(), b":", password].concat()) =>
             {
@@ -279,7 +282,7 @@ impl Auth {
             Credentials::Basic { password, .. } if is_admin(password) => return admin(),
             Credentials::Basic { .. } | Credentials::Unreadable => return Err(wrong()),
         };
-        // Secrets and tokens come from files and pipes, which add a line end.
+        // Secrets and tokens come from files and pipes, which add a trailing newline.
         let text = std::str::from_utf8(password).unwrap_or_default().trim_end();
         if let Some(name) = user.strip_prefix(ROBOT_PREFIX).filter(|_| text.starts_with(robot::SECRET_PREFIX))
         {
@@ -288,12 +291,12 @@ impl Auth {
         if text.len() > PASSWORD_MAX
             && let Some(login) = self.check_token(agreed, text).await?
         {
-            // Anybody can get a valid token that no rule knows, and must not learn by it which users there are.
+            // Anyone can obtain a valid token that matches no rule, and must not be able to enumerate users with it.
             let is_misnamed = self.is_user(user) && agreed.rules.rights(login.caller.clone()).has_name();
             return if is_misnamed { Err(wrong()) } else { Ok(login) };
         }
         let Some(users) = &self.parts().settings.users else {
-            // If nobody can log in, credentials are ignored.
+            // Credentials are ignored if logins are not configured.
             return if agreed.has_logins {
                 Err(wrong())
             } else {
@@ -327,7 +330,7 @@ impl Auth {
         Ok(Login { caller: robot_caller(name, &row.robot, shown), holder: Some(holder), ends: Ends::Open })
     }
 
-    /// Checks an issuer's token, or what was given for one. None if `text` is neither.
+    /// Verifies an OIDC token or a login token. Returns `None` if `text` is neither.
     async fn check_token(&self, agreed: &Agreed, text: &str) -> Result<Option<Login>, Error> {
         if text.starts_with(LOGIN_PREFIX) {
             let over = || unauthorized("the session has expired or was revoked: log in again");
@@ -357,7 +360,7 @@ impl Auth {
         Ok(Some(Login { caller: Caller::Issued(Arc::new(issued)), holder, ends: Ends::WithToken(end) }))
     }
 
-    /// None if the credentials that the token was given for have changed.
+    /// Returns the token's caller, or `None` if the credentials that it was issued for have changed.
     pub(super) fn caller_of(&self, agreed: &Agreed, token: &Token) -> Result<Option<Caller>, StateError> {
         Ok(match &token.holder {
             Holder::Nobody => Some(Caller::Anonymous),
@@ -370,7 +373,7 @@ impl Auth {
                     let is_valid = users.accepts(name, *fingerprint, loaded_at);
                     is_valid.then(|| Caller::User(name.as_str().into()))
                 }
-                // A password would be ignored or refused too.
+                // A password would likewise be ignored or rejected.
                 None => (!agreed.has_logins).then_some(Caller::Anonymous),
             },
             Holder::Robot { name, fingerprint } => {
@@ -394,7 +397,7 @@ impl Auth {
         Some(agreed.signer.as_ref()?.fingerprint(self.parts().admin_token.hash()))
     }
 
-    /// Whether `auth.htpasswd` has this name.
+    /// Returns whether `name` is a user in `auth.htpasswd`.
     pub fn is_user(&self, name: &str) -> bool {
         self.parts().settings.users.as_ref().is_some_and(|users| users.fingerprint(name).is_some())
     }
@@ -405,12 +408,12 @@ impl Auth {
     }
 }
 
-/// The answer is always the same, so that nobody can find out which users exist.
+/// Returns the same error for all invalid credentials, to prevent user enumeration.
 pub(super) fn wrong() -> Error {
     unauthorized("invalid credentials")
 }
 
-/// Whether the text looks like a JSON Web Token: three parts, the first of them an object.
+/// Returns whether `text` looks like a JSON Web Token: three parts, of which the first is a JSON object.
 fn is_jwt(text: &str) -> bool {
     text.starts_with("ey") && text.bytes().filter(|byte| *byte == b'.').count() == 2
 }

@@ -1,26 +1,26 @@
-//! Remembers which passwords were right and which were wrong.
+//! Caches the results of password checks.
 //!
-//! The credentials themselves are not kept, only a hash with a random key of this process. Right and wrong ones have
-//! separate limits, so that somebody who guesses does not push out those who have logged in.
+//! Credentials are stored only as hashes, keyed with a random per-process key. Valid and invalid credentials
+//! have separate limits, so password guessing cannot evict users who have logged in.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use sha2::{Digest, Sha256};
 
-/// Most results of each kind.
+/// Maximum number of valid results, and of invalid ones.
 const RESULTS_MAX: usize = 4096;
-/// A result that is unused for this long is dropped. Results in use need not expire, because a change of the
-/// users file drops them all.
+/// Idle time after which a result expires. Results in use need not expire, because a change to the htpasswd
+/// file clears the cache.
 const IDLE: Duration = Duration::from_secs(15 * 60);
 
 /// A hash of a name and a password.
 pub(super) type CredentialHash = [u8; 32];
 
-/// The random key of these hashes.
+/// Hashes credentials with a random key.
 pub(super) struct CredentialHasher([u8; 32]);
 
-/// The results of checks.
+/// Cached results of password checks.
 #[derive(Default)]
 pub(super) struct PasswordCache {
     right: Results,
@@ -46,7 +46,7 @@ impl CredentialHasher {
 }
 
 impl PasswordCache {
-    /// The result, if there is one.
+    /// Returns whether the credentials are valid, if the result is cached.
     pub(super) fn get(&mut self, key: &CredentialHash, now: Instant) -> Option<bool> {
         if self.right.touch(key, now) {
             return Some(true);

@@ -1,4 +1,4 @@
-//! The secrets of robots. They are 256 random bits, so a fast hash is enough to keep them.
+//! Secrets of robot accounts. They have 256 random bits, so a fast hash is sufficient for storing them.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -6,12 +6,12 @@ use http::HeaderValue;
 use sha2::{Digest, Sha256};
 use trow_api_policy::access::Caller;
 
-/// What secrets begin with, so that scanners can find them.
+/// The prefix of all secrets, which lets secret scanners detect them.
 pub const SECRET_PREFIX: &str = "trow_robot_";
-/// How long before its end a secret's replies say so.
+/// How long before a secret expires responses start to carry a warning.
 pub const NOTICE: Duration = Duration::from_secs(14 * 24 * 3600);
 
-/// A new secret, and its hash.
+/// Generates a secret, and returns it with its hash.
 pub fn new_secret() -> (String, [u8; 32]) {
     let secret = format!("{SECRET_PREFIX}{}", hex::encode(rand::random::<[u8; 32]>()));
     let hash = hash(secret.as_bytes());
@@ -22,19 +22,19 @@ pub(super) fn hash(secret: &[u8]) -> [u8; 32] {
     Sha256::digest(secret).into()
 }
 
-/// This machine's clock, in milliseconds since 1970.
+/// Returns the local system time in Unix milliseconds.
 pub fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
 }
 
-/// Milliseconds since 1970 as people read them.
+/// Formats Unix milliseconds as an RFC 3339 timestamp.
 pub(super) fn date(at: u64) -> String {
-    // Later years cannot be written.
+    // Years after 9999 cannot be formatted.
     let at = Duration::from_millis(at).min(Duration::from_secs(253_402_300_799));
     humantime::format_rfc3339_seconds(UNIX_EPOCH + at).to_string()
 }
 
-/// The `Warning` for a robot whose secret ends soon.
+/// Returns the `Warning` header value if the caller is a robot account whose secret expires soon.
 pub fn warning(caller: &Caller) -> Option<HeaderValue> {
     let Caller::Robot(robot) = caller else { return None };
     let end = robot.expires_at.filter(|end| end.saturating_sub(now()) <= NOTICE.as_millis() as u64)?;

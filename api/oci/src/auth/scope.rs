@@ -1,7 +1,7 @@
-//! The scopes of tokens: `repository:team/app:pull,push` and `registry:catalog:*`.
+//! Token scopes, such as `repository:team/app:pull,push` and `registry:catalog:*`.
 //!
-//! A scope limits a token and never gives a right. It names a repository as clients write it in paths, whatever the
-//! name stands for.
+//! A scope restricts a token and never grants a permission. It names a repository as clients write it in
+//! paths, regardless of what the name resolves to.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,7 +11,7 @@ use trow_api_policy::access::Verb;
 use trow_api_spec::upstream_name::normalized;
 use trow_raft_types::RepoName;
 
-/// What a scope is for.
+/// The resource that a scope applies to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Resource {
     /// The list of repositories.
@@ -20,24 +20,24 @@ pub(crate) enum Resource {
     Repo(RepoName),
 }
 
-/// What the scope allows.
+/// An action in a scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Word {
     Pull,
     Push,
     Delete,
-    /// `*`: everything that the caller may do.
+    /// `*`: every action that the caller is permitted.
     Any,
 }
 
-/// What a token may be used for.
+/// A resource and the actions on it that a token may be used for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Scope {
     on: Resource,
     verbs: Vec<Word>,
 }
 
-/// The text is not a scope of this registry.
+/// The error for a scope that this registry does not recognize.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UnknownScope;
 
@@ -56,7 +56,7 @@ impl Word {
 }
 
 impl Scope {
-    /// The scope that a client needs to do `action`.
+    /// Returns the scope that a client needs to perform `action`.
     pub(crate) fn needed(on: Resource, action: Verb) -> Scope {
         let verbs = match (&on, action) {
             (Resource::Catalog, _) => vec![Word::Any],
@@ -67,22 +67,22 @@ impl Scope {
         Scope { on, verbs }
     }
 
-    /// What it is for.
+    /// Returns the resource that the scope applies to.
     pub(super) fn resource(&self) -> &Resource {
         &self.on
     }
 
-    /// Whether it is for changing something.
+    /// Returns whether the scope includes a write action.
     pub(super) fn writes(&self) -> bool {
         self.on != Resource::Catalog && self.verbs.iter().any(|verb| *verb != Word::Pull)
     }
 
-    /// Whether it allows `action` on this resource.
+    /// Returns whether the scope allows `action` on the resource `on`.
     pub(crate) fn covers(&self, on: &Resource, action: Verb) -> bool {
         self.on == *on && self.verbs.iter().any(|verb| verb.opens(action))
     }
 
-    /// The part of this scope that the caller `may` use. None if nothing is left.
+    /// Narrows the scope to the actions that `may` permits. Returns `None` if there are none.
     pub(crate) fn granted(&self, may: impl Fn(Verb) -> bool) -> Option<Scope> {
         if self.on == Resource::Catalog {
             return may(Verb::Pull).then(|| self.clone());

@@ -1,7 +1,7 @@
-//! The logins of the console, which browsers keep in a cookie.
+//! Console sessions, which browsers store in a cookie.
 //!
-//! A session's token has a key of its own, so it is worth nothing at `/v2` and the administration. Like other tokens it is
-//! checked by each node alone, and ends when the credentials that it was given for change.
+//! Session tokens are signed with a separate key, so they are not valid for `/v2` or the admin API. As with
+//! other tokens, each node verifies them locally, and a change of the underlying credentials invalidates them.
 
 use std::time::SystemTime;
 
@@ -15,12 +15,12 @@ use super::login::{Auth, Ends, Login, wrong};
 use super::token_endpoint::admit_login;
 use super::tokens::{Holder, Signer, seconds};
 
-/// Browsers drop a cookie of more than 4096 bytes with its name, without a word.
+/// Browsers silently drop a cookie that exceeds 4096 bytes, including its name.
 const TOKEN_MAX: usize = 4000;
-/// Seconds for which [`Session::bearer`] is valid. It is used at once, and never leaves the process.
+/// Lifetime of [`Session::bearer`] in seconds. The token is used immediately and never leaves the process.
 const BEARER_LIFE: u64 = 60;
 
-/// Somebody who is logged in to the console. Must not be logged.
+/// A console user's session. Must not be logged.
 pub struct Session {
     holder: Holder,
     signer: Signer,
@@ -29,11 +29,11 @@ pub struct Session {
 }
 
 impl Auth {
-    /// Checks a name and a password as `docker login` has them checked. Gives the token of a new session, and for how many
-    /// seconds it lasts.
+    /// Verifies a username and password as for `docker login`. Returns the token of a new session and its
+    /// lifetime in seconds.
     ///
     /// # Errors
-    /// 401 if they are wrong; 503 if they cannot be checked now.
+    /// 401 if the credentials are invalid. 503 if they cannot be verified now.
     pub async fn begin_session(
         &self,
         user: &str,
@@ -43,7 +43,7 @@ impl Auth {
         let agreed = self.agreed()?;
         let credentials = Credentials::Basic { user: user.to_owned(), password: password.into() };
         let Login { caller, holder, ends } = self.log_in(&agreed, credentials, client).await?;
-        // Where nobody but the administrator can log in, other credentials are ignored.
+        // If only the administrator can log in, other credentials are ignored and yield an anonymous caller.
         if caller == Caller::Anonymous {
             return Err(wrong());
         }
@@ -54,7 +54,7 @@ impl Auth {
         let (now, life) = (SystemTime::now(), self.parts().settings.login_life.as_secs());
         let life = match ends {
             Ends::Open | Ends::WithToken(_) => life,
-            // A login could else be renewed for ever.
+            // Otherwise a login could be renewed indefinitely.
             Ends::WithLogin(end) => life.min(end.saturating_sub(seconds(now))),
         };
         let token = signer.for_sessions().make_session(holder, now, life.max(1));
@@ -65,11 +65,11 @@ impl Auth {
         Ok((token, life.max(1)))
     }
 
-    /// The rights of whoever shows these tokens, and the session of the first that is valid. Without one they are those of
-    /// an anonymous caller.
+    /// Returns the permissions and session of the first valid token in `tokens`. If none is valid, returns
+    /// anonymous permissions.
     ///
     /// # Errors
-    /// The state cannot be read.
+    /// Fails if the metadata store cannot be read.
     pub fn session(&self, tokens: &[&str]) -> Result<(Rights, Option<Session>), Error> {
         let agreed = self.agreed()?;
         for text in tokens {
@@ -88,22 +88,22 @@ impl Auth {
 }
 
 impl Session {
-    /// When it ends, in seconds since 1970.
+    /// Returns the expiry time in Unix seconds.
     pub fn ends_at(&self) -> u64 {
         self.ends_at
     }
 
-    /// A token with which this node asks its own API in the name of the session's holder.
+    /// Returns a token with which this node calls its own API on behalf of the session's user.
     pub fn bearer(&self) -> String {
         self.signer.make_login(self.holder.clone(), SystemTime::now(), BEARER_LIFE)
     }
 
-    /// What each form of this session carries. Another site cannot know it.
+    /// Returns the CSRF token that every form of this session carries. Other sites cannot know it.
     pub fn form_key(&self) -> &str {
         &self.form_key
     }
 
-    /// Whether `key` is [`Session::form_key`].
+    /// Returns whether `key` matches [`Session::csrf_token`].
     pub fn has_form_key(&self, key: &str) -> bool {
         self.form_key.as_bytes().ct_eq(key.as_bytes()).into()
     }

@@ -1,4 +1,4 @@
-//! The settings about access.
+//! Authentication and access settings.
 
 use std::time::Duration;
 
@@ -9,31 +9,31 @@ use super::client::Network;
 use super::users::Users;
 use crate::current_rules::CurrentRules;
 
-/// The settings in `[auth]`, and those in `[server]` that say how clients reach this node.
+/// The `[auth]` settings, and the `[server]` settings that describe how clients reach this node.
 #[derive(Clone, Debug)]
 pub struct AuthSettings {
-    /// `auth.htpasswd`: who can log in. None if nobody can.
+    /// `auth.htpasswd`: the users who can log in. `None` if it is not set.
     pub users: Option<Users>,
     /// `auth.anonymous_pull`.
     pub anonymous_pull: bool,
-    /// `auth.anonymous_push`. Without users everybody who may pull may push anyway.
+    /// `auth.anonymous_push`. Without users, anyone who may pull may also push, regardless of this setting.
     pub anonymous_push: bool,
     /// `auth.token_life`.
     pub token_life: Duration,
     /// `auth.login_life`.
     pub login_life: Duration,
-    /// `audit.addresses`: whether log entries may have the address of a client.
+    /// `audit.addresses`: whether Raft log entries may contain client addresses.
     pub record_addresses: bool,
-    /// `auth.realm`: the URL where clients get tokens, if it is not the one by which they reach this node.
+    /// `auth.realm`: the token endpoint URL, if it differs from the URL that clients use to reach this node.
     pub realm: Option<String>,
     /// `server.trusted_proxies`.
     pub trusted_proxies: Vec<Network>,
-    /// Whether the listener speaks TLS (`server.tls`).
+    /// Whether the listener uses TLS (`server.tls`).
     pub tls: bool,
 }
 
 impl AuthSettings {
-    /// The rules that are in force on a node with these settings.
+    /// Returns the access rules in effect on a node with these settings.
     pub fn rules(&self, metadata: Metadata) -> CurrentRules {
         // The configuration lets a node without users listen beyond loopback only if `anonymous_push` is set explicitly.
         let push = self.anonymous_push || self.users.is_none();

@@ -1,7 +1,7 @@
-//! `/v2/token`: gives clients a token, which they then send instead of a password.
+//! `/v2/token`: issues tokens that clients then send instead of a password.
 //!
-//! Without credentials a client gets a token for anonymous access; with wrong ones it gets none. Only the token of another
-//! issuer gets a refresh token: Docker stores that in place of the password, and a kubelet needs the password.
+//! A client without credentials gets an anonymous token, and one with invalid credentials gets none. Refresh
+//! tokens are issued only for OIDC tokens: Docker stores them in place of the password, which a kubelet needs.
 
 use std::time::{Duration, SystemTime};
 
@@ -28,20 +28,20 @@ use crate::http::headers;
 use crate::http::memory_budget::MemoryBudget;
 use crate::http::query::Query;
 
-/// Largest form, in bytes. Clients that use GET send the same in the head of the request, which may be as large.
+/// Maximum form size in bytes. GET requests carry the same data in the request head, which may be as large.
 const FORM_MAX: usize = 64 << 10;
-/// Bytes of forms in memory at the same time, and how long a request waits for memory.
+/// The memory budget for all forms in bytes, and how long a request waits for memory.
 const FORM_MEMORY: usize = 4 << 20;
 const FORM_WAIT: Duration = Duration::from_secs(5);
-/// The form must arrive within this time, or clients that send byte by byte would hold the memory.
+/// Timeout for receiving a form, so that slow clients cannot hold on to the memory.
 const FORM_TIME: Duration = Duration::from_secs(10);
 
-/// The memory for forms.
+/// Creates the memory budget for forms.
 pub(crate) fn form_memory() -> MemoryBudget {
     MemoryBudget::new("form", Problem::RequestInvalid, FORM_MEMORY, FORM_WAIT)
 }
 
-/// GET with credentials in the header, or POST of a form that contains them.
+/// Handles a GET with credentials in the header, or a POST with credentials in a form.
 pub(crate) async fn answer(
     auth: &Auth,
     resolver: &RepositoryResolver,
@@ -61,7 +61,7 @@ pub(crate) async fn answer(
     } else {
         (Credentials::of(&head.headers), form(head.uri.query().unwrap_or_default())?)
     };
-    // Scopes that are not ours are ignored, which is no error.
+    // Unrecognized scopes are ignored rather than rejected.
     let scopes =
         parameters.all("scope").flat_map(str::split_whitespace).filter_map(|scope| scope.parse().ok());
     let scopes: Vec<Scope> = scopes.collect();
@@ -71,7 +71,7 @@ pub(crate) async fn answer(
     if parameters.all("scope").all(|scope| scope.trim().is_empty()) {
         admit_login(auth, &rights, &client)?;
     }
-    // The file of users changed at this moment, or the node does not belong to a cluster yet.
+    // Either the htpasswd file has just changed, or the node does not belong to a cluster yet.
     let not_yet = || Error::new(Problem::Unavailable, "this node is not ready to issue tokens; try again");
     let (holder, signer) = holder.zip(agreed.signer).ok_or_else(not_yet)?;
     let (settings, now) = (&auth.parts().settings, SystemTime::now());
@@ -85,12 +85,12 @@ pub(crate) async fn answer(
         .iter()
         .filter_map(|scope| scope.granted(|verb| may(&rights, resolver, scope.resource(), verb)));
     let granted: Vec<String> = granted.map(|scope| scope.to_string()).collect();
-    // The time of issue is left out: a client with a wrong clock would take the token for expired.
+    // The issue time is omitted, because a client with a wrong clock would consider the token expired.
     let mut reply =
         json!({ "token": token, "access_token": token, "expires_in": life, "scope": granted.join(" ") });
     let wants_login =
         parameters.get("offline_token") == Some("true") || parameters.get("access_type") == Some("offline");
-    // Not for a login, which could then be renewed for ever.
+    // A login token gets no refresh token, or it could be renewed indefinitely.
     if wants_login && matches!(ends, Ends::WithToken(_)) && rights.has_name() {
         let life = settings.login_life.as_secs().max(1);
         reply["refresh_token"] = signer.make_login(holder, now, life).into();
@@ -102,10 +102,10 @@ pub(crate) async fn answer(
     Ok(response)
 }
 
-/// Records a login: a request that only asks whether its credentials are right.
+/// Accepts and audits a login, which is a request that only checks its credentials.
 ///
 /// # Errors
-/// 401 for a valid token that no group or rule names.
+/// 401 for a valid token that matches no group or rule.
 pub(super) fn admit_login(auth: &Auth, rights: &Rights, client: &Client) -> Result<(), Error> {
     let (who, trail) = (rights.caller().name(), &auth.parts().trail);
     if *rights.caller() == Caller::Anonymous {
@@ -125,8 +125,8 @@ pub(super) fn admit_login(auth: &Auth, rights: &Rights, client: &Client) -> Resu
     Err(unauthorized(why))
 }
 
-/// Whether the reply says that this part of a scope is granted. The token has all that was asked for: with `ns=` a name
-/// stands for another repository, and rights may change.
+/// Returns whether the response reports `verb` on `resource` as granted. The token itself carries the
+/// requested scopes, because `ns=` can resolve a name to another repository and permissions may change.
 fn may(rights: &Rights, resolver: &RepositoryResolver, resource: &Resource, verb: Verb) -> bool {
     match resource {
         Resource::Catalog => rights.has_name() || rights.may_below(verb, ""),
@@ -137,16 +137,16 @@ fn may(rights: &Rights, resolver: &RepositoryResolver, resource: &Resource, verb
     }
 }
 
-/// Reads a form, or a query that was written like one: with `+` for a space.
+/// Parses a form or a form-encoded query, where `+` is a space.
 fn form(text: &str) -> Result<Query, Error> {
-    // The error of `Query::parse` repeats the text, which may contain a password.
+    // The error from `Query::parse` quotes the text, which may contain a password.
     Query::parse(Some(&text.replace('+', "%20"))).map_err(|_| {
         let why = "the form must be percent-encoded UTF-8 without control characters";
         Error::new(Problem::RequestInvalid, why)
     })
 }
 
-/// The credentials in a form.
+/// Extracts the credentials from a form.
 fn credentials_in(form: &Query) -> Result<Credentials, Error> {
     let text = |name| form.get(name).unwrap_or_default();
     match text("grant_type") {

@@ -1,8 +1,8 @@
 //! Tokens that clients send instead of a password.
 //!
-//! A token says who its holder is and for which scopes it was asked; what the holder may do is looked up at each
-//! request. It is signed with a key that all nodes of the cluster derive, so each node makes and checks tokens alone,
-//! without a quorum. The clocks of nodes may differ by [`SKEW`].
+//! A token contains its subject and the requested scopes. Permissions are looked up on every request. All nodes
+//! derive the same signing key, so each issues and verifies tokens locally, without a quorum. Node clocks may
+//! differ by up to [`SKEW`].
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -18,33 +18,33 @@ use trow_raft_types::ClusterId;
 use super::fingerprint::Fingerprint;
 use super::scope::Scope;
 
-/// Derives the key that signs a cluster's tokens. The number counts how often all tokens were revoked.
+/// Derives a cluster's token signing key. The number is how many times all tokens have been revoked.
 pub type TokenKey = Arc<dyn Fn(ClusterId, u64) -> [u8; 32] + Send + Sync>;
 
-/// The feature level from which on every node knows tokens.
+/// The feature level at which all nodes support tokens.
 const LEVEL: u32 = 4;
-/// What the token of a login begins with, so that it is told from a password and scanners can find it.
+/// The prefix of login tokens, which distinguishes them from passwords and lets secret scanners detect them.
 pub(super) const LOGIN_PREFIX: &str = "trow_login_";
-/// How long a token is accepted after its end, since the clocks of nodes differ.
+/// How long a token is accepted after it expires, to allow for clock skew between nodes.
 const SKEW: Duration = Duration::from_secs(5 * 60);
-/// The same for one that was given for an issuer's token, and is to end with that.
+/// The allowance for tokens issued in exchange for an OIDC token, which should expire with it.
 const ISSUED_SKEW: Duration = Duration::from_secs(30);
-/// For this long after a token was issued, its issuer may have a newer users file than this node.
+/// For this long after a token is issued, the issuing node may have a newer htpasswd file than this node.
 const FRESH: Duration = Duration::from_secs(5 * 60);
-/// Most bytes for the holder and the scopes in a token: proxies refuse headers of more than 8 KiB.
+/// Maximum size of a token's subject and scopes in bytes. Proxies reject headers larger than 8 KiB.
 const SCOPES_MAX: usize = 4 << 10;
 
-/// Whom a token was made for. Its field names are in the tokens, which nodes of other versions read.
+/// The subject of a token. Its field names are serialized in tokens, which nodes of other versions read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Holder {
     /// An anonymous caller.
     Nobody,
-    /// A user, and the fingerprint of the user's line in the file.
+    /// A user, with the fingerprint of the user's htpasswd line.
     User {
         name: String,
         #[serde(rename = "mark")]
         fingerprint: Fingerprint,
-        /// When the issuing node loaded that file, in microseconds since 1970. Earlier versions do not say.
+        /// When the issuing node loaded the htpasswd file, in Unix microseconds. Earlier versions omit it.
         #[serde(default, rename = "loaded", skip_serializing_if = "Option::is_none")]
         loaded_at: Option<u64>,
     },
@@ -53,13 +53,13 @@ pub(super) enum Holder {
         #[serde(rename = "mark")]
         fingerprint: Fingerprint,
     },
-    /// A robot, without the prefix of its name, and the fingerprint of the secret that it showed.
+    /// A robot account, named without its prefix, with the fingerprint of the secret that it presented.
     Robot {
         name: String,
         #[serde(rename = "mark")]
         fingerprint: Fingerprint,
     },
-    /// The holder of another issuer's token, and the fingerprint of that issuer.
+    /// The subject of an OIDC token, with the fingerprint of the OIDC provider.
     Issued {
         name: String,
         claims: Vec<(String, String)>,
@@ -68,30 +68,30 @@ pub(super) enum Holder {
     },
 }
 
-/// The content of a token.
+/// The payload of a token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Token {
     pub(super) holder: Holder,
     pub(super) scopes: Vec<Scope>,
-    /// Seconds since 1970.
+    /// The issue time in Unix seconds.
     made: u64,
-    /// Seconds.
+    /// The lifetime in seconds.
     life: u64,
-    /// Whether it stands for a password, and so has no scopes that limit it.
+    /// Whether this is a login token, which substitutes for a password and is not limited by scopes.
     #[serde(default, rename = "login", skip_serializing_if = "std::ops::Not::not")]
     is_login: bool,
 }
 
-/// Has the key for tokens.
+/// Derives and caches the token signing key.
 pub(super) struct Tokens {
     metadata: Metadata,
     derive: TokenKey,
-    /// With the number of log-outs that it was derived for.
+    /// The current signer, with the revocation count that its key was derived for.
     signer: RwLock<Option<(u64, Signer)>>,
     all_nodes_know: AtomicBool,
 }
 
-/// Makes and checks tokens with one key.
+/// Issues and verifies tokens with one key.
 #[derive(Clone)]
 pub(super) struct Signer(Arc<hmac::Key>);
 
@@ -100,9 +100,9 @@ impl Tokens {
         Tokens { metadata, derive, signer: RwLock::default(), all_nodes_know: AtomicBool::new(false) }
     }
 
-    /// Whether all nodes know tokens, as far as this one has heard.
+    /// Returns whether all nodes support tokens, according to this node's metadata.
     pub(super) fn all_nodes_know_them(&self) -> bool {
-        // The level never falls.
+        // The feature level never decreases.
         self.all_nodes_know.load(Ordering::Relaxed) || {
             let all_nodes_know = self.metadata.local().level().is_ok_and(|level| level >= LEVEL);
             self.all_nodes_know.store(all_nodes_know, Ordering::Relaxed);
@@ -110,7 +110,7 @@ impl Tokens {
         }
     }
 
-    /// The key after so many `log_outs`. None if this node does not belong to a cluster yet.
+    /// Returns the signer for the revocation count `log_outs`, or `None` if this node is not in a cluster yet.
     pub(super) fn signer(&self, log_outs: u64) -> Option<Signer> {
         let known = self.signer.read().unwrap_or_else(PoisonError::into_inner).clone();
         if let Some((_, signer)) = known.filter(|(derived_for, _)| *derived_for == log_outs) {
@@ -124,26 +124,26 @@ impl Tokens {
 }
 
 impl Signer {
-    /// The fingerprint of the admin token. It is made with the cluster's key, so that the token cannot be guessed
-    /// from it.
+    /// Returns the fingerprint of the admin token. It is keyed with the cluster's key, so the token cannot be
+    /// guessed from it.
     pub(super) fn fingerprint(&self, secret: &[u8]) -> Fingerprint {
         Fingerprint::of(hmac::sign(&self.0, secret).as_ref())
     }
 
-    /// Makes a token that is valid for `life` seconds.
+    /// Issues a scoped token that is valid for `life` seconds.
     pub(super) fn make(&self, holder: Holder, scopes: &[Scope], now: SystemTime, life: u64) -> String {
         let room = SCOPES_MAX.saturating_sub(serde_json::to_vec(&holder).map_or(0, |text| text.len()));
         self.sign(&Token { holder, scopes: fitting(scopes, room), made: seconds(now), life, is_login: false })
     }
 
-    /// Makes a token that stands for a password for `life` seconds.
+    /// Issues a login token, which substitutes for a password for `life` seconds.
     pub(super) fn make_login(&self, holder: Holder, now: SystemTime, life: u64) -> String {
         let token = Token { holder, scopes: Vec::new(), made: seconds(now), life, is_login: true };
         format!("{LOGIN_PREFIX}{}", self.sign(&token))
     }
 
-    /// The content of a token, if a node of this cluster made it and it has not expired. If the request has a body
-    /// (`streams`) the token is accepted for twice its life: a client that sends a stream cannot send it again.
+    /// Returns the payload of a scoped token, if this cluster issued it and it has not expired. A request with a
+    /// body (`streams`) may use the token for twice its lifetime, because the client cannot resend a stream.
     pub(super) fn read(&self, text: &str, streams: bool, now: SystemTime) -> Option<Token> {
         let token = self.verify(text).filter(|token| !token.is_login)?;
         let skew = if matches!(token.holder, Holder::Issued { .. }) { ISSUED_SKEW } else { SKEW }.as_secs();
@@ -151,29 +151,29 @@ impl Signer {
         (seconds(now) < token.end().saturating_add(more)).then_some(token)
     }
 
-    /// The same for what [`Signer::make_login`] made.
+    /// Returns the payload of an unexpired token from [`Signer::issue_login`].
     pub(super) fn read_login(&self, text: &str, now: SystemTime) -> Option<Token> {
         self.verify(text.strip_prefix(LOGIN_PREFIX)?)
             .filter(|token| token.is_login && seconds(now) < token.end())
     }
 
-    /// The signer for sessions of the console. Neither takes what the other made.
+    /// Returns the signer for console sessions. Neither signer accepts the other's tokens.
     pub(super) fn for_sessions(&self) -> Signer {
         let key = hmac::sign(&self.0, b"sessions of the console");
         Signer(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, key.as_ref())))
     }
 
-    /// Makes the token of a session that lasts for `life` seconds.
+    /// Issues a session token that is valid for `life` seconds.
     pub(super) fn make_session(&self, holder: Holder, now: SystemTime, life: u64) -> String {
         self.sign(&Token { holder, scopes: Vec::new(), made: seconds(now), life, is_login: false })
     }
 
-    /// The content of what [`Signer::make_session`] made, until it ends.
+    /// Returns the payload of an unexpired token from [`Signer::issue_session`].
     pub(super) fn read_session(&self, text: &str, now: SystemTime) -> Option<Token> {
         self.verify(text).filter(|token| seconds(now) < token.end())
     }
 
-    /// What the forms of the session with this token carry.
+    /// Derives the CSRF token for the session with this token.
     pub(super) fn form_key(&self, token: &str) -> String {
         BASE64_URL_SAFE_NO_PAD.encode(hmac::sign(&self.0, format!("form {token}").as_bytes()))
     }
@@ -194,20 +194,20 @@ impl Signer {
 }
 
 impl Token {
-    /// Seconds since 1970.
+    /// Returns the expiry time in Unix seconds.
     pub(super) fn end(&self) -> u64 {
         self.made.saturating_add(self.life)
     }
 
-    /// Whether the token is so new that its issuer may have a newer users file than this node.
+    /// Returns whether the token is so recent that the issuing node may have a newer htpasswd file.
     pub(super) fn is_fresh(&self, now: SystemTime) -> bool {
         seconds(now) < self.made.saturating_add(FRESH.as_secs())
     }
 }
 
-/// The scopes that fit into a token. Scopes for writing come first: a push writes to one repository, but may
-/// name many to mount from. Clients that accumulate scopes put the current one first or last, so scopes are
-/// taken from both ends.
+/// Selects the scopes that fit into `room` bytes. Write scopes come first: a push writes to one repository, but
+/// may name many to mount from. Clients that accumulate scopes put the current one first or last, so scopes
+/// are taken from both ends.
 fn fitting(scopes: &[Scope], mut room: usize) -> Vec<Scope> {
     let (writes, reads): (Vec<&Scope>, Vec<&Scope>) = scopes.iter().partition(|scope| scope.writes());
     let from_both_ends = |all: Vec<&Scope>| -> Vec<Scope> {

@@ -1,9 +1,9 @@
-//! Checks passwords. bcrypt is slow on purpose, so checks are limited and their results remembered.
+//! Verifies passwords. bcrypt is deliberately slow, so concurrent checks are limited and results are cached.
 //!
-//! - Credentials are not checked again while the file of users stays the same.
-//! - The same credentials that arrive many times at once are checked once.
-//! - Few checks run or wait at the same time, and fewer still for one client address, so that somebody who guesses
-//!   passwords delays others only a little.
+//! - Cached credentials are not checked again until the htpasswd file changes.
+//! - Concurrent requests with the same credentials share one check.
+//! - Running and queued checks are limited, both in total and per client address, so password guessing delays
+//!   other clients only slightly.
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
@@ -17,14 +17,14 @@ use super::fingerprint::{Fingerprint, RemovedLines};
 use super::htpasswd::Htpasswd;
 use super::password_cache::{CredentialHash, CredentialHasher, PasswordCache};
 
-/// Limits of password checks.
+/// Limits on password checks.
 #[derive(Clone, Copy, Debug)]
 struct Limits {
-    /// Checks that run at the same time; each uses a core.
+    /// Maximum number of concurrent checks. Each uses a core.
     running: usize,
-    /// Checks that run or wait.
+    /// Maximum number of running and queued checks.
     pending: usize,
-    /// Checks that run or wait for one client address.
+    /// Maximum number of running and queued checks per client address.
     per_client: usize,
     /// How long a request waits for the result.
     wait: Duration,
@@ -43,27 +43,27 @@ struct Inner {
 
 struct State {
     file: Arc<Htpasswd>,
-    /// When it was loaded, in microseconds since 1970.
+    /// When the file was loaded, in Unix microseconds.
     loaded_at: u64,
-    /// Lines that earlier files had.
+    /// Lines removed from earlier versions of the file.
     removed: RemovedLines,
     checked: PasswordCache,
-    /// Checks that run or wait.
+    /// Running and queued checks.
     pending: HashMap<CredentialHash, watch::Receiver<Option<bool>>>,
-    /// How many of them each client address has.
+    /// The number of running and queued checks per client address.
     pending_from: HashMap<Option<IpAddr>, usize>,
 }
 
-/// Too many passwords are being checked.
+/// The error for too many concurrent password checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("too many concurrent password checks")]
 pub struct Busy;
 
 impl Users {
-    /// The users of a file.
+    /// Creates the user set from an htpasswd file.
     pub fn new(file: Htpasswd) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        // The other half of the cores goes on serving requests.
+        // Leave the other half of the cores for serving requests.
         let running = (cores / 2).max(1);
         Users::with(file, Limits { running, pending: 64, per_client: 16, wait: Duration::from_secs(10) })
     }
@@ -81,7 +81,7 @@ impl Users {
         Users(Arc::new(Inner { state: Mutex::new(state), slots, hasher: CredentialHasher::new(), limits }))
     }
 
-    /// Replaces the users and forgets the results of checks.
+    /// Replaces the users and clears the cached results.
     pub fn replace(&self, file: Htpasswd) {
         let mut state = self.0.lock();
         let before = std::mem::replace(&mut state.file, Arc::new(file));
@@ -89,14 +89,14 @@ impl Users {
         let now = state.file.clone();
         state.removed.extend(before.removed_fingerprints(&now));
         state.checked = PasswordCache::default();
-        // Running checks against the old file go on, but nobody joins them any more.
+        // Running checks against the old file continue, but new requests no longer join them.
         state.pending.clear();
     }
 
-    /// Whether the password is the user's. `from` is the address of the client.
+    /// Returns whether `password` is the user's password. `from` is the client's address.
     ///
     /// # Errors
-    /// Too many passwords are being checked.
+    /// Fails if too many passwords are being checked.
     pub async fn verify(&self, name: &str, password: &[u8], from: Option<IpAddr>) -> Result<bool, Busy> {
         let key = self.0.hasher.hash(name, password);
         let mut verdict = {
@@ -110,31 +110,31 @@ impl Users {
             }
         };
         let decided = tokio::time::timeout(self.0.limits.wait, verdict.wait_for(Option::is_some)).await;
-        // The task of the check ended without a result, since the process is stopping.
+        // The check's task ends without a result if the process is shutting down.
         decided.map_err(|_| Busy)?.ok().and_then(|verdict| *verdict).ok_or(Busy)
     }
 
-    /// The names of the users.
+    /// Returns the usernames.
     pub(super) fn names(&self) -> BTreeSet<String> {
         self.0.lock().file.names().cloned().collect()
     }
 
-    /// The fingerprint of the user's line, and when its file was loaded. It must be taken before the password is checked,
-    /// so that it is never that of a later line.
+    /// Returns the fingerprint of the user's line and the file's load time. Call this before verifying the
+    /// password, so that the fingerprint never belongs to a newer line.
     pub(super) fn fingerprint(&self, name: &str) -> Option<(Fingerprint, u64)> {
         let state = self.0.lock();
         Some((state.file.fingerprint(name)?, state.loaded_at))
     }
 
-    /// Whether a token for `name` with this fingerprint is still valid. Nodes get a new file at different times, so an
-    /// unknown line is accepted if the issuing node `loaded` its file later than this one did.
+    /// Returns whether a token for `name` with this fingerprint is still valid. Nodes reload the file at different
+    /// times, so an unknown line is accepted if the issuing node `loaded` its file later than this node.
     pub(super) fn accepts(&self, name: &str, fingerprint: Fingerprint, loaded: Option<u64>) -> bool {
         let state = self.0.lock();
         state.file.fingerprint(name) == Some(fingerprint)
             || loaded > Some(state.loaded_at) && !state.removed.contains(fingerprint)
     }
 
-    /// Starts a check. It goes on even if the client does not wait for it.
+    /// Starts a check, which continues even if the client stops waiting.
     fn begin(
         &self,
         state: &mut State,
@@ -184,7 +184,7 @@ fn timestamp() -> u64 {
     UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64
 }
 
-/// What counts as one address: whoever has an IPv6 address usually has 2^64 of them.
+/// Returns the address that per-client limits apply to. An IPv6 client usually controls a whole /64.
 fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) => IpAddr::V6((v6.to_bits() >> 64 << 64).into()),
@@ -193,7 +193,7 @@ fn network(address: IpAddr) -> IpAddr {
 }
 
 impl Inner {
-    // Nothing panics while it holds the lock, so the content of a poisoned lock is complete.
+    // Nothing panics while holding the lock, so the state is consistent even if the lock is poisoned.
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

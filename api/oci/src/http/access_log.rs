@@ -1,7 +1,7 @@
-//! One log line for each request, written when its reply has been sent.
+//! The access log: one line per request, written after the response has been sent.
 //!
-//! It belongs to the request's span, which has the id, method, path and caller. The query is left out, since upload
-//! tokens are in it, and so are headers.
+//! The line is logged in the request's span, which has the ID, method, path and caller. Headers are omitted,
+//! and so is the query, because it contains upload tokens.
 
 use std::borrow::Cow;
 use std::pin::Pin;
@@ -13,10 +13,10 @@ use bytes::Bytes;
 use http_body::{Body as _, Frame, SizeHint};
 use tracing::Span;
 
-/// The target of these lines.
+/// The tracing target of access log lines.
 pub const ACCESS_LOG: &str = "trow::access";
 
-/// The body of a reply. Writes the log line when it ends.
+/// A response body that writes the access log line when it is dropped.
 pub(crate) struct LoggedBody {
     body: Body,
     line: AccessLine,
@@ -24,24 +24,25 @@ pub(crate) struct LoggedBody {
     sent: u64,
 }
 
-/// What is known of a request when its reply begins.
+/// The request details that are known when the response starts.
 pub(crate) struct AccessLine {
     /// The request's span.
     pub(crate) span: Span,
-    /// When the request came.
+    /// When the request arrived.
     pub(crate) began: Instant,
-    /// The status of its reply.
+    /// The response status.
     pub(crate) status: u16,
-    /// Whether the client gets the body: for HEAD it does not.
+    /// Whether the body is sent to the client. False for HEAD.
     pub(crate) has_body: bool,
-    /// The length of the body in bytes, if the reply states it.
+    /// The response's `Content-Length`, if it has one.
     pub(crate) length: Option<u64>,
 }
 
-/// Longest part of a path that is logged, in bytes.
+/// Maximum number of path bytes to log.
 const PATH_MAX: usize = 512;
 
-/// Makes `path` safe to log. A client can send up to 64 KiB, with line ends and terminal control characters.
+/// Truncates and escapes `path` for logging. A client can send up to 64 KiB, including newlines and terminal
+/// control characters.
 pub(crate) fn printable(path: &str) -> Cow<'_, str> {
     if path.len() <= PATH_MAX && path.bytes().fold(true, |plain, byte| plain & byte.is_ascii_graphic()) {
         return path.into();
@@ -60,7 +61,7 @@ pub(crate) fn printable(path: &str) -> Cow<'_, str> {
 }
 
 impl LoggedBody {
-    /// `body`, with its log line written when it ends.
+    /// Wraps `body` so that `line` is logged when the response ends.
     pub(crate) fn wrap(body: Body, line: AccessLine) -> Body {
         Body::new(LoggedBody { ended: !line.has_body || body.is_end_stream(), body, line, sent: 0 })
     }
@@ -96,7 +97,7 @@ impl Drop for LoggedBody {
     fn drop(&mut self) {
         let (status, sent) = (self.line.status, self.sent);
         let ms = self.line.began.elapsed().as_millis() as u64;
-        // When the length was stated, nobody polls the body for its end.
+        // A body with a known length is not polled to its end.
         let whole = self.ended || self.body.is_end_stream() || self.line.length == Some(sent);
         self.line.span.in_scope(|| match whole {
             true => tracing::info!(target: ACCESS_LOG, status, sent, ms, "response sent"),

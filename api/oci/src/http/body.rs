@@ -1,8 +1,8 @@
-//! The body of a request, which may be dropped at any time.
+//! A request body that is safe to drop at any time.
 //!
-//! A reply that is sent before the body was read must still reach the client. If a connection is closed with unread
-//! bytes the kernel resets it and the reply is lost. So what remains of a dropped body is read and thrown away, up to
-//! a limit.
+//! A response sent before the body has been read must still reach the client. Closing a connection with unread
+//! data makes the kernel reset it, which loses the response. The rest of a dropped body is therefore drained,
+//! up to a limit.
 
 use std::io;
 use std::pin::Pin;
@@ -19,19 +19,19 @@ use trow_api_spec::Error;
 use crate::http::memory_budget::{MemoryBudget, Reservation};
 use crate::http::metrics::HttpMetrics;
 
-/// How long a dropped body is read on: long enough for a client to notice the reply.
+/// How long a dropped body is drained: long enough for the client to notice the response.
 const DRAIN_TIME: Duration = Duration::from_secs(10);
-/// How much of it is read, in bytes.
+/// Maximum number of bytes to drain.
 const DRAIN_BYTES: usize = 64 << 20;
 
-/// Bytes as they arrive. After an error nothing follows, and what came is incomplete.
+/// A stream of bytes. An error ends the stream and means that the data is incomplete.
 pub type ByteStream = Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>;
 
 /// The body of a request.
 pub struct RequestBody {
     inner: Option<BodyDataStream>,
-    /// The client waits for `100 Continue`, which is sent when the body is first read. Until then no bytes are on their
-    /// way.
+    /// Whether the client is waiting for `100 Continue`, which is sent on the first read. No data is in flight
+    /// until then.
     awaits_continue: bool,
     /// `Content-Length`, if the client sent one.
     pub(crate) length: Option<u64>,
@@ -47,12 +47,12 @@ impl RequestBody {
         RequestBody { inner, awaits_continue, length }
     }
 
-    /// Whether the request has a body.
+    /// Returns whether the request has a body.
     pub(crate) fn is_some(&self) -> bool {
         self.inner.is_some()
     }
 
-    /// The body as a stream whose bytes are counted.
+    /// Converts the body into a stream that counts received bytes in `metrics`.
     pub(crate) fn counted(self, metrics: HttpMetrics) -> ByteStream {
         Box::pin(self.inspect(move |chunk| {
             if let Ok(bytes) = chunk {
@@ -61,7 +61,7 @@ impl RequestBody {
         }))
     }
 
-    /// The whole body, if it has at most `max` bytes, and the memory that is reserved for it.
+    /// Reads the whole body, and returns it with its memory reservation. Fails if it exceeds `max` bytes.
     pub async fn read_all(
         mut self,
         max: usize,
@@ -113,8 +113,8 @@ impl Drop for RequestBody {
     }
 }
 
-/// The body of another node's request. When it is dropped the rest is read like that of a client's: a node that is
-/// refused while it sends must get the reply and not a reset.
+/// Wraps the body of a peer request so that it is drained on drop, like a client's. A peer that is rejected
+/// while sending must receive the response rather than a connection reset.
 pub fn drain_on_drop(body: Body) -> ByteStream {
     Box::pin(RequestBody::new(&HeaderMap::new(), body))
 }

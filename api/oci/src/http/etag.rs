@@ -1,7 +1,7 @@
-//! Entity tags, and conditional reads by them (RFC 9110, section 13.1.2).
+//! Entity tags and conditional reads (RFC 9110, section 13.1.2).
 //!
-//! The entity tag is the digest in quotes. It is a strong one, since the content of a digest never changes. A manifest
-//! that is read by tag has the entity tag of what the tag points to now.
+//! The entity tag is the quoted digest. It is strong, because the content of a digest never changes. A manifest
+//! read by tag has the entity tag of the manifest that the tag currently points to.
 
 use std::fmt::Write as _;
 
@@ -13,15 +13,15 @@ use trow_raft_types::Digest;
 
 use crate::http::headers;
 
-/// The entity tag of this content.
+/// Returns the entity tag for `digest`.
 pub(crate) fn of(digest: &Digest) -> String {
     let mut tag = String::with_capacity(r#""sha512:""#.len() + 128);
     let _ = write!(tag, "\"{digest}\"");
     tag
 }
 
-/// Whether `If-None-Match` says that the client has this content. It may list several entity tags, strong, weak or
-/// without quotes, or be `*`.
+/// Returns whether `If-None-Match` matches `digest`. The header may be `*` or a list of strong, weak or
+/// unquoted entity tags.
 pub(crate) fn is_known(request: &HeaderMap, digest: &Digest) -> bool {
     if !request.contains_key(IF_NONE_MATCH) {
         return false;
@@ -35,7 +35,7 @@ pub(crate) fn is_known(request: &HeaderMap, digest: &Digest) -> bool {
     })
 }
 
-/// 304, with the headers that a full reply would have.
+/// Builds a 304 response with the entity tag and digest of the full response.
 pub(crate) fn not_modified(digest: &Digest) -> Response {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::NOT_MODIFIED;

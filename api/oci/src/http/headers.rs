@@ -1,33 +1,33 @@
-//! Headers that several endpoints put on their replies.
+//! Response headers shared by several endpoints.
 
 use axum::response::{IntoResponse, Response};
 use http::header::{LINK, LOCATION, WARNING};
 use http::{HeaderName, HeaderValue, StatusCode};
 use trow_raft_types::{Digest, RepoName};
 
-/// The index of the log entry that made the change, or that was applied when the answer was read.
+/// The index of the log entry that made the change, or the applied index at the time of a read.
 pub const LOG_ID: HeaderName = HeaderName::from_static("trow-log-id");
-/// A manifest's or tag's place in the order of pushes: stated by an import, and returned on [`WANT_PUSH_ORDER`].
+/// A manifest's or tag's position in the push order. Set by imports, and returned on [`WANT_PUSH_ORDER`].
 pub const PUSH_ORDER: HeaderName = HeaderName::from_static("trow-push-order");
 /// Requests [`PUSH_ORDER`] with a manifest.
 pub const WANT_PUSH_ORDER: HeaderName = HeaderName::from_static("trow-want-push-order");
-/// The digest of what is served or was stored.
+/// The digest of the served or stored content.
 pub const CONTENT_DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");
-/// Says that the `subject` of a pushed manifest was understood.
+/// Confirms that the `subject` of a pushed manifest was processed.
 pub(crate) const SUBJECT: HeaderName = HeaderName::from_static("oci-subject");
-/// The tags that a push moved.
+/// The tags that a push set.
 pub(crate) const TAG: HeaderName = HeaderName::from_static("oci-tag");
 /// The filters that were applied to a list of referrers.
 pub(crate) const FILTERS: HeaderName = HeaderName::from_static("oci-filters-applied");
-/// The `ns=` that was understood.
+/// The `ns=` value that was applied.
 pub(crate) const NAMESPACE: HeaderName = HeaderName::from_static("oci-namespace");
-/// The id of an upload session, which Docker's clients log.
+/// The ID of an upload session, which Docker clients log.
 pub(crate) const UPLOAD_ID: HeaderName = HeaderName::from_static("docker-upload-uuid");
 
-/// The reply to a pull has at most so many headers, as a rule.
+/// The number of headers to preallocate, which is enough for a typical pull response.
 pub(crate) const USUAL: usize = 12;
 
-/// Adds a header. Its value is made of parsed parts and so should be visible ASCII.
+/// Appends a header. The value is built from parsed input, so it should be visible ASCII.
 pub(crate) fn put(response: &mut Response, name: HeaderName, text: &str) {
     match HeaderValue::from_str(text) {
         Ok(value) => drop(response.headers_mut().append(name, value)),
@@ -37,27 +37,27 @@ pub(crate) fn put(response: &mut Response, name: HeaderName, text: &str) {
     }
 }
 
-/// `Trow-Log-Id`.
+/// Sets `Trow-Log-Id`.
 pub(crate) fn log_id(response: &mut Response, index: u64) {
     response.headers_mut().insert(LOG_ID, HeaderValue::from(index));
 }
 
-/// `Docker-Content-Digest`.
+/// Adds `Docker-Content-Digest`.
 pub(crate) fn digest(response: &mut Response, digest: &Digest) {
     put(response, CONTENT_DIGEST, &digest.to_string());
 }
 
-/// `Warning`, if there is one.
+/// Adds `Warning`, if there is one.
 pub(crate) fn warning(response: &mut Response, warning: Option<HeaderValue>) {
     if let Some(value) = warning {
         response.headers_mut().append(WARNING, value);
     }
 }
 
-/// `Warning` that the answer may be old. `why` may contain text from other registries.
+/// Adds a `Warning` that the response may be stale. `why` may contain text from upstream registries.
 pub(crate) fn stale(response: &mut Response, why: Option<&str>) {
     let Some(why) = why else { return };
-    // It stands in quotes, so quotes and backslashes are replaced.
+    // The text goes into a quoted string, so quotes and backslashes are replaced.
     let plain = |c: char| match c {
         '"' => '\'',
         ' '..='~' if c != '\\' => c,
@@ -67,10 +67,10 @@ pub(crate) fn stale(response: &mut Response, why: Option<&str>) {
     put(response, WARNING, &format!("299 - \"stale: {text}\""));
 }
 
-/// Longest text of a warning, in characters.
+/// Maximum length of a warning, in characters.
 const WARNING_MAX: usize = 500;
 
-/// 201 for a blob or manifest that the log entry `index` has added: `kind` is `blobs` or `manifests`.
+/// Builds the 201 response for content added by the log entry `index`. `kind` is `blobs` or `manifests`.
 pub(crate) fn created(repo: &RepoName, kind: &str, content: &Digest, index: u64) -> Response {
     let mut response = StatusCode::CREATED.into_response();
     put(&mut response, LOCATION, &format!("/v2/{repo}/{kind}/{content}"));
@@ -79,7 +79,7 @@ pub(crate) fn created(repo: &RepoName, kind: &str, content: &Digest, index: u64)
     response
 }
 
-/// `Link` to the next page: `path` with these parameters, which are percent-encoded here.
+/// Adds a `Link` to the next page: `path` with `parameters`, which this function percent-encodes.
 pub(crate) fn next_page(response: &mut Response, path: &str, parameters: &[(&str, &str)]) {
     let query: Vec<String> =
         parameters.iter().map(|(name, value)| format!("{name}={}", percent_encode(value))).collect();

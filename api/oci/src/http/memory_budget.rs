@@ -1,4 +1,4 @@
-//! Limits the memory that bodies take at the same time.
+//! Limits the total memory used by buffered request bodies.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,18 +6,18 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use trow_api_spec::{Error, Problem};
 
-/// Memory for bodies of one kind. It is reserved as bytes arrive, so a client that sends slowly holds no more than it
-/// has sent.
+/// The memory budget for one kind of body. Memory is reserved as data arrives, so a slow client holds no more
+/// than it has sent.
 pub struct MemoryBudget {
     size: usize,
     free: Arc<Semaphore>,
     wait: Duration,
-    /// What the bodies are, as clients are told.
+    /// The name of this kind of body in error messages.
     what: &'static str,
     too_large: Problem,
 }
 
-/// Reserved memory. It is free again when this is dropped.
+/// Reserved memory, which is released on drop.
 pub struct Reservation(Option<OwnedSemaphorePermit>);
 
 impl Reservation {
@@ -27,12 +27,13 @@ impl Reservation {
 }
 
 impl MemoryBudget {
-    /// `bytes` of memory, for which a body waits at most `wait`. A body that is too large gets the error `too_large`.
+    /// Creates a budget of `bytes`. A body waits at most `wait` for memory, and fails with `too_large` if it is
+    /// oversized.
     pub fn new(what: &'static str, too_large: Problem, bytes: usize, wait: Duration) -> Self {
         MemoryBudget { size: bytes, free: Arc::new(Semaphore::new(bytes)), wait, what, too_large }
     }
 
-    /// Reserves memory for something that is made from a body.
+    /// Reserves memory for data derived from a body.
     pub async fn reserve(&self, bytes: usize) -> Result<Reservation, Error> {
         if bytes > self.size {
             let why = format!("the {} needs too much memory to parse", self.what);
@@ -57,7 +58,7 @@ impl MemoryBudget {
         Ok(())
     }
 
-    /// The error for a body that has more than `max` bytes.
+    /// Returns the error for a body that exceeds `max` bytes.
     pub(super) fn too_large(&self, max: usize) -> Error {
         Error::new(self.too_large, format!("a {} must not exceed {max} bytes", self.what))
             .detail(serde_json::json!({ "max": max }))

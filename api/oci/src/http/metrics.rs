@@ -1,4 +1,4 @@
-//! Metrics of requests, by endpoint, method and status. Names and digests are never labels.
+//! Request metrics by endpoint, method and status. Names and digests are never used as labels.
 
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
-/// The metrics of one node. Cheap to clone; clones count together.
+/// The HTTP metrics of one node. Cheap to clone; clones share the counters.
 #[derive(Clone)]
 pub struct HttpMetrics {
     requests: Family<RequestLabels, Counter>,
@@ -36,7 +36,7 @@ struct DirectionLabels {
     direction: &'static str,
 }
 
-/// These series exist from the start with value 0, so that a rate can be computed from the first request on.
+/// Series that are initialized to 0, so that rates include the first request.
 const FROM_ZERO: [(&str, &str, u16); 9] = [
     ("base", "GET", 200),
     ("blob", "GET", 200),
@@ -95,7 +95,7 @@ impl HttpMetrics {
     }
 }
 
-/// Clients may invent methods, which must not become labels.
+/// Returns the label for `method`. Clients can send arbitrary methods, which must not become labels.
 fn method_label(method: &http::Method) -> &'static str {
     match method.as_str() {
         "GET" => "GET",

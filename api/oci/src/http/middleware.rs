@@ -1,6 +1,6 @@
-//! What all requests and replies have in common, whichever endpoint answers.
+//! Middleware for all endpoints.
 //!
-//! Every reply, errors included, has `Trow-Node`, `X-Request-Id` and `nosniff`, and is counted and logged.
+//! Every response, including errors, has `Trow-Node`, `X-Request-Id` and `nosniff`, and is counted and logged.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -17,10 +17,10 @@ use crate::http::access_log::{AccessLine, LoggedBody, printable};
 use crate::http::metrics::HttpMetrics;
 use crate::http::request_id::{self, RequestId};
 
-/// The header with the name of the node that answered.
+/// The header with the name of the responding node.
 pub const NODE: HeaderName = HeaderName::from_static("trow-node");
 
-/// What a listener adds to requests and replies.
+/// The middleware that adds common headers, metrics and logging to a listener's requests.
 pub struct Common {
     node: HeaderValue,
     metrics: HttpMetrics,
@@ -28,7 +28,8 @@ pub struct Common {
 }
 
 impl Common {
-    /// `node` is the name of this node. `adopt` joins a request's span to the trace in its headers.
+    /// Creates the middleware. `node` is this node's name. `adopt` links a request's span to the trace in its
+    /// headers.
     pub fn new(node: &str, metrics: HttpMetrics, adopt: fn(&Span, &HeaderMap)) -> Common {
         let node = HeaderValue::from_str(node).unwrap_or(HeaderValue::from_static("unnamed"));
         Common { node, metrics, adopt }
@@ -40,11 +41,11 @@ impl Common {
     }
 }
 
-/// Marks a request that the listener could not read. It gets this error, whatever its path.
+/// Marks a request that the listener could not parse. The request fails with this error regardless of its path.
 #[derive(Clone, Copy, Debug)]
 pub struct Refused(pub Problem, pub &'static str);
 
-/// Answers a [`Refused`] request, and passes on all others.
+/// Responds to a [`RejectedRequest`] with its error, and passes all other requests on.
 pub async fn refuse(request: Request, next: Next) -> Response {
     match request.extensions().get::<Refused>() {
         Some(Refused(problem, message)) => Error::new(*problem, *message).into_response(),
@@ -52,7 +53,7 @@ pub async fn refuse(request: Request, next: Next) -> Response {
     }
 }
 
-/// The name of the endpoint in metrics, as an extension of its replies.
+/// A response extension with the endpoint's metrics label.
 #[derive(Clone, Copy)]
 pub struct RouteLabel(pub &'static str);
 

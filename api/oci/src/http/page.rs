@@ -1,26 +1,26 @@
-//! Pages of lists by `n` and `last`, as in the distribution-spec's "Listing Tags".
+//! Pagination with `n` and `last`, as in the distribution-spec's "Listing Tags".
 
 use serde_json::json;
 use trow_api_spec::{Error, Problem};
 
 use crate::http::query::Query;
 
-/// Most entries in one reply.
+/// Maximum number of entries per page.
 pub(crate) const PAGE_MAX: usize = 10_000;
 
-/// The part of a list that a client asks for.
+/// The page of a list that a client requests.
 pub struct Page<'a> {
-    /// Most entries in the reply, at most [`PAGE_MAX`].
+    /// The maximum number of entries, capped at [`PAGE_MAX`].
     pub limit: usize,
     /// The page begins after this entry, which need not exist.
     pub after: Option<&'a str>,
 }
 
 impl<'a> Page<'a> {
-    /// Reads `n` and `last`.
+    /// Parses `n` and `last`.
     ///
     /// # Errors
-    /// `PaginationInvalid` if `n` has anything but digits.
+    /// `PaginationInvalid` if `n` is not a string of digits.
     pub(crate) fn parse(query: &'a Query) -> Result<Self, Error> {
         let limit = match query.get("n") {
             None => PAGE_MAX,
@@ -36,7 +36,7 @@ impl<'a> Page<'a> {
         Ok(Page { limit, after: query.get("last").filter(|last| !last.is_empty()) })
     }
 
-    /// Shortens `found`, which has up to `limit + 1` entries, to one page. True if there are more.
+    /// Truncates `found`, which has up to `limit + 1` entries, to one page. Returns whether there are more.
     pub(crate) fn cut<T>(&self, found: &mut Vec<T>) -> bool {
         let more = self.limit > 0 && found.len() > self.limit;
         found.truncate(self.limit);

@@ -1,18 +1,18 @@
-//! The query of a URL.
+//! Query string parsing.
 
 use serde_json::json;
 use trow_api_spec::text::{decode, excerpt};
 use trow_api_spec::{Error, Problem};
 
-/// Names and values, decoded, in the order in which they came. `+` is not decoded as a space: media types contain it.
+/// Decoded query parameters in request order. `+` is not decoded as a space, because media types contain it.
 #[derive(Clone, Debug, Default)]
 pub struct Query(Vec<(String, String)>);
 
 impl Query {
-    /// Reads the part after the question mark.
+    /// Parses a query string, without the leading `?`.
     ///
     /// # Errors
-    /// `QueryInvalid`: it is not percent-encoded UTF-8, or has control characters.
+    /// `QueryInvalid` if it is not percent-encoded UTF-8, or contains control characters.
     pub fn parse(text: Option<&str>) -> Result<Query, Error> {
         let pairs = text.unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
         let decoded = pairs.map(|pair| {
@@ -25,12 +25,12 @@ impl Query {
         })
     }
 
-    /// The first value of `name`.
+    /// Returns the first value of `name`.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.all(name).next()
     }
 
-    /// All values of `name`.
+    /// Returns all values of `name`.
     pub fn all<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a str> {
         self.0.iter().filter(move |(n, _)| n == name).map(|(_, value)| value.as_str())
     }

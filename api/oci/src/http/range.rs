@@ -1,31 +1,31 @@
-//! Reads `Range` of a GET (RFC 9110, section 14) and `Content-Range` of an upload's chunk (the distribution-spec's
-//! "Pushing a blob in chunks").
+//! Parses the `Range` of a GET (RFC 9110, section 14) and the `Content-Range` of an upload chunk (the
+//! distribution-spec's "Pushing a blob in chunks").
 //!
-//! The ranges that come out lie within the blob.
+//! Parsed `Range` values always lie within the blob.
 
 use std::ops::Range;
 
 use trow_api_spec::{Error, Problem};
 
-/// Most ranges in one request that are answered: podman asks for this many.
+/// Maximum number of ranges served per request. podman requests this many.
 pub const RANGES_MAX: usize = 1024;
 
-/// The bytes of a blob that a request is answered with.
+/// The byte ranges of a blob to serve.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ByteRanges {
-    /// The whole blob: there is no range, or one that RFC 9110 allows to ignore since it is malformed, not in bytes,
-    /// has more than [`RANGES_MAX`] parts, or more bytes than the blob.
+    /// The whole blob. `Range` is absent, or is ignored as RFC 9110 allows: it is malformed, is not in bytes,
+    /// has more than [`RANGES_MAX`] parts, or adds up to more than the blob's size.
     Whole,
-    /// One range, cut off at the blob's end; never empty.
+    /// One non-empty range, clamped to the end of the blob.
     One(Range<u64>),
     /// Several ranges, each like [`ByteRanges::One`], in the order of the request.
     Several(Vec<Range<u64>>),
-    /// 416: no range has a byte of the blob, or one ends before it begins.
+    /// 416: no range overlaps the blob, or a range ends before it starts.
     NotSatisfiable,
 }
 
 impl ByteRanges {
-    /// Reads a `Range` header for a blob of `size` bytes.
+    /// Parses a `Range` header for a blob of `size` bytes.
     pub fn parse(header: Option<&str>, size: u64) -> ByteRanges {
         let Some((unit, ranges)) = header.and_then(|text| text.split_once('=')) else {
             return ByteRanges::Whole;
@@ -52,7 +52,7 @@ impl ByteRanges {
         }
     }
 
-    /// The bytes that are sent first, of a blob of `size` bytes. None for [`ByteRanges::NotSatisfiable`].
+    /// Returns the first range to send from a blob of `size` bytes, or `None` for [`ByteRanges::NotSatisfiable`].
     pub fn first(&self, size: u64) -> Option<Range<u64>> {
         match self {
             ByteRanges::Whole => Some(0..size),
@@ -63,7 +63,7 @@ impl ByteRanges {
     }
 }
 
-/// One range, or none if the blob has no byte of it. An error is the result for the whole request.
+/// Parses one range, returning `None` if it is outside the blob. An error is the result for the whole header.
 fn part(range: &str, size: u64) -> Result<Option<Range<u64>>, ByteRanges> {
     let (first, last) = range.split_once('-').ok_or(ByteRanges::Whole)?;
     let number = |text| number(text).ok_or(ByteRanges::Whole);
@@ -81,20 +81,20 @@ fn part(range: &str, size: u64) -> Result<Option<Range<u64>>, ByteRanges> {
     Ok((part.start < part.end).then_some(part))
 }
 
-/// A number of digits only. One that does not fit a u64 lies beyond every blob.
+/// Parses a string of digits. Overflow saturates to `u64::MAX`, which is past the end of every blob.
 fn number(text: &str) -> Option<u64> {
     let digits = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     digits.then(|| text.parse().unwrap_or(u64::MAX))
 }
 
-/// Reads the `Content-Range: <first>-<last>` of a chunk: its first byte and its length.
+/// Parses a chunk's `Content-Range: <first>-<last>` into its offset and length.
 ///
 /// # Errors
-/// `UploadInvalid`: it is malformed, ends before it begins, or does not fit `length`, the `Content-Length`.
+/// `UploadInvalid` if it is malformed, ends before it starts, or does not match `length`, the `Content-Length`.
 pub fn content_range(header: &str, length: Option<u64>) -> Result<(u64, u64), Error> {
     let text = header.trim();
     let text = text.strip_prefix("bytes").map_or(text, |rest| rest.trim_start_matches([' ', '=']));
-    // RFC 9110 has the total after a slash, which says nothing about this chunk.
+    // RFC 9110 puts the total size after a slash. It is irrelevant to this chunk.
     let text = text.split_once('/').map_or(text, |(range, _)| range);
     let bounds = text.split_once('-').and_then(|(first, last)| number(first).zip(number(last)));
     let invalid = |why| Error::new(Problem::UploadInvalid, why);

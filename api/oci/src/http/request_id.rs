@@ -1,17 +1,17 @@
-//! The id of a request, which is in every log line about it, on all nodes.
+//! Request IDs, which appear in every log line of a request on all nodes.
 //!
-//! A client's own id is accepted if it is short and plain. A node that forwards a request to another one sends the id
-//! along in the header [`HEADER`].
+//! A client-supplied ID is accepted if it is short and has only safe characters. A node that forwards a request
+//! passes the ID on in [`HEADER`].
 
 use std::fmt;
 use std::future::Future;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-/// The header, in requests and in replies.
+/// The request ID header, in both requests and responses.
 pub const HEADER: HeaderName = HeaderName::from_static("x-request-id");
 
-/// 1 to 128 letters, digits, `-`, `_`, `.` and `:`.
+/// A request ID: 1 to 128 letters, digits, `-`, `_`, `.` and `:`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestId(HeaderValue);
 
@@ -20,7 +20,7 @@ tokio::task_local! {
 }
 
 impl RequestId {
-    /// The id that the client sent, or a random one.
+    /// Returns the client's ID if it is valid, or a random one otherwise.
     pub fn accept(headers: &HeaderMap) -> Self {
         let plain = |b: &u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.' | b':');
         match headers.get(HEADER) {
@@ -31,26 +31,25 @@ impl RequestId {
         }
     }
 
-    /// 32 random hex digits.
+    /// Generates an ID of 32 random hex digits.
     pub fn random() -> Self {
         let mut digits = [b'0'; 32];
         let _ = hex::encode_to_slice(rand::random::<[u8; 16]>(), &mut digits);
         RequestId(HeaderValue::from_bytes(&digits).unwrap_or(HeaderValue::from_static("none")))
     }
 
-    /// As the value of [`HEADER`].
+    /// Returns the ID as a value for [`HEADER`].
     pub fn to_header(&self) -> HeaderValue {
         self.0.clone()
     }
 
-    /// Runs `work` with this id: inside, [`current`] returns it. A task that is spawned within needs a scope of its
-    /// own.
+    /// Runs `work` with this ID as the [`current`] one. Tasks spawned by `work` need their own scope.
     pub async fn scope<T>(self, work: impl Future<Output = T>) -> T {
         CURRENT.scope(self, work).await
     }
 }
 
-/// The id of the request that this task works for, if there is one.
+/// Returns the ID of the request that this task is serving, if any.
 pub fn current() -> Option<RequestId> {
     CURRENT.try_with(RequestId::clone).ok()
 }

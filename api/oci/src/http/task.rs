@@ -1,7 +1,7 @@
 //! Runs work that must outlive its request.
 //!
-//! When a client disconnects, its handler is dropped at any `await`. So work that must not stop halfway, or
-//! that runs beside the handler, gets its own task. The task keeps the request's id and span.
+//! When a client disconnects, its handler is dropped at any `await`. Work that must not be cancelled, or that
+//! runs concurrently with the handler, therefore gets its own task. The task keeps the request's ID and span.
 
 use tokio::task::{JoinError, JoinHandle};
 use tracing::Instrument as _;
@@ -16,12 +16,12 @@ pub fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) 
     }
 }
 
-/// Runs `work` to its end, even when the caller is dropped meanwhile. `stopped` gives the error if the runtime shuts down
-/// before.
+/// Runs `work` to completion, even if the caller is dropped. `stopped` builds the error if the runtime shuts
+/// down first.
 pub async fn to_the_end<T: Send + 'static, E: Send + 'static>(
     work: impl Future<Output = Result<T, E>> + Send + 'static,
     stopped: impl FnOnce(JoinError) -> E,
 ) -> Result<T, E> {
-    // A panic ends the process, so only a shutdown comes here.
+    // A panic terminates the process, so a join error always means shutdown.
     spawn(work).await.unwrap_or_else(|cause| Err(stopped(cause)))
 }

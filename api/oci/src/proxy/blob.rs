@@ -1,7 +1,7 @@
-//! Blobs of upstreams (end-2): GET with ranges, and HEAD.
+//! Upstream blob endpoints (end-2): GET with range support, and HEAD.
 //!
-//! Bytes are forwarded as they arrive, before the digest is verified. If a blob turns out to be wrong, too
-//! short or too long, the connection is aborted, so that the client cannot take it for complete.
+//! Data is streamed as it arrives, before the digest is verified. If a blob turns out to be corrupt, too short
+//! or too long, the connection is aborted so that the client cannot mistake it for a complete blob.
 
 use std::io;
 use std::ops::Range;
@@ -24,11 +24,12 @@ use crate::http::range::ByteRanges;
 use crate::registry::blob::multipart::{Multipart, OpeningPart};
 use crate::registry::blob::reply;
 
-/// How long a reply waits for the first bytes. An error before them can still be told in the status. After this time
-/// the headers are sent without them: clients give up on a mirror that sends no headers for 30 s.
+/// How long a response waits for the first bytes, so that an early error can still be reported in the status
+/// code. After this timeout the headers are sent anyway, because clients give up on a mirror that sends no
+/// headers for 30 s.
 const FIRST_BYTES: Duration = Duration::from_secs(5);
 
-/// HEAD.
+/// Handles HEAD for an upstream blob.
 pub(super) async fn head(request: &UpstreamRequest<'_>, digest: &Digest) -> Result<Response, Error> {
     let size = size_of(request, digest).await?;
     if etag::is_known(request.headers, digest) {
@@ -37,10 +38,10 @@ pub(super) async fn head(request: &UpstreamRequest<'_>, digest: &Digest) -> Resu
     Ok(reply::reply(StatusCode::OK, digest, size, Body::empty()))
 }
 
-/// GET: the whole, one range, or several.
+/// Handles GET for a whole upstream blob, a single range or multiple ranges.
 pub(super) async fn get(request: &UpstreamRequest<'_>, digest: &Digest) -> Result<Response, Error> {
     if etag::is_known(request.headers, digest) {
-        // Answered only if the blob exists; but nothing is fetched for a client that has it already.
+        // Check that the blob exists, but do not fetch it, because the client already has it.
         size_of(request, digest).await?;
         return Ok(etag::not_modified(digest));
     }
@@ -62,7 +63,8 @@ pub(super) async fn get(request: &UpstreamRequest<'_>, digest: &Digest) -> Resul
     Ok(reply::whole_or_part(size, part, matches!(ranges, ByteRanges::One(_)), digest, body))
 }
 
-/// Opens further parts of a blob. One that is still being fetched gives each part as soon as it has arrived.
+/// Returns a function that opens subsequent ranges of a blob. If the blob is still being fetched, each range is
+/// served as soon as it has arrived.
 fn opener(
     upstreams: &Arc<dyn Upstreams>,
     name: &UpstreamName,
@@ -88,7 +90,7 @@ async fn size_of(request: &UpstreamRequest<'_>, digest: &Digest) -> Result<u64, 
     size.map_err(|error| request.error(error, Problem::BlobUnknown, &digest.to_string()))
 }
 
-/// Waits a while for the first bytes.
+/// Waits up to [`FIRST_BYTES_TIMEOUT`] for the first chunk, and returns the complete stream.
 async fn first_bytes(mut body: ByteStream) -> Result<ByteStream, PullError> {
     let Ok(first) = tokio::time::timeout(FIRST_BYTES, body.next()).await else { return Ok(body) };
     match first {
@@ -109,7 +111,7 @@ async fn first_bytes(mut body: ByteStream) -> Result<ByteStream, PullError> {
     }
 }
 
-/// `body`, which must have `length` bytes: ends in an error if it has fewer or more.
+/// Wraps `body` so that it ends with an error unless it has exactly `length` bytes.
 fn exactly(body: ByteStream, length: u64) -> impl Stream<Item = io::Result<Bytes>> {
     stream::unfold(Some((body, length)), |state| async move {
         let (mut body, left) = state?;

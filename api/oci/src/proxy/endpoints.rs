@@ -1,6 +1,6 @@
-//! Which endpoint answers a request for an upstream's repository.
+//! Routes requests for upstream repositories to their handlers.
 //!
-//! These repositories are read only: a push would give one name two different contents.
+//! These repositories are read-only, because a push would make one name refer to two different contents.
 
 use axum::response::Response;
 use http::header::ALLOW;
@@ -12,7 +12,7 @@ use trow_api_spec::{Error, Problem};
 use super::request::UpstreamRequest;
 use super::{blob, lists, manifest};
 
-/// Answers a request whose path names `route`.
+/// Dispatches a request to the handler for `route`.
 pub(crate) async fn answer(
     request: &UpstreamRequest<'_>,
     route: &Route,
@@ -31,7 +31,7 @@ pub(crate) async fn answer(
     }
 }
 
-/// 405 that says why.
+/// Returns a 405 error that explains that the repository is read-only.
 fn read_only(request: &UpstreamRequest<'_>, method: &Method) -> Error {
     let name = request.name;
     let why = format!(

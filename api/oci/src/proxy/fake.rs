@@ -1,6 +1,6 @@
-//! For tests: [`Upstreams`] without a network.
+//! An in-memory [`Upstreams`] implementation for tests.
 //!
-//! Nothing is cached: each answer is what the upstream has at that moment. What shall go wrong is set for each
+//! It caches nothing, so every response reflects the upstream's current content. Faults are injected per
 //! repository.
 
 use std::collections::{BTreeMap, HashMap};
@@ -17,10 +17,10 @@ use trow_raft_types::{Digest, Evidence, Reference, Tag};
 use super::upstreams::{Content, PullError, Pulled, Relayed, Upstreams};
 use crate::registry::storage::ByteStream;
 
-/// Blobs come in pieces of this size, so that tests see more than one.
+/// The chunk size for streaming blobs, so that tests see multiple chunks.
 const CHUNK: usize = 64 * 1024;
 
-/// The upstream registries of one process.
+/// An in-process set of fake upstream registries.
 #[derive(Default)]
 pub struct FakeUpstreams {
     inner: Mutex<Inner>,
@@ -32,28 +32,28 @@ struct Inner {
     asked: Vec<String>,
 }
 
-/// A repository of an upstream.
+/// A fake upstream repository.
 #[derive(Clone, Default)]
 pub struct Repo {
-    /// By digest: the media type and the bytes.
+    /// The media type and body of each manifest, by digest.
     pub manifests: BTreeMap<Digest, (String, Bytes)>,
     /// The manifest that each tag points to.
     pub tags: BTreeMap<Tag, Digest>,
-    /// By digest. Whether a blob has that digest is not checked.
+    /// The blobs by digest. The content is not verified against the digest.
     pub blobs: BTreeMap<Digest, Bytes>,
     /// The list of referrers.
     pub referrers: Option<Relayed>,
-    /// The list of those of one artifact type, if it is another one.
+    /// The referrer lists for specific artifact types, where they differ from `referrers`.
     pub referrers_of: BTreeMap<String, Relayed>,
-    /// Whether it is fetched with credentials.
+    /// Whether the repository is fetched with credentials.
     pub needs_user: bool,
-    /// Why answers may be old.
+    /// The reason why responses may be stale, if any.
     pub stale: Option<String>,
-    /// The error that every question gets.
+    /// The error to return for every request, if any.
     pub fails: Option<PullError>,
-    /// Bodies break off after this many bytes, with this kind of error, or just end there.
+    /// Truncates blob bodies after this many bytes. They then fail with the given error kind, or end without one.
     pub breaks: Option<(usize, Option<io::ErrorKind>)>,
-    /// The word of a quorum that holds every blob. Empty if there is none.
+    /// The evidence that a write quorum stores each blob, or empty if there is no such quorum.
     pub evidence: Vec<Evidence>,
 }
 
@@ -63,13 +63,13 @@ impl FakeUpstreams {
         self.lock().repos.insert(name, repo);
     }
 
-    /// What was asked so far, as `<method> <name> <reference>`.
+    /// Returns the requests received so far, each as `<method> <name> <reference>`.
     pub fn asked(&self) -> Vec<String> {
         self.lock().asked.clone()
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        // Every change under the lock is complete, so a panic of another holder spoils nothing.
+        // Poisoning is harmless, because no update under the lock leaves partial state.
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -1,5 +1,5 @@
-//! Lists of upstreams: the tags of a repository (end-8) and the referrers of a manifest (end-12). The upstream makes
-//! them, page by page.
+//! Upstream list endpoints: a repository's tags (end-8) and a manifest's referrers (end-12). The upstream
+//! produces the lists, one page at a time.
 
 use axum::response::{IntoResponse, Response};
 use http::HeaderValue;
@@ -13,7 +13,7 @@ use super::upstreams::Relayed;
 use crate::http::headers;
 use crate::http::page::Page;
 
-/// GET of the tags.
+/// Handles GET for the tag list.
 pub(super) async fn tags(request: &UpstreamRequest<'_>) -> Result<Response, Error> {
     let page = Page::parse(request.query)?;
     let n = request.query.get("n").map(|_| page.limit);
@@ -23,7 +23,7 @@ pub(super) async fn tags(request: &UpstreamRequest<'_>) -> Result<Response, Erro
     answer(request, &relayed, "application/json", limit.as_deref().map(|limit| ("n", limit)))
 }
 
-/// GET of the referrers: all of them, or a page if they are too many for one reply.
+/// Handles GET for the referrers list, which is paginated only if it is too large for one response.
 pub(super) async fn referrers(request: &UpstreamRequest<'_>, subject: &Digest) -> Result<Response, Error> {
     let wanted = request.query.get("artifactType").filter(|text| !text.is_empty());
     let relayed = match request.query.get("last").filter(|last| !last.is_empty()) {
@@ -39,7 +39,7 @@ pub(super) async fn referrers(request: &UpstreamRequest<'_>, subject: &Digest) -
     Ok(response)
 }
 
-/// `with` is a parameter that the link to the next page repeats.
+/// Builds a list response. `with` is a query parameter to preserve in the link to the next page.
 fn answer(
     request: &UpstreamRequest<'_>,
     relayed: &Relayed,
@@ -49,7 +49,7 @@ fn answer(
     let mut response = relayed.json.clone().into_response();
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     if let Some(last) = &relayed.next {
-        // `ns` is repeated too, or the next page would be of another registry.
+        // Preserve `ns` too, or the next page would come from a different registry.
         let ns = request.query.get("ns").map(|ns| ("ns", ns));
         let next: Vec<_> = with.into_iter().chain([("last", last.as_str())]).chain(ns).collect();
         headers::next_page(&mut response, request.path, &next);

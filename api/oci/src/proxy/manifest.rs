@@ -1,7 +1,7 @@
-//! Manifests of upstreams (end-3).
+//! The upstream manifest endpoint (end-3).
 //!
-//! `Accept` is ignored, as for our own manifests. The upstream is asked for all types that there are, so the answer
-//! does not depend on which client asked first.
+//! `Accept` is ignored, as it is for local manifests. The upstream request accepts all manifest types, so the
+//! response does not depend on which client requested the manifest first.
 
 use axum::body::Body;
 use axum::response::Response;
@@ -14,7 +14,7 @@ use super::request::UpstreamRequest;
 use super::upstreams::{PullError, Pulled};
 use crate::http::{etag, headers};
 
-/// GET and HEAD.
+/// Handles GET and HEAD for an upstream manifest.
 pub(super) async fn get(
     request: &UpstreamRequest<'_>,
     reference: &Reference,
@@ -44,7 +44,7 @@ pub(super) async fn get(
     Ok(response)
 }
 
-/// The type that the upstream sent, unless a browser might execute such content.
+/// Returns the upstream's media type, or `application/octet-stream` if a browser might execute that type.
 fn content_type(media_type: &str) -> HeaderValue {
     let harmless = media_type.starts_with("application/vnd.") || media_type == "application/json";
     let value = HeaderValue::from_str(media_type).ok().filter(|_| harmless);

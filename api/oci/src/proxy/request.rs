@@ -1,7 +1,7 @@
-//! A read of an upstream's content, and the errors that its client gets.
+//! The context of a request for upstream content, and the mapping of pull errors to HTTP errors.
 //!
-//! What is not there is 404, and an upstream that does not answer is 503 and never 429: a container runtime that gets
-//! 429 from a mirror asks the same mirror again instead of the next one.
+//! Missing content is 404. An unavailable upstream is 503 and never 429, because a container runtime that
+//! receives 429 from a mirror retries that mirror instead of falling back to the next one.
 
 use std::sync::Arc;
 
@@ -17,20 +17,21 @@ use crate::http::query::Query;
 use crate::registry::blob::reply::range_not_satisfiable;
 use crate::registry::metadata_reader::MetadataReader;
 
-/// A read of an upstream's content, with what is needed to answer it.
+/// A request for upstream content, with the context needed to serve it.
 pub(crate) struct UpstreamRequest<'a> {
     pub(crate) upstreams: &'a Arc<dyn Upstreams>,
     pub(crate) reader: &'a MetadataReader,
     pub(crate) metrics: &'a HttpMetrics,
     pub(crate) name: &'a UpstreamName,
-    /// The path as the client wrote it, for links to the next page.
+    /// The path as the client sent it, for links to the next page.
     pub(crate) path: &'a str,
     pub(crate) query: &'a Query,
     pub(crate) headers: &'a HeaderMap,
 }
 
 impl UpstreamRequest<'_> {
-    /// The reply for an error. `unknown` is the code for a miss, `what` the reference that was asked for.
+    /// Converts a pull error into an HTTP error. `unknown` is the error code for missing content, and `what` is the
+    /// requested reference.
     pub(super) fn error(&self, error: PullError, unknown: Problem, what: &str) -> Error {
         let (name, registry) = (self.name.as_stored(), self.name.host().as_str());
         let named = json!({ "name": name, "registry": registry, "reference": what });
@@ -48,7 +49,7 @@ impl UpstreamRequest<'_> {
         }
     }
 
-    /// As [`Self::error`], with the log index at which the name was looked up.
+    /// Converts an error like [`Self::error`], and adds the log index at which the name was looked up.
     pub(super) fn error_with_log_id(&self, error: PullError, unknown: Problem, what: &str) -> Error {
         let error = self.error(error, unknown, what);
         match self.reader.log_index() {

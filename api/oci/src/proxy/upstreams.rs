@@ -1,12 +1,12 @@
-//! The trait through which the API gets the content of upstream registries.
+//! The trait through which the API reads content from upstream registries.
 //!
-//! A node implements it with its cache, its peers and the upstreams. The API decides whether a caller may have the
-//! content, and asks [`Upstreams::needs_user`] before. An implementation:
+//! A node implements it using its cache, its peers and the upstreams. The API authorizes the caller, and checks
+//! [`Upstreams::requires_auth`] first. An implementation:
 //!
-//! - never has a whole blob in memory;
-//! - breaks a stream off before its end if the bytes do not have the digest;
-//! - gives a blob under a repository's name only if a manifest of that repository lists it, or the upstream itself has
-//!   it there.
+//! - never buffers a whole blob in memory;
+//! - aborts a stream before its end if the data does not match the digest;
+//! - serves a blob from a repository only if a manifest in that repository lists it, or the upstream has it in
+//!   that repository.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -18,14 +18,14 @@ use trow_raft_types::{Digest, Evidence, Reference};
 
 use crate::registry::storage::ByteStream;
 
-/// The content of upstream registries, from the cluster's cache if it is there.
+/// Provides the content of upstream registries, from the cluster's cache where possible.
 #[async_trait]
 pub trait Upstreams: Send + Sync + 'static {
-    /// Whether the repository is fetched with credentials. Then only callers who have logged in may have it.
+    /// Returns whether the repository is fetched with credentials. If so, only authenticated callers may read it.
     fn needs_user(&self, name: &UpstreamName) -> bool;
 
-    /// A manifest. With `head` its bytes are left out, and the rest is what a GET would give at that moment; the
-    /// first time this costs no more than a HEAD at the upstream.
+    /// Returns a manifest. With `head`, the body is omitted and the other fields match what a GET would return at
+    /// that moment. The first such call costs at most one HEAD request to the upstream.
     async fn manifest(
         &self,
         name: &UpstreamName,
@@ -33,10 +33,10 @@ pub trait Upstreams: Send + Sync + 'static {
         head: bool,
     ) -> Result<Pulled, PullError>;
 
-    /// The size of a blob in bytes. Does not fetch the blob.
+    /// Returns the size of a blob in bytes, without fetching the blob.
     async fn blob_size(&self, name: &UpstreamName, digest: &Digest) -> Result<u64, PullError>;
 
-    /// The bytes of a blob as they arrive. `range` is called with the blob's size and says which bytes are wanted.
+    /// Streams a blob as it arrives. `range` receives the blob's size and returns the byte range to read.
     async fn blob(
         &self,
         name: &UpstreamName,
@@ -44,7 +44,7 @@ pub trait Upstreams: Send + Sync + 'static {
         range: &(dyn for<'s> Fn(u64) -> Option<Range<u64>> + Send + Sync),
     ) -> Result<Content, PullError>;
 
-    /// The tags, as the upstream lists them. If it does not answer, the cached ones.
+    /// Returns the upstream's tag list, or the cached tags if the upstream is unavailable.
     async fn tags(
         &self,
         name: &UpstreamName,
@@ -52,7 +52,7 @@ pub trait Upstreams: Send + Sync + 'static {
         last: Option<&str>,
     ) -> Result<Relayed, PullError>;
 
-    /// The referrers of `subject`, as the upstream lists them. If it does not answer, the cached ones.
+    /// Returns the upstream's referrers of `subject`, or the cached referrers if the upstream is unavailable.
     async fn referrers(
         &self,
         name: &UpstreamName,
@@ -60,8 +60,8 @@ pub trait Upstreams: Send + Sync + 'static {
         artifact_type: Option<&str>,
     ) -> Result<Relayed, PullError>;
 
-    /// The next page of referrers: `last` is the [`Relayed::next`] of the page before. There is none if all referrers
-    /// fit into one answer.
+    /// Returns the next page of referrers. `last` is the [`UpstreamList::next`] of the previous page. There is no
+    /// next page if all referrers fit in one response.
     async fn referrers_from(
         &self,
         _name: &UpstreamName,
@@ -72,68 +72,70 @@ pub trait Upstreams: Send + Sync + 'static {
         Err(PullError::NotFound)
     }
 
-    /// Stores a cached blob durably on a write quorum, if a manifest of `name` lists it. Returns its size and
-    /// the members' evidence, for a `CommitBlob`. None if it is not cached or too few members can store it;
-    /// the client must then upload it.
+    /// Stores a cached blob durably on a write quorum, if a manifest in `name` lists it. Returns its size and the
+    /// members' evidence for a `CommitBlob`. Returns `None` if the blob is not cached or too few members can store
+    /// it, in which case the client must upload it.
     async fn hold(&self, name: &UpstreamName, digest: &Digest) -> Option<(u64, Vec<Evidence>)>;
 
-    /// Notes that a reply to a client begins, with so many bytes of the repository. `stale` is [`Pulled::stale`].
+    /// Records the start of a response that serves `bytes` bytes from the repository. `stale` is
+    /// [`PulledManifest::stale`].
     fn given(&self, _name: &UpstreamName, _bytes: u64, _stale: Option<&str>) {}
 }
 
-/// A manifest of an upstream.
+/// A manifest pulled from an upstream registry.
 #[derive(Clone, Debug)]
 pub struct Pulled {
-    /// The digest of its bytes.
+    /// The digest of the manifest body.
     pub digest: Digest,
-    /// As the upstream sent it.
+    /// The media type that the upstream sent.
     pub media_type: String,
-    /// In bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// The manifest, unless it was left out.
+    /// The manifest body, unless it was omitted.
     pub bytes: Option<Bytes>,
-    /// The index of the log entry that recorded it, or of the last one applied when it was looked up.
+    /// The index of the log entry that recorded the manifest, or the applied index at the time of the lookup.
     pub index: u64,
-    /// Why the answer may be old: `upstream <host>: <why>`.
+    /// The reason why the response may be stale, as `upstream <host>: <why>`.
     pub stale: Option<String>,
 }
 
-/// Bytes of an upstream's blob, as they arrive.
+/// A streamed range of an upstream blob.
 pub struct Content {
     /// The size of the whole blob, in bytes.
     pub size: u64,
-    /// Which bytes come.
+    /// The byte range that `body` contains.
     pub range: Range<u64>,
-    /// Ends in an error rather than with a wrong byte.
+    /// The data. The stream ends with an error instead of completing with corrupt data.
     pub body: ByteStream,
 }
 
-/// A list as JSON, made by the upstream or, from what is cached, by this node.
+/// A JSON list, either from the upstream or built by this node from cached content.
 #[derive(Clone, Debug)]
 pub struct Relayed {
-    /// A few MiB at most. It was checked that it is JSON of the right form.
+    /// The list, validated as JSON of the expected shape. It is at most a few MiB.
     pub json: Bytes,
-    /// The `last` of the next page, if there is one.
+    /// The `last` parameter for the next page, if there is one.
     pub next: Option<String>,
-    /// Whether the upstream has applied the filter.
+    /// Whether the upstream applied the filter.
     pub filtered: bool,
-    /// Why the list may be old or incomplete: `upstream <host>: <why>`.
+    /// The reason why the list may be stale or incomplete, as `upstream <host>: <why>`.
     pub stale: Option<String>,
 }
 
-/// Why the content of an upstream cannot be had.
+/// An error from pulling upstream content.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum PullError {
-    /// The upstream does not have it.
+    /// The upstream does not have the content.
     #[error("not found in the upstream registry")]
     NotFound,
-    /// It is not cached, and upstreams are not asked: `upstream.offline = true`.
+    /// The content is not cached, and upstream requests are disabled by `upstream.offline = true`.
     #[error("not cached, and upstream requests are disabled: upstream.offline = true")]
     Offline,
-    /// The settings do not allow this repository.
+    /// The configuration does not allow this repository.
     #[error("{0}")]
     Denied(String),
-    /// It needs a login: another node fetches it with credentials that this node does not know of yet.
+    /// Authentication is required: another node fetches the repository with credentials that this node does not
+    /// know about yet.
     #[error(
         "authentication required for this private upstream registry: log in with a username and password"
     )]
@@ -144,18 +146,18 @@ pub enum PullError {
         /// The size of the blob, in bytes.
         size: u64,
     },
-    /// The upstream cannot be asked now, and it is not cached.
+    /// The upstream is currently unavailable, and the content is not cached.
     #[error("{why}")]
     Unavailable {
-        /// Which upstream and why, for the client.
+        /// A message for the client that names the upstream and the cause.
         why: String,
-        /// When to try again.
+        /// The delay before retrying.
         retry: Duration,
     },
     /// The upstream sent something other than what was requested, or redirected to a forbidden address.
     #[error("{0}")]
     Bad(String),
-    /// This node failed; its log has the cause.
+    /// An internal error occurred. The node's log has the cause.
     #[error("internal error")]
     Failed,
 }

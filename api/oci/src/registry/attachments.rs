@@ -1,7 +1,8 @@
-//! `/v2/_trow/ext/attachments`: the attachments that are stored apart from their image, as with `COSIGN_REPOSITORY`.
+//! `/v2/_trow/ext/attachments`: lists attachments stored separately from their image, as with
+//! `COSIGN_REPOSITORY`.
 //!
-//! The referrers API covers one repository, so without this list an export would have to query every repository for
-//! every manifest. It reveals nothing about repositories that the caller may not pull from.
+//! The referrers API covers one repository, so without this list an export would have to query every repository
+//! for every manifest. The list reveals nothing about repositories that the caller may not pull from.
 
 use std::time::{Duration, Instant};
 
@@ -21,18 +22,18 @@ use crate::http::headers;
 use crate::http::page::{PAGE_MAX, Page};
 use crate::http::query::Query;
 
-/// The path of the list.
+/// The path of the endpoint.
 const PATH: &str = "/v2/_trow/ext/attachments";
-/// After this time a page ends with the repository that is being read.
+/// Time budget for one page. Once it is exceeded, the page ends after the current repository.
 const READ_TIME: Duration = Duration::from_secs(1);
 
-/// Where a page begins: after the repository `last`, and within the repository `in` after the reference `after`.
+/// The start of a page: after the repository `last`, and within the repository `in` after the reference `after`.
 struct Cursor {
     last: Option<String>,
     within: Option<(RepoName, Reference)>,
 }
 
-/// GET.
+/// Handles GET of the attachment list.
 pub(crate) async fn list(
     reader: &MetadataReader,
     metadata: &Metadata,
@@ -68,7 +69,7 @@ pub(crate) async fn list(
     Ok(response)
 }
 
-/// At most `limit` attachments, and where the next page begins. Blocks.
+/// Returns up to `limit` attachments and the cursor for the next page. This call blocks.
 fn read_page(
     view: &View,
     rights: &Rights,

@@ -1,6 +1,6 @@
-//! Blobs of our own repositories (end-2, end-10): GET with ranges, HEAD, and DELETE from a repository.
+//! Blob endpoints for this registry's own repositories (end-2, end-10): GET with ranges, HEAD and DELETE.
 //!
-//! A repository has the blobs that are linked to it, whatever else the node holds.
+//! A repository contains only the blobs that are linked to it, regardless of what else the node stores.
 
 pub(crate) mod multipart;
 pub(crate) mod reply;
@@ -27,7 +27,7 @@ use crate::http::range::ByteRanges;
 use crate::http::{etag, headers};
 use multipart::Multipart;
 
-/// The size of a blob, if the repository has it. A blob whose last copy was lost counts as missing.
+/// Returns the size of a blob if it is linked in the repository. A lost blob counts as missing.
 pub(super) fn visible(view: &View, repo: &RepoName, digest: &Digest) -> Result<Option<u64>, StateError> {
     if view.link(repo, digest)?.is_none() {
         return Ok(None);
@@ -41,7 +41,7 @@ fn unknown(repo: &RepoName, digest: &Digest, log_index: u64) -> Error {
         .header(headers::LOG_ID, HeaderValue::from(log_index))
 }
 
-/// HEAD. A client that gets 200 does not push the blob, so the blob must stay until its manifest comes.
+/// Handles HEAD. A client that gets 200 skips the upload, so the blob must be kept until its manifest arrives.
 pub(super) async fn head(
     reader: &MetadataReader,
     link_grace: &LinkGrace,
@@ -61,7 +61,7 @@ pub(super) async fn head(
         ));
     }
     if needs_renewal {
-        // It may have been reclaimed just before the renewal.
+        // The blob may have been garbage collected just before the renewal.
         let found = reader.by_digest(look).await?;
         found.value.ok_or_else(|| unknown(repo, digest, found.log_index))?;
     }
@@ -71,7 +71,7 @@ pub(super) async fn head(
     Ok(reply::reply(StatusCode::OK, digest, size, Body::empty()))
 }
 
-/// GET of the whole blob, one range or several.
+/// Handles GET of the whole blob, one range or several ranges.
 pub(super) async fn get(
     reader: &MetadataReader,
     blobs: &Arc<dyn Blobs>,
@@ -100,7 +100,7 @@ pub(super) async fn get(
     Ok(reply::whole_or_part(size, part, matches!(ranges, ByteRanges::One(_)), digest, body))
 }
 
-/// Waits for the first bytes, since an error before them can still be told in the status.
+/// Waits for the first chunk, so that an early error can still be reported in the response status.
 async fn first_bytes(mut stream: ByteStream, is_empty: bool) -> Result<ByteStream, Error> {
     if is_empty {
         return Ok(stream);
@@ -113,7 +113,7 @@ async fn first_bytes(mut stream: ByteStream, is_empty: bool) -> Result<ByteStrea
     Ok(Box::pin(stream::iter([Ok(first)]).chain(stream)))
 }
 
-/// DELETE: removes the blob from this repository only.
+/// Handles DELETE, which unlinks the blob from this repository only.
 pub(super) async fn delete(
     metadata: &Metadata,
     actor: &str,

@@ -1,4 +1,4 @@
-//! Which endpoint answers a request for this registry's own content.
+//! Dispatches requests for this registry's own content to their endpoints.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,12 +27,12 @@ use crate::http::query::Query;
 use crate::registry::pulls::Pulls;
 use crate::registry::quota::Quotas;
 
-/// Memory for the manifests that are being pushed, in bytes: as much as the log accepts at the same time.
+/// Memory budget for manifests being pushed, in bytes. Equal to the limit on in-flight proposals.
 const MANIFEST_MEMORY: usize = trow_raft_types::limits::PROPOSALS_IN_FLIGHT;
-/// How long a push waits for memory: as long as a change waits for a leader.
+/// How long a push waits for memory. Equal to the time that a proposal waits for a leader.
 const MANIFEST_WAIT: Duration = Duration::from_secs(5);
 
-/// Answers requests for this registry's own content.
+/// Handles requests for this registry's own content.
 pub(crate) struct Endpoints {
     pub(crate) metadata: Metadata,
     pub(crate) reader: MetadataReader,
@@ -50,13 +50,13 @@ pub(crate) struct Endpoints {
     pub(crate) delete: bool,
 }
 
-/// The memory for manifests that are being pushed.
+/// Creates the memory budget for manifests being pushed.
 pub(crate) fn manifest_memory() -> MemoryBudget {
     MemoryBudget::new("manifest", Problem::ManifestTooLarge, MANIFEST_MEMORY, MANIFEST_WAIT)
 }
 
 impl Endpoints {
-    /// Answers a request whose path names `route`.
+    /// Handles a request for `route`.
     pub(crate) async fn answer(
         &self,
         sender: &Sender,
@@ -77,12 +77,12 @@ impl Endpoints {
             Route::Blob(repo, digest) if head.method == Method::GET => {
                 blob::get(reader, &self.blobs, &self.metrics, (&repo, &digest), request).await
             }
-            // Boxed, or each pull would copy a future that has room for all of them.
+            // Boxed, so that pulls do not copy a future large enough for every other endpoint.
             other => Box::pin(self.answer_others(sender, other, head, query, body)).await,
         }
     }
 
-    /// Everything but a pull.
+    /// Handles all requests except pulls.
     async fn answer_others(
         &self,
         sender: &Sender,
@@ -153,7 +153,8 @@ impl Endpoints {
     }
 }
 
-/// Whether a POST uploads a whole blob that the cluster has lost. With `mount`, it could open a session for any blob.
+/// Returns whether a POST uploads a lost blob in a single request. Requests with `mount` are excluded, because
+/// they could open a session for any blob.
 fn repairs_lost_blob(metadata: &Metadata, query: &Query) -> Result<bool, Error> {
     let digest = query.get("digest").filter(|_| query.get("mount").is_none());
     let Some(digest) = digest.and_then(|digest| digest.parse().ok()) else { return Ok(false) };

@@ -1,4 +1,4 @@
-//! What clients are told when the metadata or the storage of blobs refuses or fails.
+//! Converts rejections and errors from the metadata store and blob storage into client errors.
 
 use http::HeaderValue;
 use serde_json::json;
@@ -9,11 +9,11 @@ use trow_raft_types::{Applied, Digest, Outcome, Refusal};
 use crate::http::headers::LOG_ID;
 use crate::registry::storage::{ReadBlobError, UploadError};
 
-/// What a client reads when a change may have taken effect or not.
+/// The error message for a change that may or may not have taken effect.
 const OUTCOME_UNKNOWN: &str =
     "the outcome is unknown and the change may still take effect; check before you try again";
 
-/// The index of the entry that made the change, or why the change was refused.
+/// Returns the index of the applied entry, or an error if the change was rejected.
 pub(super) fn outcome(applied: Applied) -> Result<u64, Error> {
     match applied.outcome {
         Outcome::Done => Ok(applied.index),
@@ -23,9 +23,9 @@ pub(super) fn outcome(applied: Applied) -> Result<u64, Error> {
     }
 }
 
-/// 404: the manifest names blobs or manifests that the repository does not have.
+/// Returns the 404 error for a manifest that references blobs or manifests missing from the repository.
 pub(super) fn missing(digests: &[Digest]) -> Error {
-    // Programs need to know the error, people need a few digests.
+    // Programs only need the error code, and a few digests are enough for people.
     let shown: Vec<_> = digests.iter().take(50).collect();
     Error::new(
         Problem::ManifestBlobUnknown,
@@ -80,7 +80,7 @@ fn from_rejection(refusal: Refusal) -> Error {
                 .detail(json!({ "known": known }))
         }
         Refusal::Restoring => Error::new(Problem::Unavailable, refusal.to_string()),
-        // The other refusals are about the cluster, and a client can only try again.
+        // The remaining rejections concern the cluster, so the client can only retry.
         other => {
             tracing::warn!(refusal = %other, "write rejected by the metadata store, client asked to retry");
             Error::new(Problem::Unavailable, "the change was rejected; try again")

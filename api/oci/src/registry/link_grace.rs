@@ -1,11 +1,11 @@
-//! Keeps a blob in its repository after a client was told that it is there.
+//! Protects a blob from garbage collection after a client has been told that it exists.
 //!
-//! A link that no manifest uses is removed after `gc.grace`. A client that gets 200 for a HEAD skips the
-//! upload and names the blob in a manifest later. If the link were removed in between, that push would fail.
-//! So HEAD restarts the grace period before it answers, if more than half of it has passed.
+//! An unreferenced link is removed after `gc.grace`. A client that gets 200 for a HEAD skips the upload and
+//! references the blob in a later manifest. That push would fail if the link were removed in between. HEAD
+//! therefore restarts the grace period before it responds, if more than half of the period has passed.
 //!
-//! Without a leader nothing is removed, so HEAD answers at once and the link is renewed later. If the leader
-//! is slow or busy, the client is told to try again. Concurrent renewals share one log entry.
+//! Without a leader nothing is removed, so HEAD responds immediately and the link is renewed later. If the
+//! leader is slow or busy, the client is told to retry. Concurrent renewals share one log entry.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,17 +20,17 @@ use trow_raft_types::{Applied, Command, Digest, RepoName};
 
 /// How long a HEAD waits for the renewal.
 const WAIT: Duration = Duration::from_secs(3);
-/// Links in one log entry.
+/// Maximum number of links per log entry.
 const BATCH: usize = 1000;
-/// Links that are remembered while they cannot be renewed. Beyond that the first in order of names are dropped.
+/// Maximum number of links awaiting renewal. Beyond it, the first links in name order are dropped.
 const PENDING_MAX: usize = 10_000;
-/// How often those are tried again.
+/// The interval between retries of pending renewals.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 type Link = (RepoName, Digest);
 type Propose = Arc<dyn Fn(Command) -> BoxFuture<'static, Result<Applied, ProposeError>> + Send + Sync>;
 
-/// Renews the grace of links. Cheap to clone.
+/// Renews the grace period of links. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct LinkGrace {
     grace: Duration,
@@ -38,7 +38,8 @@ pub(crate) struct LinkGrace {
 }
 
 impl LinkGrace {
-    /// `grace` is `gc.grace`. Needs a Tokio runtime; ends with its last clone.
+    /// Starts the renewal task, which stops when the last clone is dropped. `grace` is `gc.grace`. Requires a
+    /// Tokio runtime.
     pub(crate) fn new(metadata: Metadata, grace: Duration) -> Self {
         let propose: Propose = Arc::new(move |command| {
             let metadata = metadata.clone();
@@ -61,9 +62,9 @@ impl LinkGrace {
         LinkGrace { grace, requests }
     }
 
-    /// Whether the link could be removed soon. That is so if it is unused and past half of its grace, by the
-    /// cluster's clock. It is also so if it is only kept for undo, which `trow gc run --now` can end at any
-    /// time.
+    /// Returns whether the link could be removed soon. This is the case if it is unreferenced and past half of
+    /// its grace period in cluster time. It is also the case if the link is kept only for undo, which
+    /// `trow gc run --now` can end at any time.
     pub(crate) fn needs_renewal(
         &self,
         view: &View,
@@ -75,8 +76,8 @@ impl LinkGrace {
         Ok((age > self.grace / 2 && !view.in_use(repo, digest)?) || view.is_released(repo, digest, &link)?)
     }
 
-    /// Begins the link's grace again. False if that did not happen in time, so that the client must not be told that
-    /// the blob is there. The renewal may still take place.
+    /// Restarts the link's grace period. Returns false if that did not complete in time, in which case the client
+    /// must not be told that the blob exists. The renewal may still take effect.
     pub(crate) async fn renew(&self, repo: &RepoName, digest: &Digest) -> bool {
         let (done, wait) = oneshot::channel();
         self.requests.try_send(((repo.clone(), *digest), done)).is_ok()
@@ -84,7 +85,7 @@ impl LinkGrace {
     }
 }
 
-/// Collects what is asked for and proposes it. What comes during a proposal goes into the next entry.
+/// Batches renewal requests and proposes them. Requests that arrive during a proposal go into the next entry.
 async fn run(propose: Propose, mut received: mpsc::Receiver<(Link, oneshot::Sender<()>)>) {
     // Links that are not renewed yet, and the requests that wait for them.
     let mut pending: BTreeSet<Link> = BTreeSet::new();
@@ -121,7 +122,7 @@ async fn run(propose: Propose, mut received: mpsc::Receiver<(Link, oneshot::Send
     }
 }
 
-/// Answers the requests whose link was renewed; all of them when there is no leader, since nothing is removed then.
+/// Notifies the requests whose link was renewed. Without a leader nothing is removed, so all are notified.
 fn answer_waiting(
     waiting: &mut Vec<(Link, oneshot::Sender<()>)>,
     pending: &BTreeSet<Link>,
@@ -139,11 +140,11 @@ fn answer_waiting(
     }
 }
 
-/// Proposes all pending links. False when there is no leader.
+/// Proposes all pending links. Returns false if there is no leader.
 async fn propose_pending(propose: &Propose, pending: &mut BTreeSet<Link>) -> bool {
     while !pending.is_empty() {
         let links: Vec<Link> = pending.iter().take(BATCH).cloned().collect();
-        // A link that is gone by now is refused, and needs no renewal.
+        // A link that no longer exists is rejected, and needs no renewal.
         match propose(Command::WantLinks { links: links.clone() }).await {
             Ok(_) => {
                 for link in &links {

@@ -1,4 +1,4 @@
-//! Manifests by tag and by digest (end-3, end-7, end-9).
+//! Manifest endpoints, by tag and by digest (end-3, end-7, end-9).
 
 pub(crate) mod cache;
 mod condition;
@@ -21,7 +21,7 @@ use crate::registry::propose::{propose_keeping, spread};
 use crate::registry::pulls::Pulls;
 use cache::{ManifestCache, ManifestKey};
 
-/// GET and HEAD.
+/// Handles GET and HEAD.
 pub(crate) async fn get(
     reader: &MetadataReader,
     cache: &ManifestCache,
@@ -61,7 +61,7 @@ fn unknown(repo: &RepoName, reference: &Reference, log_index: u64) -> Error {
         .header(headers::LOG_ID, HeaderValue::from(log_index))
 }
 
-/// DELETE of a tag, or of a manifest and the tags that point to it.
+/// Handles DELETE of a tag, or of a manifest and the tags that point to it.
 pub(crate) async fn delete(
     metadata: &Metadata,
     rights: &Rights,

@@ -1,7 +1,7 @@
-//! A bounded cache in memory that counts its hits.
+//! A bounded in-memory cache with hit and miss counters.
 //!
-//! The caller decides whether a value is still valid, and invalid ones count as misses. Entries that are read
-//! once do not push out those that are read often.
+//! The caller decides whether a value is still valid, and invalid values count as misses. The cache is
+//! scan-resistant: entries that are read once do not evict frequently read ones.
 
 use std::hash::{BuildHasher as _, Hash};
 use std::sync::Arc;
@@ -11,19 +11,19 @@ use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder};
 pub use quick_cache::{Equivalent, Weighter};
 
-/// Room for this many of the largest values in a shard.
+/// The number of maximum-size values that each shard must fit.
 const LARGEST_PER_SHARD: usize = 16;
-/// Up to this part of its limit a cache takes whatever is read, see [`MemoryCache::admit`].
+/// All values are admitted while the cache is below its capacity divided by this. See [`MemoryCache::admit`].
 const OPEN_PART: u64 = 4;
 
-/// The cache. Cheap to clone; clones share it.
+/// A bounded in-memory cache. Cheap to clone; clones share the entries.
 pub struct MemoryCache<K, V, W> {
     inner: Arc<Inner<K, V, W>>,
 }
 
 struct Inner<K, V, W> {
     cache: Cache<K, V, W>,
-    /// Hashes of keys that were turned away lately. The hash chooses the place.
+    /// Hashes of keys that were recently denied admission. The hash also selects the slot.
     turned_away: Box<[AtomicU32]>,
     hasher: DefaultHashBuilder,
     hits: AtomicU64,
@@ -33,11 +33,11 @@ struct Inner<K, V, W> {
 /// Hits and misses since the start of the process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CacheStats {
-    /// Found.
+    /// Lookups that found a valid value.
     pub hits: u64,
-    /// Not there, or out of date.
+    /// Lookups that found no value or a stale one.
     pub misses: u64,
-    /// The weight of what is in the cache now.
+    /// The total weight of the cached values.
     pub bytes: u64,
 }
 
@@ -48,14 +48,14 @@ impl<K, V, W> Clone for MemoryCache<K, V, W> {
 }
 
 impl<K: Eq + Hash, V: Clone, W: Weighter<K, V> + Clone> MemoryCache<K, V, W> {
-    /// A cache of at most `limit` bytes, as `weigh` counts them. `typical` is the usual weight of a value, `largest`
-    /// the greatest: `limit` must have room for some dozens of those.
+    /// Creates a cache of at most `limit` bytes, as measured by `weigh`. `typical` and `largest` are the typical
+    /// and maximum weight of a value. `limit` must fit a few dozen of the largest values.
     pub fn new(limit: u64, typical: u64, largest: u64, weigh: W) -> Self {
         let count = |part: u64| usize::try_from(limit / part.max(1)).unwrap_or(usize::MAX);
         let mut options = OptionsBuilder::new();
         options.weight_capacity(limit).estimated_items_capacity(count(typical));
-        // Each shard has an equal part of the limit, which must not be too small for large values. The default number
-        // of shards grows with the cores.
+        // Each shard gets an equal share of the limit, which must be big enough for large values. The default shard
+        // count grows with the number of cores.
         options.shards((count(largest) / LARGEST_PER_SHARD).clamp(1, 64));
         let options = options.build().expect("limit and items are set");
         let cache =
@@ -65,7 +65,7 @@ impl<K: Eq + Hash, V: Clone, W: Weighter<K, V> + Clone> MemoryCache<K, V, W> {
         MemoryCache { inner: Arc::new(Inner { cache, turned_away, hasher, hits, misses }) }
     }
 
-    /// The value under `key`, if it is still `good`.
+    /// Returns the value for `key`, if `good` still considers it valid.
     pub fn get<Q>(&self, key: &Q, good: impl Fn(&V) -> bool) -> Option<V>
     where
         Q: Hash + Equivalent<K> + ?Sized,
@@ -82,8 +82,8 @@ impl<K: Eq + Hash, V: Clone, W: Weighter<K, V> + Clone> MemoryCache<K, V, W> {
         found
     }
 
-    /// Notes a miss, and says whether the value is worth keeping: while the cache is nearly empty, or if it was missed
-    /// lately too. So whoever reads everything once, as a backup or a mirror does, neither fills it nor evicts anything.
+    /// Records a miss and returns whether the value should be cached: either the cache is nearly empty, or the key
+    /// also missed recently. A full scan, as by a backup or a mirror, neither fills the cache nor evicts anything.
     pub fn admit<Q: Hash + ?Sized>(&self, key: &Q) -> bool {
         let Inner { cache, turned_away, hasher, .. } = &*self.inner;
         if cache.weight() < cache.capacity() / OPEN_PART {
@@ -92,19 +92,19 @@ impl<K: Eq + Hash, V: Clone, W: Weighter<K, V> + Clone> MemoryCache<K, V, W> {
         let hash = hasher.hash_one(key);
         let (place, mark) = (&turned_away[hash as u32 as usize % turned_away.len()], (hash >> 32) as u32);
         let is_repeated = place.load(Ordering::Relaxed) == mark;
-        // Only now and then, or two keys of one place that are read in turn would keep each other out for good.
+        // Update the slot only at random. Otherwise two alternating keys that share it would never be admitted.
         if rand::random() {
             place.store(mark, Ordering::Relaxed);
         }
         is_repeated
     }
 
-    /// Puts `value` under `key`, in place of what is there.
+    /// Inserts `value` for `key`, replacing any existing value.
     pub fn put(&self, key: K, value: V) {
         self.inner.cache.insert(key, value);
     }
 
-    /// Removes what is under `key`.
+    /// Removes the value for `key`.
     pub fn remove<Q>(&self, key: &Q)
     where
         Q: Hash + Equivalent<K> + ?Sized,
@@ -112,12 +112,12 @@ impl<K: Eq + Hash, V: Clone, W: Weighter<K, V> + Clone> MemoryCache<K, V, W> {
         self.inner.cache.remove(key);
     }
 
-    /// Removes the values that are not `good`.
+    /// Removes the values for which `good` returns false.
     pub fn retain(&self, good: impl Fn(&V) -> bool) {
         self.inner.cache.retain(|_, value| good(value));
     }
 
-    /// The counters.
+    /// Returns the hits, misses and current weight.
     pub fn stats(&self) -> CacheStats {
         CacheStats {
             hits: self.inner.hits.load(Ordering::Relaxed),

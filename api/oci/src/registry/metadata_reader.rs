@@ -1,14 +1,14 @@
-//! Reads the cluster's metadata for a client, and decides whether a quorum must confirm the answer.
+//! Reads the cluster's metadata for clients, and decides whether a quorum must confirm the result.
 //!
-//! | What is read | Where the answer comes from |
+//! | Read | Served from |
 //! |---|---|
-//! | content by its digest | this node: it never changes |
-//! | a name, or a list | this node, once a quorum has confirmed that it is up to date |
-//! | something that is not found | the same, since it may have been added elsewhere |
+//! | content by digest | local metadata, because the content never changes |
+//! | a name or a list | local metadata, after a quorum has confirmed that it is up to date |
+//! | a miss | the same, because the content may have been added on another node |
 //!
-//! Without a quorum a name is answered with a warning that the answer may be old, if the settings allow that. A miss is
-//! never answered then. If it is known that there is no quorum, nobody waits for one. A node that was away and has not
-//! caught up yet answers nothing, since another node can.
+//! Without a quorum, a read by name is served with a staleness warning if the settings allow it, and a miss is
+//! never served. Reads do not wait for a quorum that is known to be lost. A node that has not caught up after
+//! an outage serves no reads, because another node can.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -19,22 +19,22 @@ use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::{Metadata, Unconfirmed};
 use trow_raft_state::{StateError, View};
 
-/// How long a read by name waits for a quorum, before it is answered with a warning.
+/// How long a read by name waits for a quorum before it is served with a warning.
 const NAME_WAIT: Duration = Duration::from_secs(2);
-/// How long a miss waits for a quorum, before it is 503.
+/// How long a miss waits for a quorum before it fails with 503.
 const MISS_WAIT: Duration = Duration::from_secs(5);
-/// Once no leader has been found for this long, a read by name does not wait any longer. The time counts from when the
-/// last leader was silent for twice its lease; most elections are over by then.
+/// A read by name stops waiting after this long without a leader. The time starts when the last leader
+/// has been unresponsive for twice its lease. Most elections have finished by then.
 const NAME_PATIENCE: Duration = Duration::from_millis(500);
-/// The same for a miss. It has no other answer, so it waits for a second election as well.
+/// The same limit for a miss. A miss has no stale fallback, so it also waits for a second election.
 const MISS_PATIENCE: Duration = Duration::from_millis(1600);
 
-/// `reads.without_quorum`: how a read by name is answered if no quorum confirms it.
+/// `reads.without_quorum`: how to handle a read by name that no quorum confirms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WithoutQuorum {
-    /// With what this node knows, and a warning.
+    /// Serve the local metadata with a warning.
     Stale,
-    /// With 503.
+    /// Fail with 503.
     Refuse,
 }
 
@@ -45,13 +45,13 @@ pub(crate) struct MetadataReader {
     without_quorum: WithoutQuorum,
 }
 
-/// What a read found.
+/// The result of a metadata read.
 pub(crate) struct Lookup<T> {
-    /// None if it is certain that there is nothing.
+    /// The value, or `None` if it definitely does not exist.
     pub(crate) value: Option<T>,
-    /// The index of the last log entry that was applied when it was read.
+    /// The applied index at the time of the read.
     pub(crate) log_index: u64,
-    /// The value of `Warning`, if no quorum confirmed the answer.
+    /// The `Warning` header value, if no quorum confirmed the result.
     pub(crate) warning: Option<HeaderValue>,
 }
 
@@ -74,8 +74,8 @@ impl MetadataReader {
         self.by_name_cached(|| None, look).await
     }
 
-    /// As [`Self::by_name`], but asks `cached` before `look`. What it returns must be what `look` would find at that
-    /// moment.
+    /// Like [`Self::by_name`], but tries `cached` before `look`. `cached` must return what `look` would find at
+    /// that moment.
     pub(crate) async fn by_name_cached<T>(
         &self,
         cached: impl Fn() -> Option<Lookup<T>>,
@@ -88,7 +88,7 @@ impl MetadataReader {
                     None => Lookup::confirmed(&self.metadata.local(), look),
                 };
             }
-            // The quorum has newer entries, which are on their way here.
+            // The quorum has newer entries, which are still being replicated to this node.
             Err(Unconfirmed::Behind) => return Box::pin(self.confirm(MISS_WAIT - NAME_WAIT, look)).await,
             Err(Unconfirmed::NoQuorum { since }) => since,
         };
@@ -112,7 +112,7 @@ impl MetadataReader {
         self.by_digest_cached(|| None, look).await
     }
 
-    /// As [`Self::by_digest`], with `cached` as in [`Self::by_name_cached`].
+    /// Like [`Self::by_digest`], with `cached` as in [`Self::by_name_cached`].
     pub(crate) async fn by_digest_cached<T>(
         &self,
         cached: impl Fn() -> Option<Lookup<T>>,
@@ -126,11 +126,11 @@ impl MetadataReader {
         if let Some(found) = self.local(&look)? {
             return Ok(found);
         }
-        // Boxed, or each hit would copy a future that has room for a miss.
+        // Boxed, so that hits do not copy a future large enough for a miss.
         Box::pin(self.confirm(MISS_WAIT.saturating_sub(began.elapsed()), look)).await
     }
 
-    /// Looks up something once a quorum has confirmed that everything acknowledged before this call is here.
+    /// Runs `look` after a quorum confirms that this node has applied every write acknowledged before the call.
     pub(crate) async fn confirm<T>(
         &self,
         wait: Duration,
@@ -140,7 +140,7 @@ impl MetadataReader {
         Lookup::confirmed(&self.metadata.local(), look)
     }
 
-    /// What this node knows, which may be old. None if it finds nothing.
+    /// Runs `look` on the local metadata, which may be stale. Returns `None` on a miss.
     pub(crate) fn local<T>(
         &self,
         look: impl Fn(&View) -> Result<Option<T>, StateError>,
@@ -153,7 +153,7 @@ impl MetadataReader {
         Ok(Some(Lookup { value, log_index: view.applied()?, warning: None }))
     }
 
-    /// The index of the last log entry that this node has applied.
+    /// Returns this node's applied index.
     pub(crate) fn log_index(&self) -> Result<u64, Error> {
         Ok(self.metadata.local().applied()?)
     }

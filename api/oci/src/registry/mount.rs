@@ -1,6 +1,6 @@
-//! Mounts a blob of another repository (end-11), so that a client need not send it.
+//! Cross-repository blob mounts (end-11), which save the client an upload.
 //!
-//! If there is nothing to mount, the client is told to upload the blob.
+//! If the blob cannot be mounted, the client is told to upload it.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::http::headers;
 use crate::http::query::Query;
 use crate::proxy::Upstreams;
 
-/// Where blobs can be mounted from: our own repositories, and what is cached of upstreams.
+/// The sources of mounts: this registry's own repositories and the pull-through cache.
 pub(crate) struct MountSources {
     pub(crate) resolver: RepositoryResolver,
     pub(crate) upstreams: Arc<dyn Upstreams>,
@@ -37,7 +37,7 @@ pub(super) struct Mount<'a> {
 }
 
 impl Mount<'_> {
-    /// 201 if the request asks for a mount and the blob could be mounted. None if it must be uploaded.
+    /// Returns 201 if the request is a mount and it succeeded, or `None` if the blob must be uploaded.
     pub(super) async fn answer(&self, query: &Query) -> Result<Option<Response>, Error> {
         let Some(digest) = query.get("mount") else { return Ok(None) };
         let digest = parse_digest(digest)?;
@@ -45,7 +45,7 @@ impl Mount<'_> {
         Ok(index.map(|index| headers::created(self.repo, "blobs", &digest, index)))
     }
 
-    /// The index of the log entry that mounted the blob.
+    /// Mounts the blob and returns the index of the log entry, or `None` if it cannot be mounted.
     async fn mount(&self, digest: &Digest, from: Option<&str>) -> Result<Option<u64>, Error> {
         let source = match from {
             Some(name) => match self.source(name) {
@@ -73,7 +73,7 @@ impl Mount<'_> {
         let command = Command::MountBlob { from, to: self.repo.clone(), digest: *digest };
         match propose(self.metadata, &self.sender.name, command).await {
             Ok(index) => Ok(Some(index)),
-            // It was deleted in between.
+            // The blob was deleted concurrently.
             Err(error)
                 if matches!(error.problem(), Problem::ManifestUnknown | Problem::ManifestBlobUnknown) =>
             {
@@ -83,8 +83,8 @@ impl Mount<'_> {
         }
     }
 
-    /// The repository that the client names as the source. None if it cannot be one here, as when clients name one of
-    /// another registry that had this address before, or if the sender may not pull from it.
+    /// Resolves the source repository. Returns `None` if the sender may not pull from it, or if the name is not
+    /// valid here, as when a client names a repository of a registry that previously had this address.
     fn source(&self, name: &str) -> Option<Repository> {
         let written = normalized(name).parse::<RepoName>().ok()?;
         self.sources.resolver.resolve(&written, &Namespace::Own).ok().filter(|source| match source {
@@ -93,8 +93,8 @@ impl Mount<'_> {
         })
     }
 
-    /// Mounts a blob from the cache of an upstream. It is first made as durable as an upload: a write quorum
-    /// confirms that it has stored the blob.
+    /// Mounts a blob from the pull-through cache. The blob is first made as durable as an upload: a write quorum
+    /// confirms that it has stored it.
     async fn mount_cached(&self, name: &UpstreamName, digest: &Digest) -> Option<u64> {
         if !self.sender.rights.has_name() && self.sources.upstreams.needs_user(name) {
             return None;

@@ -1,4 +1,4 @@
-//! Changes the cluster's metadata for a client.
+//! Proposes metadata changes on behalf of clients.
 
 use std::time::Duration;
 
@@ -8,15 +8,15 @@ use trow_raft_types::{Command, Outcome, Refusal, RepoName, TagPatterns};
 
 use super::errors;
 
-/// How long a delete waits until the other nodes have applied it.
+/// How long a delete waits for the other nodes to apply it.
 const EVERYWHERE_WAIT: Duration = Duration::from_secs(1);
 
-/// Makes a change in the name of `actor`, and returns the index of the log entry.
+/// Proposes `command` on behalf of `actor`, and returns the index of its log entry.
 pub(super) async fn propose(metadata: &Metadata, actor: &str, command: Command) -> Result<u64, Error> {
     errors::outcome(metadata.propose(actor, command).await.map_err(errors::from_propose_error)?)
 }
 
-/// As [`propose`], but returns only when every member that can be reached has applied the change.
+/// Like [`propose`], but also waits for every reachable member to apply the change.
 pub(super) async fn propose_everywhere(
     metadata: &Metadata,
     actor: &str,
@@ -27,8 +27,8 @@ pub(super) async fn propose_everywhere(
     Ok(index)
 }
 
-/// As [`propose`], but it is refused if it would move or remove one of the `fixed` tags of `repo`. The client is then told
-/// the `remedy`.
+/// Like [`propose`], but fails if the change would move or remove one of the immutable tags `fixed` of `repo`.
+/// The error message then includes `remedy`.
 pub(super) async fn propose_keeping(
     metadata: &Metadata,
     actor: &str,
@@ -47,7 +47,7 @@ pub(super) async fn propose_keeping(
     errors::outcome(applied)
 }
 
-/// Returns when every member that can be reached has applied the entry `index`.
+/// Waits up to [`PROPAGATION_TIMEOUT`] for every reachable member to apply the entry `index`.
 pub(super) async fn spread(metadata: &Metadata, index: u64) {
     metadata.wait_applied_everywhere(index, EVERYWHERE_WAIT).await;
 }

@@ -1,4 +1,4 @@
-//! Records pulls of manifests in the cluster's metadata, about once a day for each. Pulls do not wait for it.
+//! Records manifest pulls in the metadata store, about once a day per manifest. Pulls do not wait for the write.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -12,17 +12,17 @@ use trow_raft_types::command::{RECLAIM_LEVEL, SYSTEM};
 use trow_raft_types::limits::STEP;
 use trow_raft_types::{Command, Digest};
 
-/// How long pulls are gathered while there are rules, and while there are none.
+/// The batching intervals with and without a retention policy.
 const GATHER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
-/// If this many pulls are waiting to be recorded, all manifests count as pulled.
+/// The maximum number of pending pulls. If it is reached, all manifests count as pulled.
 const WAITING_MAX: usize = 100_000;
 
-/// The manifests that were pulled from this node since its last report.
+/// The manifests that were pulled from this node and are not yet recorded in the metadata store.
 #[derive(Default)]
 pub(crate) struct Pulls(Mutex<HashSet<Digest>>);
 
 impl Pulls {
-    /// Needs a Tokio runtime. The task ends when this is dropped.
+    /// Spawns the background task, which ends when the recorder is dropped. Requires a Tokio runtime.
     pub(crate) fn start(metadata: Metadata, grace: Duration) -> Arc<Pulls> {
         let pulls = Arc::<Pulls>::default();
         tokio::spawn(run(Arc::downgrade(&pulls), metadata, pull_resolution(grace)));
@@ -52,9 +52,9 @@ async fn run(pulls: Weak<Pulls>, metadata: Metadata, resolution: Duration) {
             continue;
         }
         let mut pulled: Vec<Digest> = std::mem::take(&mut *pulls.waiting()).into_iter().collect();
-        // In this order neighbours share a page of the state's file, here and on every node that applies them.
+        // Sorting improves page locality in the metadata store, here and on every node that applies the entry.
         pulled.sort_unstable();
-        // Below this feature level nothing is recorded. When it is reached, all manifests count as pulled.
+        // Nothing is recorded below this feature level. When the cluster reaches it, all manifests count as pulled.
         if metadata.check_level(RECLAIM_LEVEL).is_ok() && !tell(&metadata, &pulled, resolution).await {
             pulled.into_iter().for_each(|digest| pulls.note(digest));
         }
@@ -62,7 +62,7 @@ async fn run(pulls: Weak<Pulls>, metadata: Metadata, resolution: Duration) {
     }
 }
 
-/// False if it has to be tried again.
+/// Writes the pulls to the metadata store. Returns false if the write must be retried.
 async fn tell(metadata: &Metadata, pulled: &[Digest], resolution: Duration) -> bool {
     if pulled.len() >= WAITING_MAX {
         return metadata.propose(SYSTEM, Command::NotePulls { digests: Vec::new(), all: true }).await.is_ok();

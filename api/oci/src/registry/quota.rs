@@ -1,7 +1,7 @@
-//! Refuses uploads into repositories that have reached their quota.
+//! Rejects uploads to repositories that have reached their quota.
 //!
-//! Each node counts for itself, and uploads under way are not counted, so pushes side by side may overshoot. Exact counting
-//! made them fail in Harbor (goharbor/harbor#19902).
+//! Each node computes usage independently and ignores uploads in progress, so concurrent pushes can exceed a
+//! quota. Exact accounting made concurrent pushes fail in Harbor (goharbor/harbor#19902).
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -16,13 +16,13 @@ use trow_raft_types::RepoName;
 
 use super::recount::Recount;
 
-/// How long an upload waits for a count.
+/// The maximum time that an upload waits for usage to be computed.
 const WAIT: Duration = Duration::from_millis(250);
 
-/// The limits of one revision of the rules, each with the bytes that count towards it.
+/// A policy revision and its quotas, each with its usage in bytes.
 type Usage = Arc<(u64, Vec<(Limit, u64)>)>;
 
-/// Checks uploads against the limits.
+/// Checks uploads against the quotas.
 pub(crate) struct Quotas(Recount<Usage>);
 
 impl Quotas {
@@ -34,7 +34,7 @@ impl Quotas {
         }))
     }
 
-    /// 403 if a limit of the repository is reached, or would be passed by `length` more bytes.
+    /// Fails with 403 if a quota of the repository is reached, or would be exceeded by `length` more bytes.
     pub(crate) async fn check(&self, metadata: &Metadata, repo: &RepoName, length: u64) -> Result<(), Error> {
         let revision = metadata.local().retention_revision()?;
         let is_free =
@@ -56,16 +56,17 @@ impl Quotas {
     }
 }
 
-/// The bytes of the blobs in the limit's repositories, each counted once. Those that are only kept for undo do not count.
+/// Returns the total size of the distinct blobs in the quota's repositories. Blobs that are kept only for
+/// undelete do not count.
 ///
 /// # Errors
-/// The state cannot be read.
+/// Fails if the metadata store cannot be read.
 pub fn used(view: &View, limit: &Limit) -> Result<u64, StateError> {
     let (mut counted, mut bytes) = (HashSet::new(), 0);
     for repo in view.repos(None, usize::MAX)?.iter().filter(|repo| limit.repos.matches(repo)) {
         for link in Page::all(|from| view.links_of(repo, from)) {
             let (digest, link) = link?;
-            // The first 128 bits tell blobs apart, in a quarter of the memory.
+            // The first 128 bits are enough to distinguish blobs, and need a quarter of the memory.
             if !view.is_released(repo, &digest, &link)?
                 && counted.insert(digest.as_bytes().first_chunk::<16>().copied())
             {

@@ -1,7 +1,7 @@
-//! Caches a figure that is expensive to count in a large state.
+//! Caches an aggregate that is expensive to compute over a large metadata store.
 //!
-//! One count runs at a time, and slow counts take at most a tenth of the time. In between, callers get the
-//! last result.
+//! Only one computation runs at a time, and slow computations use at most a tenth of the elapsed time. In
+//! between, callers get the previous result.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,25 +11,25 @@ use tokio::time::{Instant, timeout};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
 
-/// A count that takes less is repeated whenever the state has changed.
+/// A computation faster than this is not throttled, and is repeated whenever the metadata has changed.
 const QUICK: Duration = Duration::from_millis(20);
 
-/// Counts one figure. Cheap to clone.
+/// A cached aggregate of the metadata store. Cheap to clone.
 #[derive(Clone)]
 pub struct Recount<T> {
     count: fn(&View) -> Result<T, StateError>,
     last: watch::Sender<Option<T>>,
-    /// The log index of the last count, and when the next may begin. Locked while one runs.
+    /// The applied index of the last computation, and the earliest start of the next. Locked while one runs.
     turn: Arc<Mutex<(u64, Instant)>>,
 }
 
 impl<T: Clone + Send + Sync + 'static> Recount<T> {
-    /// Nothing is counted before it is asked for.
+    /// Creates an empty cache. The value is first computed when it is requested.
     pub fn new(count: fn(&View) -> Result<T, StateError>) -> Self {
         Recount { count, last: watch::Sender::new(None), turn: Arc::new(Mutex::new((0, Instant::now()))) }
     }
 
-    /// The figure as it is now, or the last one if counting takes longer than `wait`.
+    /// Returns the current value, or the previous one if the computation is throttled or takes longer than `wait`.
     pub async fn get(&self, metadata: &Metadata, wait: Duration) -> Option<T> {
         let asked = *metadata.applied().borrow();
         let counted = async {
@@ -39,7 +39,7 @@ impl<T: Clone + Send + Sync + 'static> Recount<T> {
             }
             let (this, view, began) = (self.clone(), metadata.local(), Instant::now());
             let _ = tokio::task::spawn_blocking(move || {
-                // A state that cannot be read ends the process elsewhere.
+                // An unreadable metadata store terminates the process elsewhere.
                 this.last.send_replace((this.count)(&view).ok());
                 let rest = began.elapsed().saturating_sub(QUICK) * 9;
                 *turn = (view.applied().unwrap_or_default(), Instant::now() + rest);
@@ -50,7 +50,7 @@ impl<T: Clone + Send + Sync + 'static> Recount<T> {
         self.last()
     }
 
-    /// The figure as it was last counted.
+    /// Returns the most recently computed value.
     pub fn last(&self) -> Option<T> {
         self.last.borrow().clone()
     }

@@ -1,8 +1,8 @@
-//! The manifests that refer to a manifest, as an image index (end-12).
+//! The referrers API (end-12), which lists the referrers of a manifest as an image index.
 //!
-//! A subject that nobody knows has no referrers, so this is never 404. Clients of registries without this API keep a
-//! list under the tag `sha256-<digest>` instead. We do not read that list: the manifests on it have a `subject` and are
-//! found by it, as the distribution-spec wants, and tools give such a tag to copies of the image as well.
+//! An unknown subject has no referrers, so the response is never 404. For registries without this API, clients
+//! keep a list under the tag `sha256-<digest>`. Trow does not read that list. Its manifests have a `subject` and
+//! are found by it, as the distribution-spec requires, and tools also use such tags for copies of the image.
 
 #[cfg(test)]
 mod tests;
@@ -22,12 +22,12 @@ use crate::http::page::Page;
 use crate::http::query::Query;
 use crate::registry::metadata_reader::MetadataReader;
 
-/// Bytes of descriptors in one reply; clients accept an index of 4 MiB.
+/// Maximum size of the descriptors in one response, in bytes. Clients accept an index of 4 MiB.
 const PAGE_BYTES: usize = 4_000_000;
-/// Bytes that are read for one reply, with descriptors that the filter leaves out.
+/// Maximum number of bytes read for one response, including descriptors that are filtered out.
 const READ_BYTES: usize = 16 << 20;
-/// How many descriptors the filter may leave out for one reply. The reply then has fewer descriptors than asked for, or
-/// none, and links to the next page.
+/// Maximum number of descriptors filtered out for one response. At this limit, the response has fewer
+/// descriptors than requested, possibly none, and links to the next page.
 const SKIPPED_MAX: usize = 10_000;
 
 #[derive(Deserialize)]
@@ -36,21 +36,21 @@ struct Descriptor {
     artifact_type: Option<String>,
 }
 
-/// The descriptors of one page, ascending by their digests' text.
+/// One page of descriptors, in lexical order of their digests.
 #[derive(Default)]
 pub struct ReferrersPage {
     /// The JSON descriptors of the referrers on this page.
     pub shown: Vec<Bytes>,
-    /// The `last` of the next page, if there may be one.
+    /// The `last` parameter for the next page, if there may be one.
     pub next: Option<String>,
 }
 
-/// Collects one page while the rows are read, so that a subject with many referrers is never in memory as a whole.
+/// Builds one page while scanning rows, so that a subject's referrers are never all in memory.
 struct PageBuilder<'a> {
     limit: usize,
     wanted: Option<&'a str>,
     shown: Vec<Bytes>,
-    /// The last row that was looked at, whether it is on the page or not. The next page goes on after it.
+    /// The last row scanned, whether or not it is on the page. The next page starts after it.
     last: Option<String>,
     /// Whether there may be more.
     more: bool,
@@ -61,7 +61,7 @@ struct PageBuilder<'a> {
     read: usize,
 }
 
-/// GET.
+/// Handles GET of the referrers list.
 pub(crate) async fn list(
     reader: &MetadataReader,
     repo: &RepoName,
@@ -97,7 +97,7 @@ pub(crate) async fn list(
     Ok(response)
 }
 
-/// The page that begins after `page.after`.
+/// Reads the page that starts after `page.after`.
 pub fn read_page(
     view: &View,
     repo: &RepoName,
@@ -119,7 +119,8 @@ pub fn read_page(
     Ok(ReferrersPage { shown, next: last.filter(|_| more) })
 }
 
-/// Where to begin reading the rows for what comes after `text`, or a little earlier: a client may send any text.
+/// Returns a digest at or slightly before the position of `text`, from which to start scanning. A client may
+/// send arbitrary text.
 fn seek(text: &str) -> Option<Digest> {
     let (algorithm, hex) = [Algorithm::Sha512, Algorithm::Sha256].into_iter().find_map(|algorithm| {
         let rest = text.strip_prefix(algorithm.as_str())?;
@@ -134,7 +135,7 @@ fn seek(text: &str) -> Option<Digest> {
 }
 
 impl PageBuilder<'_> {
-    /// Takes the next row. False ends the page.
+    /// Processes the next row. Returns false if the page is complete.
     fn row(&mut self, text: String, descriptor: &[u8]) -> bool {
         if let Some(wanted) = self.wanted {
             self.read += descriptor.len();
@@ -146,7 +147,7 @@ impl PageBuilder<'_> {
         self.show(text, Bytes::copy_from_slice(descriptor))
     }
 
-    /// Leaves a row out. A page that has read too much ends here, even if it shows nothing.
+    /// Skips a row. A page that has reached its scan limits ends here, even if it is empty.
     fn skip(&mut self, text: String) -> bool {
         self.last = Some(text);
         self.skipped += 1;
@@ -154,10 +155,10 @@ impl PageBuilder<'_> {
         !self.more
     }
 
-    /// Puts a row on the page if there is room.
+    /// Adds a row to the page if it fits.
     fn show(&mut self, text: String, descriptor: Bytes) -> bool {
         self.bytes += descriptor.len() + 1;
-        // At least one, however large, or the client would never get past it.
+        // Always include one descriptor, however large, or the client could never get past it.
         let full = self.bytes > PAGE_BYTES || self.read > READ_BYTES;
         if self.shown.len() == self.limit || (full && !self.shown.is_empty()) {
             self.more = true;

@@ -1,7 +1,7 @@
-//! The trait through which the API reads and writes the bytes of blobs.
+//! The trait through which the API reads and writes blob data.
 //!
-//! A node implements it with its store and its peers; tests use [`fake`]. The caller has already checked that
-//! the repository has the blob. An implementation never has a whole blob in memory.
+//! A node implements it with its local store and its peers, and tests use [`fake`]. The caller has already
+//! checked that the blob is in the repository. An implementation never buffers a whole blob in memory.
 
 pub mod fake;
 
@@ -15,35 +15,35 @@ use trow_raft_types::{Algorithm, Applied, Digest, NodeId, RepoName};
 pub use crate::http::body::ByteStream;
 pub use trow_api_spec::upload_token::UploadToken;
 
-/// Who holds a blob. Members in neither list answered that they do not hold it.
+/// The members that store a blob. Members in neither list reported that they have no replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Held {
-    /// Who holds it.
+    /// The members that confirmed that they have a replica.
     pub by: Vec<NodeId>,
-    /// Who does not answer.
+    /// The members that did not respond.
     pub silent: Vec<NodeId>,
 }
 
-/// The blobs of the cluster, wherever their bytes are.
+/// Cluster-wide blob storage, independent of which nodes have the data.
 #[async_trait]
 pub trait Blobs: Send + Sync + 'static {
-    /// The bytes `range` of the blob, which is `size` bytes long. The range is empty only if `size` is 0.
+    /// Opens `range` of a blob of `size` bytes. The range is empty only if `size` is 0.
     ///
-    /// When the node that is read from dies, another one goes on. The stream ends in an error rather than with a wrong
-    /// byte.
+    /// If the source node fails, the stream resumes from another replica. The stream ends with an error rather
+    /// than returning corrupt data.
     async fn open(&self, digest: &Digest, size: u64, range: Range<u64>) -> Result<ByteStream, ReadBlobError>;
 
-    /// Asks all members whether they hold the blob.
+    /// Queries all members for replicas of the blob.
     async fn holders(&self, digest: &Digest) -> Result<Held, StateError>;
 
-    /// Opens an upload session. `hint` is the algorithm of the digest that will close it, if the client named one.
+    /// Starts an upload session. `hint` is the algorithm of the final digest, if the client specified one.
     async fn start(&self, repo: &RepoName, hint: Option<Algorithm>) -> Result<UploadToken, UploadError>;
 
-    /// Appends `body`, which begins at byte `at` if the client says where. Returns the token to use from now on and the
-    /// length so far, in bytes.
+    /// Appends `body`, which starts at offset `at` if the client specified one. Returns the token for subsequent
+    /// requests and the current length in bytes.
     ///
-    /// When `body` breaks off, what arrived is kept and the result is [`UploadError::ClientGone`]. The client may ask
-    /// for the progress and go on from there.
+    /// If `body` is interrupted, the received data is kept and the result is [`UploadError::ClientGone`]. The
+    /// client can query the progress and resume from there.
     async fn append(
         &self,
         repo: &RepoName,
@@ -52,13 +52,13 @@ pub trait Blobs: Send + Sync + 'static {
         body: ByteStream,
     ) -> Result<(UploadToken, u64), UploadError>;
 
-    /// The token to use from now on and the length so far, in bytes.
+    /// Returns the token for subsequent requests and the current length in bytes.
     async fn progress(&self, repo: &RepoName, token: &UploadToken)
     -> Result<(UploadToken, u64), UploadError>;
 
-    /// Appends `body` as [`Self::append`] does, checks the whole against `digest`, and commits it into `repo` once a
-    /// write quorum holds it durably. The outcome may be a refusal by the cluster. May be called again after success,
-    /// with or without the body.
+    /// Appends `body` like [`Self::append`], verifies the blob against `digest`, and commits it to `repo` once a
+    /// write quorum has stored it durably. The outcome may be a rejection by the cluster. May be called again
+    /// after success, with or without the body.
     async fn finish(
         &self,
         repo: &RepoName,
@@ -69,55 +69,55 @@ pub trait Blobs: Send + Sync + 'static {
         actor: &str,
     ) -> Result<Applied, UploadError>;
 
-    /// Ends a session and frees its space.
+    /// Cancels a session and frees its space.
     async fn cancel(&self, repo: &RepoName, token: &UploadToken) -> Result<(), UploadError>;
 }
 
-/// Why a blob that the metadata lists could not be opened.
+/// An error opening a blob that exists in the metadata.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadBlobError {
-    /// No node that holds it can be reached now.
+    /// No node with a replica is currently reachable.
     #[error("no replica of the blob is reachable")]
     NotHere,
-    /// This node's disk failed; the cause is for the log.
+    /// A local disk error. The cause is for the log only.
     #[error("read blob")]
     Failed(#[source] io::Error),
 }
 
-/// Why an upload did not go on.
+/// An error in an upload operation.
 #[derive(Debug, thiserror::Error)]
 pub enum UploadError {
-    /// There is no such session: it belongs to another repository, expired, was cancelled or closed, or the token was
-    /// changed.
+    /// The session does not exist: it belongs to another repository, has expired, or was cancelled or finished,
+    /// or the token was modified.
     #[error("upload not found")]
     Unknown,
-    /// The chunk does not begin where the session ends.
+    /// The chunk does not start at the current upload offset.
     #[error("the chunk does not start at the current upload offset, {have}")]
     OutOfOrder {
-        /// Bytes the session has.
+        /// The number of bytes received so far.
         have: u64,
-        /// The token to go on with, if it is another one than that of the request.
+        /// The token to resume with, if it differs from the request's.
         token: Option<UploadToken>,
     },
-    /// The bytes have another digest.
+    /// The uploaded data does not match the digest.
     #[error("the uploaded content does not match the digest")]
     DigestMismatch,
-    /// The disk is full up to what is reserved for the metadata.
+    /// The disk is full, apart from the space reserved for metadata.
     #[error("no space left for uploads")]
     NoSpace,
-    /// Too many sessions, or too many unfinished bytes on the node.
+    /// The node has reached its limit on sessions or on bytes in unfinished uploads.
     #[error("too many concurrent uploads")]
     TooMany,
-    /// Not enough nodes can be reached. Nothing was changed.
+    /// Too few nodes are reachable. Nothing was changed.
     #[error("too few nodes are reachable to store the upload durably: {0}")]
     Unavailable(String),
-    /// It may have taken effect, or not.
+    /// The operation may or may not have taken effect.
     #[error("the outcome is unknown: {0}")]
     OutcomeUnknown(String),
-    /// The client's body broke off.
+    /// The request body was interrupted.
     #[error("the request body was interrupted")]
     ClientGone(#[source] io::Error),
-    /// This node failed; the cause is for the log.
+    /// An internal error on this node. The cause is for the log only.
     #[error("stage upload")]
     Failed(#[source] io::Error),
 }

@@ -1,6 +1,6 @@
-//! The tags of a repository (end-8), and the repositories (`/v2/_catalog`).
+//! Lists a repository's tags (end-8) and the repositories (`/v2/_catalog`).
 //!
-//! Both lists are in byte order and in pages, and say when they may be out of date.
+//! Both lists are sorted in byte order and paginated, and carry a warning if they may be stale.
 
 use axum::Json;
 use axum::response::{IntoResponse, Response};
@@ -16,7 +16,7 @@ use crate::http::page::Page;
 use crate::http::query::Query;
 use crate::registry::metadata_reader::MetadataReader;
 
-/// GET of a repository's tags.
+/// Handles GET of a repository's tags.
 pub(crate) async fn list(reader: &MetadataReader, repo: &RepoName, query: &Query) -> Result<Response, Error> {
     let page = Page::parse(query)?;
     let look = |view: &View| {
@@ -43,7 +43,7 @@ pub(crate) async fn list(reader: &MetadataReader, repo: &RepoName, query: &Query
     Ok(response)
 }
 
-/// GET of the repositories that the caller may pull from.
+/// Handles GET of the catalog, which lists the repositories that the caller may pull from.
 pub(crate) async fn catalog(
     reader: &MetadataReader,
     rights: &Rights,
@@ -63,7 +63,8 @@ pub(crate) async fn catalog(
     Ok(response)
 }
 
-/// At most `limit` repositories after `after`. Only the ranges that the caller's patterns begin with are read.
+/// Returns up to `limit` repositories after `after` that the caller may pull from. Scans only the prefixes of
+/// the caller's patterns.
 pub(super) fn pullable(
     view: &View,
     rights: &Rights,

@@ -1,6 +1,6 @@
-//! Uploads of blobs (end-4, end-5, end-6, end-13, end-14).
+//! Blob upload endpoints (end-4, end-5, end-6, end-13, end-14).
 //!
-//! The sessions are kept behind [`Blobs`]; here requests are read and replies written.
+//! This module parses requests and builds responses. [`Blobs`] manages the sessions.
 
 use std::str::FromStr;
 
@@ -20,7 +20,7 @@ use crate::http::metrics::HttpMetrics;
 use crate::http::query::Query;
 use crate::http::{headers, range};
 
-/// A request about an upload into `repo`.
+/// A request for an upload to `repo`.
 pub(super) struct UploadRequest<'a> {
     pub(super) blobs: &'a dyn Blobs,
     pub(super) metrics: &'a HttpMetrics,
@@ -29,7 +29,7 @@ pub(super) struct UploadRequest<'a> {
 }
 
 impl UploadRequest<'_> {
-    /// POST: takes a whole blob, or opens a session.
+    /// Handles POST, which uploads a whole blob or starts a session.
     pub(super) async fn post(&self, query: &Query, body: RequestBody) -> Result<Response, Error> {
         if let Some(digest) = query.get("digest") {
             let digest = parse_digest(digest)?;
@@ -54,13 +54,13 @@ impl UploadRequest<'_> {
     ) -> Result<Response, Error> {
         let done = self.blobs.finish(self.repo, token, digest, Some(0), body, self.actor).await;
         if done.is_err() {
-            // The client has no `Location` with which it could go on.
+            // The client has no `Location` with which to resume.
             let _ = self.blobs.cancel(self.repo, token).await;
         }
         self.finished(digest, done)
     }
 
-    /// PATCH: appends a chunk, or everything in one stream.
+    /// Handles PATCH, which appends a chunk or streams the whole blob.
     pub(super) async fn patch(
         &self,
         token: &UploadToken,
@@ -74,7 +74,7 @@ impl UploadRequest<'_> {
         Ok(self.session(StatusCode::ACCEPTED, &token, length))
     }
 
-    /// PUT: closes the session, with or without a last chunk.
+    /// Handles PUT, which completes the upload, with or without a final chunk.
     pub(super) async fn put(
         &self,
         token: &UploadToken,
@@ -103,14 +103,14 @@ impl UploadRequest<'_> {
         }
     }
 
-    /// GET: how many bytes the session has.
+    /// Handles GET, which reports the upload's progress.
     pub(super) async fn get(&self, token: &UploadToken) -> Result<Response, Error> {
         let progress = self.blobs.progress(self.repo, token).await;
         let (token, length) = progress.map_err(|error| self.error(token, error))?;
         Ok(self.session(StatusCode::NO_CONTENT, &token, length))
     }
 
-    /// DELETE: cancels the session. Whoever has its `Location` may do that.
+    /// Handles DELETE, which cancels the session. Any caller with its `Location` may do so.
     pub(super) async fn cancel(&self, token: &UploadToken) -> Result<Response, Error> {
         let cancelled = self.blobs.cancel(self.repo, token).await;
         cancelled.map_err(|error| self.error(token, error))?;
@@ -133,7 +133,7 @@ impl UploadRequest<'_> {
         response
     }
 
-    /// The reply for an error. If a chunk is out of order it says where to go on.
+    /// Converts an upload error into a response. For an out-of-order chunk, it tells the client where to resume.
     fn error(&self, token: &UploadToken, error: UploadError) -> Error {
         let UploadError::OutOfOrder { have, token: newer } = &error else {
             let named = json!({ "name": self.repo, "upload": token.id() });
@@ -153,7 +153,7 @@ impl UploadRequest<'_> {
     }
 }
 
-/// The first byte of the chunk, if the request names it.
+/// Returns the chunk's offset, if the request specifies one.
 fn chunk_start(request: &HeaderMap, body: &RequestBody) -> Result<Option<u64>, Error> {
     let Some(value) = request.get(CONTENT_RANGE) else { return Ok(None) };
     let text = value.to_str().unwrap_or_default();
@@ -162,20 +162,21 @@ fn chunk_start(request: &HeaderMap, body: &RequestBody) -> Result<Option<u64>, E
         .map_err(|error| error.detail(json!({ "contentRange": excerpt(text), "contentLength": body.length })))
 }
 
-/// The token of a request: the id is in its path, the state in its query.
+/// Builds the upload token from the ID in the request's path and the state in its query.
 pub(super) fn token(id: &str, query: &Query) -> Result<UploadToken, Error> {
     let state = query.get("_state").unwrap_or_default();
     let unknown = || Error::from(UploadError::Unknown).detail(json!({ "upload": id }));
     UploadToken::new(id, state).ok_or_else(unknown)
 }
 
-/// `Location` of an upload session.
+/// Returns the `Location` of an upload session.
 pub(crate) fn session_location(repo: &RepoName, token: &UploadToken) -> String {
     let base = format!("/v2/{repo}/blobs/uploads/{}", token.id());
     if token.state().is_empty() { base } else { format!("{base}?_state={}", token.state()) }
 }
 
-/// `Range` of an upload session with `length` bytes. No range stands for an empty session, and clients expect `0-0`.
+/// Returns the `Range` of an upload session with `length` bytes. A range cannot express an empty session, for
+/// which clients expect `0-0`.
 pub(crate) fn session_range(length: u64) -> String {
     format!("0-{}", length.saturating_sub(1))
 }

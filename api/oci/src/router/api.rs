@@ -1,4 +1,4 @@
-//! What the router needs, and the settings for clients.
+//! The router's dependencies and settings.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,52 +16,52 @@ use crate::registry::manifest::cache::ManifestCache;
 use crate::registry::metadata_reader::WithoutQuorum;
 use crate::registry::storage::Blobs;
 
-/// What the router needs.
+/// The router's dependencies.
 pub struct Api {
     /// The metadata of the cluster.
     pub metadata: Metadata,
-    /// The bytes of blobs.
+    /// The blob storage.
     pub blobs: Arc<dyn Blobs>,
     /// The content of upstream registries.
     pub upstreams: Arc<dyn Upstreams>,
-    /// Whether a request comes from this cluster itself.
+    /// Detects requests that this cluster sent to itself.
     pub is_loop: LoopCheck,
     /// The name of this node, for `Trow-Node`.
     pub node: String,
-    /// Tells who a caller is.
+    /// Authenticates callers.
     pub auth: Auth,
-    /// Keeps manifests in memory.
+    /// The in-memory manifest cache.
     pub manifest_cache: ManifestCache,
-    /// Counts requests.
+    /// The request metrics.
     pub metrics: HttpMetrics,
-    /// The settings.
+    /// The registry settings.
     pub settings: Settings,
-    /// The routes of administration, under `/-/`.
+    /// The admin API routes, under `/-/`.
     pub admin: Router,
-    /// Joins a request's span to the trace in its headers.
+    /// Links a request's span to the trace in its headers.
     pub adopt: fn(&Span, &HeaderMap),
 }
 
-/// Tells by a request's headers whether this cluster sent it, when the address of an upstream leads back to the
-/// cluster.
+/// Determines from its headers whether this cluster sent a request. This happens when an upstream's address
+/// points back to the cluster.
 pub type LoopCheck = Arc<dyn Fn(&HeaderMap) -> bool + Send + Sync>;
 
-/// The settings for clients; names as in the configuration.
+/// The client-facing settings, named as in the configuration.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// `server.hostnames`: `ns=` with one of these means this registry.
+    /// `server.hostnames`: the `ns=` values that refer to this registry.
     pub hostnames: Vec<String>,
-    /// `prefixes`: below each of these are the repositories of an upstream registry.
+    /// `prefixes`: the repository name prefixes that map to upstream registries.
     pub prefixes: Prefixes,
     /// `reads.without_quorum`.
     pub without_quorum: WithoutQuorum,
-    /// `registry.sparse`: manifests may name what is not here.
+    /// `registry.sparse`: whether manifests may reference missing content.
     pub sparse: bool,
-    /// `registry.delete`: false answers 405 to deletes.
+    /// `registry.delete`: if false, deletes fail with 405.
     pub delete: bool,
     /// `gc.grace`: how long unused content is kept.
     pub gc_grace: Duration,
-    /// `auth`: who may pull and push.
+    /// `auth`: the authentication and access settings.
     pub auth: AuthSettings,
 }
 

@@ -34,7 +34,7 @@ use crate::router::target::{ParsedRequest, Target, WrittenPath, required_right, 
 
 const API_VERSION: HeaderName = HeaderName::from_static("docker-distribution-api-version");
 
-/// How long `/v2/token` waits for a quorum to say whether all nodes know tokens.
+/// How long `/v2/token` waits for a quorum to confirm whether all nodes support tokens.
 const LEVEL_WAIT: Duration = Duration::from_secs(2);
 
 /// Handles requests for `/v2`.
@@ -47,11 +47,11 @@ pub(super) struct Handler {
     endpoints: Endpoints,
 }
 
-/// Answers every request that no other route takes.
+/// Handles every request that matches no other route.
 pub(super) async fn serve(State(handler): State<Arc<Handler>>, request: Request) -> Response {
     let (head, body) = request.into_parts();
     let body = RequestBody::new(&head.headers, body);
-    // Clients of a mirror whose URL has a path ask for `/hub/v2/…`.
+    // Clients of a mirror whose URL has a path request `/hub/v2/…`.
     let rewritten = match head.uri.path() {
         path if path == "/v2" || path.starts_with("/v2/") => None,
         path => handler.resolver.without_path_prefix(path),
@@ -110,7 +110,7 @@ impl Handler {
         }
     }
 
-    /// Answers `/v2/token`. The path does not exist until all nodes know tokens.
+    /// Handles `/v2/token`. The endpoint does not exist until all nodes support tokens.
     async fn token(
         self: Arc<Self>,
         written: WrittenPath,
@@ -149,8 +149,8 @@ impl Handler {
         if let Some(host) = parsed.as_ref().ok().and_then(ParsedRequest::upstream) {
             tracing::Span::current().record("registry", host.as_str());
         }
-        // The caller is let in before it learns anything about the content, even that its request is malformed, and
-        // before the body is read.
+        // Authorize before reading the body, and before revealing anything about the content or even that the
+        // request is malformed.
         let need = required_right(&parsed, &head.method, self.endpoints.delete);
         let scope = required_scope(&parsed, written, &head.method);
         let access = self.authenticator.access_request(&head, need, scope)?;
@@ -160,7 +160,7 @@ impl Handler {
         if head.method == Method::GET || head.method == Method::HEAD {
             return Ok(self.dispatch(&access, &sender, request, &head, body).await);
         }
-        // A change is completed even if the client goes away.
+        // A write runs to completion even if the client disconnects.
         let origin = self.authenticator.auth.origin(&access.client);
         let work = async move { Ok(self.dispatch(&access, &sender, request, &head, body).await) };
         Box::pin(task::to_the_end(origin.scope(work), |cause| Error::internal(&cause))).await

@@ -1,4 +1,4 @@
-//! Which registry a request is for, and which right and token scope it needs.
+//! Determines a request's target registry, and the permission and token scope that it requires.
 
 use http::Method;
 use trow_api_policy::access::Verb;
@@ -10,9 +10,9 @@ use trow_raft_types::RepoName;
 use crate::auth::{Need, RequiredScope, Resource};
 use crate::http::query::Query;
 
-/// Whose content a request is about.
+/// The registry or upstream repository that a request targets.
 pub(super) enum Target {
-    /// This registry. Has the value of `ns=`, if the request has one.
+    /// This registry, with the request's `ns=` value, if any.
     Own(Option<String>),
     /// A repository of an upstream.
     UpstreamRepository(UpstreamName),
@@ -20,7 +20,7 @@ pub(super) enum Target {
     UpstreamRegistry(Host),
 }
 
-/// A request that could be read.
+/// A successfully parsed request.
 pub(super) struct ParsedRequest {
     pub(super) route: Route,
     pub(super) query: Query,
@@ -50,7 +50,7 @@ impl ParsedRequest {
         Ok(ParsedRequest { route, query, target })
     }
 
-    /// The upstream registry, if the request is about one.
+    /// Returns the upstream registry, if the request targets one.
     pub(super) fn upstream(&self) -> Option<&Host> {
         match &self.target {
             Target::Own(_) => None,
@@ -60,7 +60,7 @@ impl ParsedRequest {
     }
 }
 
-/// The right that a request needs. `deletes` is whether deletes are switched on.
+/// Returns the permission that a request requires. `deletes` is whether deletion is enabled.
 pub(super) fn required_right(parsed: &Result<ParsedRequest, Error>, method: &Method, deletes: bool) -> Need {
     let reads = method == Method::GET || method == Method::HEAD;
     let request = match parsed {
@@ -71,7 +71,7 @@ pub(super) fn required_right(parsed: &Result<ParsedRequest, Error>, method: &Met
         Err(_) => return Need::Below(Verb::Create, String::new()),
     };
     let repo = match (&request.target, request.route.repo()) {
-        // Upstream repositories are read only, and everybody who may read them is told so.
+        // Upstream repositories are read-only. Pull permission is enough to get the error that says so.
         (Target::UpstreamRepository(name), _) => return Need::Repo(Verb::Pull, name.as_stored().clone()),
         (Target::UpstreamRegistry(host), _) => return Need::Below(Verb::Pull, host.stored_prefix()),
         (Target::Own(_), None) => return Need::Below(Verb::Pull, String::new()),
@@ -79,11 +79,11 @@ pub(super) fn required_right(parsed: &Result<ParsedRequest, Error>, method: &Met
     };
     let verb = match &request.route {
         Route::Uploads(_) | Route::Upload(..) => Verb::Create,
-        // Whether it moves a tag is known only when its entry is applied.
+        // Whether the push moves a tag is known only when its log entry is applied.
         Route::Manifest(..) if method == Method::PUT => Verb::Create,
-        // If deletes are switched off everybody who may read is told so.
+        // If deletion is disabled, pull permission is enough to get the error that says so.
         Route::Manifest(..) | Route::Blob(..) if method == Method::DELETE && deletes => Verb::Delete,
-        // The remaining methods do nothing.
+        // The remaining methods change nothing.
         _ => Verb::Pull,
     };
     Need::Repo(verb, repo)
@@ -92,11 +92,12 @@ pub(super) fn required_right(parsed: &Result<ParsedRequest, Error>, method: &Met
 /// The path of a request as the client wrote it.
 pub(super) struct WrittenPath {
     pub(super) repo: Option<RepoName>,
-    /// Whether a registry is named before `/v2`.
+    /// Whether the path has a registry prefix before `/v2`.
     pub(super) has_registry: bool,
 }
 
-/// The scope that a token needs. Clients ask for tokens by the name that they write, whatever it stands for.
+/// Returns the token scope that a request requires. Clients request scopes by the name in the path, regardless
+/// of what it resolves to.
 pub(super) fn required_scope(
     parsed: &Result<ParsedRequest, Error>,
     written: WrittenPath,

@@ -1,55 +1,56 @@
-//! Who sends a request. A user, a robot and the holder of an issuer's token never pass for each other, whatever their names.
+//! The identity of a request's sender. Users, robot accounts and OIDC identities are always distinct, even if
+//! their names are equal.
 
 use std::sync::Arc;
 
 use trow_raft_types::command::SYSTEM;
 
-/// What the names of robots begin with.
+/// The prefix of robot account names.
 pub const ROBOT_PREFIX: &str = "robot+";
 
-/// Who sends a request.
+/// The identity of a request's sender.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Caller {
-    /// Somebody without credentials.
+    /// A client without credentials.
     Anonymous,
-    /// A user of `auth.htpasswd`.
+    /// A user from `auth.htpasswd`.
     User(Arc<str>),
-    /// A robot.
+    /// A robot account.
     Robot(Arc<RobotCaller>),
-    /// The holder of another issuer's token.
+    /// A client with an OIDC token.
     Issued(Arc<IssuedCaller>),
-    /// Somebody with the admin token.
+    /// A client with the admin token.
     Admin,
 }
 
-/// A robot that has shown a secret.
+/// An authenticated robot account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RobotCaller {
-    /// With [`ROBOT_PREFIX`].
+    /// The account name, including [`ROBOT_PREFIX`].
     pub name: String,
-    /// The groups that it was put in.
+    /// The groups assigned to the account.
     pub groups: Vec<String>,
-    /// When that secret ends, in milliseconds since 1970.
+    /// The expiry of the secret that it authenticated with, in milliseconds since the Unix epoch.
     pub expires_at: Option<u64>,
 }
 
-/// The holder of another issuer's token.
+/// A client authenticated by an OIDC token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IssuedCaller {
-    /// `<issuer>:<subject>`; for Kubernetes the subject is `<namespace>/<name>`.
+    /// `<provider>:<subject>`. For Kubernetes, the subject is `<namespace>/<name>`.
     pub name: String,
-    /// Its claims that the document asks about. One with several values is there several times.
+    /// The token's claims that the access policy matches on. A multi-valued claim has one entry per value.
     pub claims: Vec<(String, String)>,
 }
 
 impl Caller {
-    /// The user name that goes with the admin token as a password.
+    /// The user name to send when the admin token is used as a password.
     pub const ADMIN: &str = "admin";
     pub(super) const ANONYMOUS: &str = "anonymous";
-    /// Names that no user may have. The log uses them for the administrator, anonymous callers and nodes.
+    /// Reserved user names. The log uses them for the administrator, anonymous callers and nodes.
     pub const RESERVED: [&str; 3] = [Caller::ADMIN, Caller::ANONYMOUS, SYSTEM];
 
-    /// The name under which requests and changes are logged.
+    /// Returns the name under which the caller's requests and changes are logged.
     pub fn name(&self) -> &str {
         match self {
             Caller::Anonymous => Caller::ANONYMOUS,
@@ -62,13 +63,13 @@ impl Caller {
 }
 
 impl IssuedCaller {
-    /// The issuer's name in the document, and the subject.
+    /// Returns the provider's name in the access policy, and the subject.
     pub fn issuer_and_subject(&self) -> (&str, &str) {
         self.name.split_once(':').unwrap_or_default()
     }
 }
 
-/// Whether this can be the name of a robot, a group or an issuer.
+/// Returns whether `name` is valid for a robot account, a group or an OIDC provider.
 pub fn is_plain_name(name: &str) -> bool {
     let plain = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"._-".contains(&b);
     name.len() <= 64 && name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.bytes().all(plain)

@@ -1,4 +1,4 @@
-//! What is wrong or odd in a document that can be read, given who there is.
+//! Validates a parsed access policy against the existing accounts, and reports errors and warnings.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -10,10 +10,10 @@ use super::who::Who;
 use super::{AccessDocument, AnonymousLimits, ClusterRight, Rule, Verb};
 use crate::yaml::reader::Invalid;
 
-/// Most warnings that are reported.
+/// The maximum number of warnings reported.
 const WARNINGS_MAX: usize = 100;
 
-/// Issuers from which anybody gets a token, and their claims that say whose it is.
+/// OIDC providers from which anyone can obtain a token, with the claims that identify the token's owner.
 const PUBLIC_ISSUERS: [(&str, &[&str]); 3] = [
     (
         "https://token.actions.githubusercontent.com",
@@ -23,25 +23,25 @@ const PUBLIC_ISSUERS: [(&str, &[&str]); 3] = [
     ("https://accounts.google.com", &["email", "hd"]),
 ];
 
-/// The users and robots that there are.
+/// The existing users and robot accounts.
 #[derive(Clone, Debug, Default)]
 pub struct Accounts {
-    /// The names in `auth.htpasswd`.
+    /// The user names in `auth.htpasswd`.
     pub users: BTreeSet<String>,
-    /// The robots that have a valid secret, by name with the prefix, and their groups.
+    /// The groups of each robot account that has a valid secret, keyed by its prefixed name.
     pub robots: BTreeMap<String, Vec<String>>,
 }
 
-/// A document together with who there is.
+/// Validates an access policy against the existing accounts.
 pub struct Check<'a> {
     document: &'a AccessDocument,
     accounts: &'a Accounts,
-    /// The members of each group, robots included.
+    /// The members of each group, including robot accounts.
     groups: HashMap<&'a str, Vec<Who>>,
 }
 
 impl<'a> Check<'a> {
-    /// Looks at `document`.
+    /// Creates a validator for `document`.
     pub fn new(document: &'a AccessDocument, accounts: &'a Accounts) -> Check<'a> {
         let mut groups: HashMap<&str, Vec<Who>> =
             document.groups.iter().map(|group| (group.name.as_str(), group.members.clone())).collect();
@@ -53,7 +53,7 @@ impl<'a> Check<'a> {
         Check { document, accounts, groups }
     }
 
-    /// What keeps the document from being set.
+    /// Returns the errors that prevent the policy from being set.
     pub fn mistakes(&self) -> Vec<Invalid> {
         let empty = self.document.groups.iter().filter(|group| self.members(&group.name).is_empty());
         let mistake = |group: &super::Group| Invalid {
@@ -68,14 +68,14 @@ impl<'a> Check<'a> {
         empty.take(WARNINGS_MAX).map(mistake).collect()
     }
 
-    /// The line of the first rule by which somebody can change the document without the admin token.
+    /// Returns the line of the first rule that lets a caller change the policy without the admin token.
     pub fn administrator_line(&self) -> Option<u64> {
         let mut rules = self.document.rules.iter().filter(|rule| rule.cluster.contains(&ClusterRight::Admin));
         let mut seen = HashSet::new();
         rules.find(|rule| rule.who.iter().any(|who| seen.insert(who) && self.exists(who)))?.line
     }
 
-    /// What is odd in it.
+    /// Returns warnings about groups and rules that are valid but probably unintended.
     pub fn warnings(&self, limits: AnonymousLimits, prefixes: &Prefixes) -> Vec<String> {
         let of_groups = self.document.groups.iter().flat_map(|group| {
             let odd = group.members.iter().filter_map(|who| self.odd_name(who));
@@ -127,7 +127,7 @@ impl<'a> Check<'a> {
         else {
             return false;
         };
-        // The owner is what stands before the first slash, or after the @ of an address.
+        // The owner is the text before the first slash, or after the @ of an email address.
         let is_fixed = |pattern: &str| {
             pattern
                 .split('/')
@@ -147,7 +147,7 @@ impl<'a> Check<'a> {
         let (for_anyone, writes) =
             (rule.who.contains(&Who::Anyone), rule.can.iter().any(|verb| *verb != Verb::Pull));
         let any = |test: fn(&RepoPattern) -> bool| rule.repos.iter().any(test);
-        // Long lists are not compared pair by pair.
+        // Limit the pairwise comparison, since both lists can be long.
         let is_excepted =
             |pattern: &RepoPattern| rule.except.iter().take(16).any(|except| except.covers(pattern));
         let is_user = |who: &Who| matches!(who, Who::User(_) | Who::Users);
@@ -203,7 +203,7 @@ impl<'a> Check<'a> {
         odd.into_iter().filter(|(is_so, _)| *is_so).map(|(_, why)| why.to_owned()).collect()
     }
 
-    /// Whether the rule may name somebody of this kind.
+    /// Returns whether the rule can apply to a principal for which `is_kind` is true.
     fn may_name(&self, rule: &Rule, is_kind: impl Fn(&Who) -> bool) -> bool {
         rule.who.iter().any(|who| match who {
             Who::Anyone => true,

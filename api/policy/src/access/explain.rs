@@ -1,4 +1,4 @@
-//! The answers of `trow access explain`, `test` and `who`, as nodes send them. Fields are only ever added.
+//! The API responses for `trow access explain`, `test` and `who`. Fields may only be added.
 
 use std::sync::Arc;
 
@@ -14,56 +14,56 @@ use super::pattern::Placeholders;
 use super::who::Who;
 use super::{AccessRules, Caller, ClusterRight, Grant, IssuedCaller, Rights, RobotCaller, Rule, Verb};
 
-/// Most entries in the answer to `who`.
+/// The maximum number of entries in the response to `who`.
 const HOLDERS_MAX: usize = 10_000;
 
-/// What a caller may do to a repository, and why.
+/// A caller's permissions on a repository, and the rules that grant them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Explanation {
     /// The caller's name.
     pub who: String,
-    /// The groups that it is in.
+    /// The caller's groups.
     pub groups: Vec<String>,
-    /// Each verb.
+    /// The decision for each verb.
     pub verbs: Vec<RightDecision>,
-    /// Each right to the cluster.
+    /// The decision for each cluster permission.
     pub cluster: Vec<RightDecision>,
-    /// What else bears on it, in sentences.
+    /// Human-readable notes on other factors that affect the result.
     pub notes: Vec<String>,
 }
 
-/// Whether a caller has one right.
+/// The decision for one permission.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RightDecision {
-    /// A verb, or a right to the cluster.
+    /// The name of a verb or a cluster permission.
     pub right: String,
-    /// Whether it has.
+    /// Whether the caller has the permission.
     pub allowed: bool,
-    /// The first rule that gives it.
+    /// The first rule that grants it.
     pub rule: Option<String>,
-    /// That rule's line.
+    /// The line of that rule.
     pub line: Option<u64>,
 }
 
-/// Somebody who may do something to a repository by one rule.
+/// A principal to which one rule grants permissions on a repository.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RightHolder {
-    /// As the document names them.
+    /// The principal, as written in the access policy.
     pub who: String,
-    /// The group through which the rule names them.
+    /// The group through which the rule applies to the principal.
     pub group: Option<String>,
-    /// What they may do.
+    /// The allowed verbs.
     pub can: Vec<Verb>,
-    /// By which rule.
+    /// The rule that grants them.
     pub rule: String,
-    /// Its line.
+    /// The line of that rule.
     pub line: Option<u64>,
 }
 
-/// The name by which the rules know a repository that somebody typed.
+/// Resolves a repository name entered by a user to the name that rules are matched against.
 ///
 /// # Errors
-/// It is not the name of a repository.
+/// Fails if `text` is not a valid repository name.
 pub fn repository(text: &str, prefixes: &Prefixes) -> Result<RepoName, String> {
     let name: RepoName = normalized(text).parse().map_err(|why| {
         format!("expected a repository without a host or tag, such as team/app or f/docker.io/nginx: {why}")
@@ -75,11 +75,11 @@ pub fn repository(text: &str, prefixes: &Prefixes) -> Result<RepoName, String> {
     }
 }
 
-/// Explains for somebody who is named as in the document. `claims` are those of its token, and `accounts` who there is, if
-/// that is known.
+/// Explains the permissions of `who`, written as in the access policy. `claims` are the claims of its token,
+/// and `accounts` are the existing accounts, if known.
 ///
 /// # Errors
-/// `who` is no name.
+/// Fails if `who` is not a valid principal, or refers to an unknown OIDC provider.
 pub fn for_name(
     rules: &Arc<AccessRules>,
     accounts: Option<&Accounts>,
@@ -124,7 +124,7 @@ pub fn for_name(
     Ok(explanation)
 }
 
-/// Explains for a caller.
+/// Explains a caller's permissions on `repo`.
 pub fn for_rights(rights: &Rights, repo: &RepoName) -> Explanation {
     let decision = |right: &str, grant: Option<Grant<'_>>| RightDecision {
         right: right.to_owned(),
@@ -166,7 +166,7 @@ pub fn for_rights(rights: &Rights, repo: &RepoName) -> Explanation {
     }
 }
 
-/// Everybody who may do something to a repository, in the order of the rules.
+/// Returns all principals that have permissions on `repo`, in rule order.
 pub fn holders(rules: &AccessRules, accounts: &Accounts, repo: &RepoName) -> Vec<RightHolder> {
     let check = Check::new(&rules.document, accounts);
     let can_match = |rule: &&Rule| {
@@ -199,7 +199,8 @@ pub fn holders(rules: &AccessRules, accounts: &Accounts, repo: &RepoName) -> Vec
     of_rules.take(HOLDERS_MAX).chain([admin]).collect()
 }
 
-/// Those of `who` to whom the rule gives something: all, or those whose name or namespace is a segment of the repository.
+/// Returns the callers within `who` to which the rule grants verbs, with those verbs. This is either all of
+/// `who`, or only the callers whose user name or namespace is a segment of the repository name.
 fn narrowed(rules: &AccessRules, rule: &Rule, who: &Who, repo: &RepoName) -> Vec<(String, Vec<Verb>)> {
     let can = |values: Placeholders<'_>| -> Vec<Verb> {
         let gives =
@@ -209,7 +210,7 @@ fn narrowed(rules: &AccessRules, rule: &Rule, who: &Who, repo: &RepoName) -> Vec
     let user = if let Who::User(name) = who { Some(name.as_str()) } else { None };
     let mut found = vec![(who.to_string(), can(Placeholders { user, namespace: None }))];
     if *who == Who::Anyone {
-        // What the settings take from callers without a name is left to those with one.
+        // Verbs that the settings deny to anonymous callers remain available to authenticated ones.
         let open = |verb: &Verb| rules.limits.pull && (*verb == Verb::Pull || rules.limits.push);
         let all = found[0].1.clone();
         found[0].1.retain(open);

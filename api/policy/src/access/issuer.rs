@@ -1,74 +1,75 @@
-//! Other issuers of tokens, such as GitHub or the API server of Kubernetes. The node fetches their keys.
+//! OIDC providers, such as GitHub or the Kubernetes API server. The node fetches their signing keys.
 
 use async_trait::async_trait;
 use serde_json::{Map, Value};
 
-/// An issuer whose tokens are believed.
+/// A trusted OIDC provider.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Issuer {
-    /// What the document calls it.
+    /// The provider's name in the access policy.
     pub name: String,
-    /// Its `iss`, below which it publishes its keys. None for the Kubernetes that the nodes run in.
+    /// The `iss` claim, which is also the base URL for key discovery. `None` for the Kubernetes cluster that the
+    /// nodes run in.
     pub url: Option<String>,
-    /// The `aud` that its tokens must have.
+    /// The required `aud` claim.
     pub audience: String,
-    /// The CA of its server, PEM.
+    /// The CA certificate of the provider's server, in PEM format.
     pub ca: Option<String>,
-    /// Its keys, a JSON Web Key Set. With these nothing is fetched.
+    /// A static JSON Web Key Set. If it is set, no keys are fetched.
     pub keys: Option<String>,
-    /// Where the document names it.
+    /// The line of the access policy that defines the provider.
     pub line: u64,
 }
 
 impl Issuer {
-    /// Whether it is the Kubernetes that the nodes run in.
+    /// Returns whether this is the Kubernetes cluster that the nodes run in.
     pub fn is_kubernetes(&self) -> bool {
         self.url.is_none()
     }
 }
 
-/// A token whose signature, issuer, audience and times are right.
+/// A token whose signature, issuer, audience and validity period have been verified.
 #[derive(Clone, Debug)]
 pub struct VerifiedToken {
-    /// The issuer's name in the document.
+    /// The provider's name in the access policy.
     pub issuer: String,
-    /// All that it says.
+    /// All claims of the token.
     pub claims: Map<String, Value>,
-    /// Its `exp`: seconds since 1970.
+    /// The `exp` claim, in seconds since the Unix epoch.
     pub expires_at: u64,
 }
 
-/// Why a token is not accepted, in a sentence that its holder may read.
+/// The reason for rejecting a token. The message is safe to return to the client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenRefusal {
-    /// It is wrong: 401.
+    /// The token is invalid (401).
     #[error("{0}")]
     Invalid(String),
-    /// Its key cannot be looked up now: 503.
+    /// The signing key is temporarily unavailable (503).
     #[error("{0}")]
     Unavailable(String),
 }
 
-/// What is wrong with an issuer of a document that is about to be set.
+/// A problem with an OIDC provider in a policy that is about to be set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IssuerProblem {
-    /// The document is refused.
+    /// The policy is rejected.
     Mistake(String),
-    /// It is set all the same.
+    /// The policy is accepted with a warning.
     Warning(String),
 }
 
-/// Checks the tokens of issuers.
+/// Verifies OIDC tokens.
 #[async_trait]
 pub trait TokenVerifier: Send + Sync {
-    /// Checks a JSON Web Token that one of `issuers` is to have made.
+    /// Verifies that a JSON Web Token is valid and was issued by one of `issuers`.
     async fn verify(&self, issuers: &[Issuer], token: &str) -> Result<VerifiedToken, TokenRefusal>;
 
-    /// Tries an issuer's `ca`, `keys` and `url`, within a few seconds.
+    /// Tests a provider's `ca`, `keys` and `url`. Returns within a few seconds.
     async fn check(&self, issuer: &Issuer) -> Option<IssuerProblem>;
 }
 
-/// Believes nobody.
+/// A verifier that rejects every token.
 pub struct NoVerifier;
 
 #[async_trait]

@@ -1,25 +1,25 @@
-//! The rules that name a caller, as that caller is told them.
+//! The rules that apply to a caller, in the form that is shown to that caller.
 
 use super::pattern::RepoPattern;
 use super::{ClusterRight, Rights, Verb};
 
-/// What one rule gives to a caller.
+/// The permissions that one rule grants to a caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnRule {
-    /// As `rules[2]`, or a binding in Kubernetes.
+    /// The rule's path, such as `rules[2]`, or the name of its Kubernetes binding.
     pub name: String,
-    /// What the caller may do to `repos`.
+    /// The verbs allowed on `repos`.
     pub can: Vec<Verb>,
-    /// Patterns of repositories, with the caller's name and namespace filled in.
+    /// Repository patterns, with the caller's name and namespace substituted.
     pub repos: Vec<String>,
-    /// Those of them that are left out.
+    /// Patterns excluded from `repos`.
     pub except: Vec<String>,
-    /// The rights to the cluster.
+    /// The cluster permissions.
     pub cluster: Vec<ClusterRight>,
 }
 
 impl Rights {
-    /// The rules that give something to a caller with a name, in the order of the document.
+    /// Returns the rules that grant permissions to an authenticated caller, in policy order.
     pub fn own_rules(&self) -> Vec<OwnRule> {
         let filled = |patterns: &[RepoPattern]| {
             patterns.iter().filter_map(|pattern| pattern.filled(self.placeholders())).collect()

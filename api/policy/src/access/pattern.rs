@@ -1,4 +1,5 @@
-//! Patterns of repositories as in [`trow_api_spec::pattern`], in which `<user>` and `<namespace>` stand for one segment.
+//! Repository patterns. They extend [`crate::proxy::pattern`] with the placeholders `<user>` and
+//! `<namespace>`, each of which matches one segment.
 
 use std::str::FromStr;
 
@@ -6,7 +7,7 @@ use trow_api_spec::pattern::Pattern;
 use trow_api_spec::upstream_name::{ROOT, normalized};
 use trow_raft_types::request::within;
 
-/// A pattern of repositories.
+/// A repository pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RepoPattern(Vec<Segment>);
 
@@ -19,7 +20,7 @@ enum Segment {
     Namespace,
 }
 
-/// What `<user>` and `<namespace>` stand for. Without a value they match nothing.
+/// The values of `<user>` and `<namespace>`. A placeholder without a value matches nothing.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Placeholders<'a> {
     pub(super) user: Option<&'a str>,
@@ -27,7 +28,7 @@ pub(super) struct Placeholders<'a> {
 }
 
 impl<'a> Placeholders<'a> {
-    /// All values that can make a difference for this name: any segment could be somebody's name or namespace.
+    /// Returns all values that can affect a match against `name`. Any segment could be a user name or a namespace.
     pub(super) fn all_in(name: &'a str) -> impl Iterator<Item = Placeholders<'a>> {
         let both =
             |it| [Placeholders { user: it, namespace: None }, Placeholders { user: None, namespace: it }];
@@ -42,7 +43,7 @@ impl FromStr for RepoPattern {
         let expected = "expected a lowercase repository pattern without a tag, such as team/app, team/*, team/**, \
             home/<user>/** or f/docker.io/**";
         let text = with_library(&normalized(text));
-        // The port of a host with `*` in it is not normalized yet.
+        // The port is not normalized yet if the host contains `*`.
         let has_port = |at: usize| at == 1 && text.split('/').next() == Some(ROOT);
         let segment = |(at, segment): (usize, &str)| match segment {
             "**" => Ok(Segment::Any),
@@ -62,7 +63,8 @@ impl FromStr for RepoPattern {
     }
 }
 
-/// People write `f/docker.io/nginx` for what is `f/docker.io/library/nginx`, and nothing at Docker Hub has a shorter name.
+/// Expands `f/docker.io/nginx` to `f/docker.io/library/nginx`. This is unambiguous, because Docker Hub has no
+/// single-segment repository names.
 fn with_library(pattern: &str) -> String {
     match pattern.strip_prefix("f/docker.io/").filter(|name| !name.contains('/') && *name != "**") {
         Some(name) => format!("f/docker.io/library/{name}"),
@@ -70,12 +72,12 @@ fn with_library(pattern: &str) -> String {
     }
 }
 
-/// `example.com:443` is `example.com`, or it would be a way around `except`.
+/// Strips port 443 from a host. Otherwise, `example.com:443` would bypass an `except` for `example.com`.
 fn without_default_port(segment: &str, is_host: bool) -> &str {
     segment.strip_suffix("__443").filter(|_| is_host).unwrap_or(segment)
 }
 
-/// The segments of a name as patterns see them.
+/// Splits a name into segments, normalized for matching.
 fn segments(name: &str) -> impl Iterator<Item = &str> + Clone {
     let is_upstream = name.split('/').next() == Some(ROOT);
     name.split_terminator('/')
@@ -85,7 +87,7 @@ fn segments(name: &str) -> impl Iterator<Item = &str> + Clone {
 
 impl RepoPattern {
     pub(super) fn matches(&self, name: &str, values: Placeholders<'_>) -> bool {
-        // The name's segments that are left, and where to go on if they do not fit: after the last `**`.
+        // `rest` is the unmatched part of the name. On a mismatch, backtrack to `retry`, just after the last `**`.
         let (mut at, mut rest) = (0, segments(name));
         let mut retry = None;
         loop {
@@ -111,7 +113,7 @@ impl RepoPattern {
         }
     }
 
-    /// Whether it can match a name that begins with `prefix`, which ends with a slash.
+    /// Returns whether the pattern can match a name that starts with `prefix`, which ends with a slash.
     pub(super) fn reaches_below(&self, prefix: &str, values: Placeholders<'_>) -> bool {
         for (at, text) in segments(prefix).enumerate() {
             match self.0.get(at) {
@@ -123,12 +125,12 @@ impl RepoPattern {
         true
     }
 
-    /// What all the names that it matches begin with. None if it can match nothing.
+    /// Returns the common prefix of all matching names, or `None` if the pattern cannot match.
     pub(super) fn prefix(&self, values: Placeholders<'_>) -> Option<String> {
         self.filled(values)?.split('*').next().map(str::to_owned)
     }
 
-    /// Its text, with the values in place of `<user>` and `<namespace>`. None if one of them is missing.
+    /// Returns the pattern with `<user>` and `<namespace>` substituted, or `None` if a required value is missing.
     pub(super) fn filled(&self, values: Placeholders<'_>) -> Option<String> {
         if self.has_user() && values.user.is_none() || self.has_namespace() && values.namespace.is_none() {
             return None;
@@ -154,7 +156,7 @@ impl RepoPattern {
         matches!(self.0.first(), Some(Segment::User | Segment::Namespace))
     }
 
-    /// Whether it matches all that `other` does, as far as that is plain to see.
+    /// Returns whether this pattern matches every name that `other` matches. Detects only the obvious cases.
     pub(super) fn covers(&self, other: &RepoPattern) -> bool {
         let below = |(last, before): (&Segment, &[Segment])| {
             *last == Segment::Any && other.0.len() > before.len() && other.0.starts_with(before)
@@ -162,7 +164,7 @@ impl RepoPattern {
         self == other || self.0.split_last().is_some_and(below)
     }
 
-    /// Its first segment, if that has no `*`.
+    /// Returns the first segment if it is a literal.
     pub(super) fn first_text(&self) -> Option<&str> {
         match self.0.first()? {
             Segment::Text(text) if !text.contains('*') => Some(text),
@@ -176,7 +178,7 @@ impl Segment {
         match self {
             Segment::Any => true,
             Segment::Text(pattern) => within(pattern, text),
-            // A namespace or a user called `f` does not own the images of all other registries.
+            // A user or namespace named `f` must not gain access to all upstream repositories.
             Segment::User | Segment::Namespace if is_first && text == ROOT => false,
             Segment::User => values.user == Some(text),
             Segment::Namespace => values.namespace == Some(text),

@@ -1,4 +1,4 @@
-//! Parses the access document. An empty field is a mistake, since it would look as if it gave or protected something.
+//! Parses the access policy. An empty field is an error, because it would appear to grant or protect something.
 
 use super::pattern::RepoPattern;
 use super::who::Who;
@@ -8,7 +8,7 @@ use crate::yaml::{Field, Node, Value};
 
 const EMPTY: &str = "is empty: set a value or omit the field";
 const NAME: &str = "the name must be at most 64 lower-case letters, digits, '.', '_' and '-'";
-/// Each issuer is asked for its keys by every node.
+/// The maximum number of OIDC providers. Every node fetches the keys of each one.
 const ISSUERS_MAX: usize = 64;
 
 pub(super) fn document(root: &Node) -> Result<AccessDocument, Vec<Invalid>> {
@@ -21,7 +21,7 @@ pub(super) fn document(root: &Node) -> Result<AccessDocument, Vec<Invalid>> {
         Some(Place { node: Node { value: Value::Number(1.0), .. }, .. }) => {}
         other => r.mistake("version", other.map_or(top.at, |place| place.node.at), "must be the number 1"),
     }
-    // By name, so that a mistake in an issuer is not reported again wherever it is named.
+    // Track providers by name, so that an invalid one is not reported again at every reference to it.
     let mut known = Vec::new();
     let issuers = by_name(&mut r, top.get("issuers"), |r, field, place| {
         known.push(field.key.clone());
@@ -53,7 +53,7 @@ pub(super) fn document(root: &Node) -> Result<AccessDocument, Vec<Invalid>> {
     r.finish(document)
 }
 
-/// The entries of a map whose keys are names.
+/// Parses each entry of a mapping whose keys are names.
 fn by_name<T>(
     r: &mut Reader,
     map: Option<Place<'_>>,
@@ -86,7 +86,7 @@ fn issuer(r: &mut Reader, field: &Field, place: &Place<'_>) -> Option<Issuer> {
         Some(text.to_owned())
     };
     let (url, audience, ca) = (text("url"), text("audience"), text("ca"));
-    // People paste the key set as it is, and JSON is YAML.
+    // Users paste the key set verbatim, and JSON is valid YAML.
     let keys = r.not_empty(&fields, "keys", EMPTY).map(|place| match &place.node.value {
         Value::Text(text) => text.clone(),
         other => other.to_json().to_string(),
@@ -108,7 +108,8 @@ fn issuer(r: &mut Reader, field: &Field, place: &Place<'_>) -> Option<Issuer> {
     Some(Issuer { name: field.key.clone(), url, audience: audience?, ca, keys, line: field.at.line })
 }
 
-/// Keys that come without TLS could be anybody's, unless they come from this machine.
+/// Returns whether keys can safely be fetched from `url`. Without TLS they could be forged, so plain HTTP is
+/// allowed only for loopback addresses.
 fn is_safe_to_ask(url: &str) -> bool {
     let Ok(uri) = url.parse::<http::Uri>() else { return false };
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);

@@ -1,4 +1,4 @@
-//! What one caller may do.
+//! The permissions of one caller.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,64 +10,67 @@ use super::pattern::Placeholders;
 use super::who::Who;
 use super::{AccessRules, Caller, ClusterRight, Rule, Verb};
 
-/// What one caller may do, by the rules of one moment.
+/// The permissions of one caller, under a snapshot of the access rules.
 #[derive(Clone, Debug)]
 pub struct Rights {
     pub(super) rules: Arc<AccessRules>,
     pub(super) caller: Caller,
     pub(super) has_name: bool,
     pub(super) groups: BTreeSet<String>,
-    /// The places of the rules that name the caller, ascending.
+    /// The indexes of the rules that apply to the caller, in ascending order.
     pub(super) named_in: Vec<usize>,
 }
 
-/// What gives a right.
+/// The rule that grants a permission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Grant<'r> {
-    /// As `rules[2]`, or a binding in Kubernetes.
+    /// The rule's path, such as `rules[2]`, or the name of its Kubernetes binding.
     pub rule: &'r str,
-    /// Its line in the document.
+    /// The rule's line in the access policy.
     pub line: Option<u64>,
 }
 
 const ADMIN_TOKEN: Grant<'static> = Grant { rule: "the admin token", line: None };
 
 impl Rights {
-    /// Whose they are.
+    /// Returns the caller.
     pub fn caller(&self) -> &Caller {
         &self.caller
     }
 
-    /// The rules that they come from.
+    /// Returns the rules from which these permissions were computed.
     pub fn rules(&self) -> &Arc<AccessRules> {
         &self.rules
     }
 
-    /// Whether this registry knows the caller. The holder of a valid token is not known until a group or rule names it.
+    /// Returns whether the caller counts as authenticated. A valid OIDC token counts only if a group or rule
+    /// matches it.
     pub fn has_name(&self) -> bool {
         self.has_name
     }
 
-    /// Whether a rule names the caller otherwise than as anyone.
+    /// Returns whether any rule applies to the caller, ignoring rules for `anyone`.
     pub fn is_in_a_rule(&self) -> bool {
         self.named_in().any(|rule| !rule.who.contains(&Who::Anyone))
     }
 
-    /// The first rule that lets the caller do `verb` to a repository; one of another registry is `f/<host>/<repository>`.
+    /// Returns the first rule that allows the caller to perform `verb` on `repo`. Upstream repositories are named
+    /// `f/<host>/<repository>`.
     pub fn decide(&self, verb: Verb, repo: &RepoName) -> Option<Grant<'_>> {
-        // During a restore the blobs of all repositories lie there, before the backup's rules are in force.
+        // During a restore, the staging repository contains the blobs of all repositories before the backup's access
+        // policy takes effect.
         let is_open = self.settings_allow(verb) && repo.as_str() != STAGING_REPO;
         let rule =
             self.named_in().filter(|_| is_open).find(|rule| rule.gives(verb, repo, self.placeholders()));
         rule.map(Rule::grant).or_else(|| self.decide_cluster(ClusterRight::Admin))
     }
 
-    /// Whether [`Rights::decide`] finds one.
+    /// Returns whether [`Permissions::decide`] finds a grant.
     pub fn may(&self, verb: Verb, repo: &RepoName) -> bool {
         self.decide(verb, repo).is_some()
     }
 
-    /// The first rule that gives the caller a right to the cluster.
+    /// Returns the first rule that grants a cluster permission to the caller.
     pub fn decide_cluster(&self, right: ClusterRight) -> Option<Grant<'_>> {
         if self.caller == Caller::Admin {
             return Some(ADMIN_TOKEN);
@@ -77,7 +80,8 @@ impl Rights {
         self.named_in().find(gives).filter(|_| self.settings_allow(Verb::Pull)).map(Rule::grant)
     }
 
-    /// Whether the caller may do `verb` to some repository that begins with `prefix`, which is empty or ends with a slash.
+    /// Returns whether the caller may perform `verb` on some repository that starts with `prefix`, which is empty
+    /// or ends with a slash. Ignores `except`.
     pub fn may_below(&self, verb: Verb, prefix: &str) -> bool {
         let reaches = |rule: &Rule| {
             let mut patterns =
@@ -87,7 +91,8 @@ impl Rights {
         self.is_admin() || self.settings_allow(verb) && self.named_in().any(reaches)
     }
 
-    /// Every repository that the caller may pull from begins with one of these. Ascending, and none begins with another.
+    /// Returns prefixes that cover every repository that the caller may pull from. They are sorted, and none is a
+    /// prefix of another.
     pub fn pull_prefixes(&self) -> Vec<String> {
         if self.is_admin() {
             return vec![String::new()];
@@ -100,12 +105,12 @@ impl Rights {
         prefixes
     }
 
-    /// The tags that a push of this caller must not move.
+    /// Returns the tags that this caller must not overwrite in a push.
     pub fn unmovable_tags(&self, repo: &RepoName) -> TagPatterns {
         if self.may(Verb::Push, repo) { self.rules.immutable_tags(repo) } else { TagPatterns::all() }
     }
 
-    /// The tags that this caller must not delete.
+    /// Returns the tags that this caller must not delete.
     pub fn undeletable_tags(&self, repo: &RepoName) -> TagPatterns {
         if self.is_admin() { TagPatterns::default() } else { self.rules.immutable_tags(repo) }
     }

@@ -1,25 +1,25 @@
-//! The rules that the Roles and bindings of Kubernetes amount to, as the cluster agrees on them: a JSON list.
+//! Access rules derived from Kubernetes Roles and their bindings. The cluster replicates them as a JSON list.
 
 use serde::{Deserialize, Serialize};
 
 use super::who::Who;
 use super::{Issuer, Rule, Verb};
 
-/// What one binding gives to service accounts.
+/// The permissions that one binding grants to service accounts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RoleRule {
-    /// As `explain` names it: `RoleBinding team-a/pullers`.
+    /// The binding's name as shown by `explain`, such as `RoleBinding team-a/pullers`.
     pub binding: String,
     /// Service accounts as `<namespace>/<name>`, where either part may be `*`.
     pub accounts: Vec<String>,
-    /// What they may do.
+    /// The allowed verbs.
     pub can: Vec<Verb>,
-    /// Patterns of repositories, as in the access document.
+    /// Repository patterns, in the syntax of the access policy.
     pub repos: Vec<String>,
 }
 
 impl RoleRule {
-    /// It counts for the tokens of those `issuers` that are Kubernetes.
+    /// Converts the binding into a rule that applies to tokens from the Kubernetes providers in `issuers`.
     pub(super) fn into_rule(self, issuers: &[Issuer]) -> Rule {
         let kubernetes = issuers.iter().filter(|issuer| issuer.is_kubernetes());
         let who = kubernetes.flat_map(|issuer| {

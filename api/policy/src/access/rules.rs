@@ -1,4 +1,4 @@
-//! All that decides who may do what: the document, the Roles of Kubernetes, and this node's settings.
+//! The combined inputs to authorization: the access policy, the Kubernetes Roles and this node's settings.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -13,34 +13,35 @@ use super::roles::RoleRule;
 use super::who::Who;
 use super::{AccessDocument, Caller, IssuedCaller, Issuer, Rights, Verb};
 
-/// Longest subject of a token, and most bytes of its claims that are kept. Both go into our tokens, and so into a header.
+/// The maximum sizes in bytes of a token's subject and of its retained claims. Both are embedded in the tokens
+/// that Trow issues, and so must fit in an HTTP header.
 const SUBJECT_MAX: usize = 512;
 const CLAIMS_MAX: usize = 1024;
 
-/// What the settings let callers without a name do. They can only take away from what a document gives.
+/// The configured limits on anonymous callers. They can only restrict the permissions that a policy grants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AnonymousLimits {
     /// `auth.anonymous_pull`.
     pub pull: bool,
-    /// `auth.anonymous_push`, which counts only if there are users.
+    /// `auth.anonymous_push`, which has an effect only if users are configured.
     pub push: bool,
 }
 
-/// The rules, ready to be asked.
+/// The access rules, indexed for lookup by caller.
 #[derive(Debug)]
 pub struct AccessRules {
-    /// With the rules of the Roles after its own.
+    /// The access policy, with the rules derived from Roles appended.
     pub(super) document: AccessDocument,
     pub(super) limits: AnonymousLimits,
-    /// None while the document is what the settings amount to.
+    /// The policy's revision, or `None` for the default policy derived from the settings.
     pub(super) revision: Option<u64>,
-    /// What names each caller that is found by its name.
+    /// The mentions of each principal that can be looked up by name.
     by_name: HashMap<Who, Mentions>,
-    /// The same for the holders of tokens, each of which must be tried.
+    /// The mentions of OIDC principals, which must be matched against a token one by one.
     by_token: Vec<(Who, Mentions)>,
 }
 
-/// Where somebody is named: places in the document's lists.
+/// The indexes of the groups and rules that list a principal.
 #[derive(Debug, Default)]
 struct Mentions {
     groups: Vec<usize>,
@@ -48,7 +49,7 @@ struct Mentions {
 }
 
 impl AccessRules {
-    /// The rules of a document that was set at `revision`.
+    /// Builds the rules for a policy that was set at `revision`.
     pub fn new(
         mut document: AccessDocument,
         revision: u64,
@@ -67,7 +68,7 @@ impl AccessRules {
         AccessRules { document, limits, revision: Some(revision), by_name: all, by_token }
     }
 
-    /// The text of the document that holds until one is set.
+    /// Returns the text of the default policy, which applies until a policy is set.
     pub fn default_text(limits: AnonymousLimits) -> String {
         let pushers = if limits.push { "anyone" } else { "users" };
         format!(
@@ -76,23 +77,23 @@ impl AccessRules {
         )
     }
 
-    /// The rules that hold until a document is set.
+    /// Builds the default rules, which apply until a policy is set.
     pub fn of_settings(limits: AnonymousLimits) -> AccessRules {
         let document = AccessDocument::parse(&AccessRules::default_text(limits)).unwrap_or_default();
         AccessRules { revision: None, ..AccessRules::new(document, 0, Vec::new(), limits) }
     }
 
-    /// The revision of the document, if one was set.
+    /// Returns the policy's revision, or `None` if no policy has been set.
     pub fn revision(&self) -> Option<u64> {
         self.revision
     }
 
-    /// Whose tokens are believed.
+    /// Returns the trusted OIDC providers.
     pub fn issuers(&self) -> &[Issuer] {
         &self.document.issuers
     }
 
-    /// What `caller` may do.
+    /// Computes the permissions of `caller`.
     pub fn rights(self: &Arc<Self>, caller: Caller) -> Rights {
         let mut names = Vec::new();
         match &caller {
@@ -105,7 +106,7 @@ impl AccessRules {
             mentions
                 .extend(self.by_token.iter().filter(|(who, _)| who.names_holder(&caller)).map(|(_, at)| at));
         }
-        // An audience is no secret: anybody can get a valid token from a public issuer.
+        // An audience is not a secret: anyone can obtain a valid token from a public provider.
         let has_name = match caller {
             Caller::Anonymous => false,
             Caller::Issued(_) => !mentions.is_empty(),
@@ -125,7 +126,7 @@ impl AccessRules {
         Rights { rules: self.clone(), caller, has_name, groups, named_in }
     }
 
-    /// The tags of a repository that never move.
+    /// Returns the patterns of the immutable tags in `repo`.
     pub fn immutable_tags(&self, repo: &RepoName) -> TagPatterns {
         let all = self.document.immutable.iter();
         let here = all.filter(|it| {
@@ -134,7 +135,7 @@ impl AccessRules {
         TagPatterns(here.flat_map(|it| it.tags.iter().cloned()).collect())
     }
 
-    /// Whether a rule lets anyone pull from the repository.
+    /// Returns whether a rule allows `anyone` to pull from `repo`.
     pub fn lets_anyone_pull(&self, repo: &RepoName) -> bool {
         let for_anyone = self.by_name.get(&Who::Anyone).into_iter().flat_map(|mentions| &mentions.rules);
         for_anyone
@@ -142,7 +143,8 @@ impl AccessRules {
             .any(|rule| rule.gives(Verb::Pull, repo, Placeholders::default()))
     }
 
-    /// Whether everybody who may pull from `asked` may pull from `other` too, as far as the rules plainly say so.
+    /// Returns whether every caller who can pull from `asked` can also pull from `other`. The check is conservative:
+    /// it returns true only if this follows directly from the rules.
     pub fn readers_may_also_pull(&self, asked: &RepoName, other: &RepoName) -> bool {
         let alike = |rule: &super::Rule| {
             Placeholders::all_in(asked.as_str())
@@ -151,10 +153,10 @@ impl AccessRules {
         asked == other || self.lets_anyone_pull(other) || self.document.rules.iter().all(alike)
     }
 
-    /// The holder of a token.
+    /// Returns the caller that a verified token identifies.
     ///
     /// # Errors
-    /// Its subject cannot be a name.
+    /// Fails if the token's subject is not a valid caller name.
     pub fn holder_of(&self, token: &VerifiedToken) -> Result<IssuedCaller, &'static str> {
         let sub = token.claims.get("sub").and_then(Value::as_str).unwrap_or_default();
         if sub.is_empty() || sub.len() > SUBJECT_MAX || sub.chars().any(char::is_control) {
@@ -174,7 +176,7 @@ impl AccessRules {
             flatten(name, value, &mut claims);
         }
         claims.retain(|claim| self.asks_about(&token.issuer, claim));
-        // A claim that is left out can only take a right away.
+        // Dropping a claim is safe, because it can only reduce permissions.
         let mut size = 0;
         claims.retain(|(name, value)| {
             size += name.len() + value.len() + 8;
@@ -197,7 +199,7 @@ impl AccessRules {
     }
 }
 
-/// Adds the values of a claim as texts. The names of nested claims are joined by dots.
+/// Appends the values of a claim as strings. The names of nested claims are joined with dots.
 fn flatten(name: &str, value: &Value, into: &mut Vec<(String, String)>) {
     match value {
         Value::Null => {}

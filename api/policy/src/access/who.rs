@@ -1,4 +1,4 @@
-//! Whom a rule or a group names.
+//! Principals: the callers that a rule or a group refers to.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,23 +7,23 @@ use trow_raft_types::request::within;
 
 use super::caller::{Caller, ROBOT_PREFIX, is_plain_name};
 
-/// One entry of `who`, or a member of a group.
+/// An entry of a rule's `who` list, or a member of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Who {
-    /// With or without a name.
+    /// Every caller, authenticated or anonymous.
     Anyone,
-    /// Every user of `auth.htpasswd`.
+    /// Every user in `auth.htpasswd`.
     Users,
     User(String),
-    /// With its prefix.
+    /// A robot account, by its prefixed name.
     Robot(String),
     Group(String),
-    /// The subjects of an issuer that match.
+    /// Tokens from an OIDC provider whose subject matches the pattern.
     Subject {
         issuer: String,
         pattern: String,
     },
-    /// The tokens of an issuer in which each of these claims matches.
+    /// Tokens from an OIDC provider that match all of these claims.
     Claims {
         issuer: String,
         claims: Vec<(String, String)>,
@@ -31,7 +31,7 @@ pub(super) enum Who {
 }
 
 impl Who {
-    /// The issuer whose tokens it is about.
+    /// Returns the name of the OIDC provider, if the principal matches tokens.
     pub(super) fn issuer(&self) -> Option<&str> {
         match self {
             Who::Subject { issuer, .. } | Who::Claims { issuer, .. } => Some(issuer),
@@ -39,7 +39,7 @@ impl Who {
         }
     }
 
-    /// Whether it names the holder of an issuer's token. All other callers are looked up by their names.
+    /// Returns whether `caller` has an OIDC token that this principal matches. Other callers are looked up by name.
     pub(super) fn names_holder(&self, caller: &Caller) -> bool {
         let Caller::Issued(issued) = caller else { return false };
         let (issuer, subject) = issued.issuer_and_subject();

@@ -1,7 +1,8 @@
-//! Converts the `image_validation` block of Trow before version 1 into a policy.
+//! Converts the `image_validation` block used before Trow 1.0 into an image policy.
 //!
-//! It had a `default` and lists of prefixes, of which the longest decided. A prefix that ends with a host, a segment
-//! or a name decides about the same images as before. One that ended within a host's name now means only that host.
+//! The block has a `default` and lists of prefixes, and the longest matching prefix wins. A prefix that ends at
+//! the end of a host, a segment or a name matches the same images after conversion. A prefix that ends inside a
+//! host name matches only that exact host.
 
 use trow_api_spec::Host;
 
@@ -12,10 +13,10 @@ use crate::yaml::{Node, Value};
 const BLOCK: &str = "image_validation";
 const FIELDS: &[&str] = &["default", "allow", "deny"];
 
-/// The text of the policy, if the document has such a block.
+/// Returns the text of the converted policy, or `None` if the document has no such block.
 ///
 /// # Errors
-/// The mistakes in the block.
+/// Returns the validation errors in the block.
 pub(super) fn converted(root: &Node) -> Option<Result<String, Vec<Invalid>>> {
     let place = block(root)?;
     let mut reader = Reader::default();
@@ -23,13 +24,13 @@ pub(super) fn converted(root: &Node) -> Option<Result<String, Vec<Invalid>>> {
     Some(reader.finish(text))
 }
 
-/// The block in a configuration, or the whole document if it consists of the block's fields.
+/// Returns the block within a configuration file, or the whole document if it has only the block's fields.
 fn block(root: &Node) -> Option<Place<'_>> {
     let Value::Fields(fields) = &root.value else { return None };
     if let Some(field) = fields.iter().find(|field| field.key == BLOCK) {
         return Some(Place::of(BLOCK, &field.node));
     }
-    // The old form has no version, and writes Allow and Deny with a capital.
+    // The legacy format has no version, and capitalizes Allow and Deny.
     let default = fields.iter().find(|field| field.key == "default")?;
     let old = matches!(&default.node.value, Value::Text(word) if word == "Allow" || word == "Deny");
     let only = fields.iter().all(|field| FIELDS.contains(&field.key.as_str()));
@@ -54,7 +55,7 @@ fn policy(reader: &mut Reader, place: &Place<'_>) -> String {
     text
 }
 
-/// The patterns that match the same images as a prefix.
+/// Converts a prefix into patterns that match the same images.
 fn prefix(reader: &mut Reader, place: Place<'_>) -> Option<Vec<String>> {
     let text = reader.text(&place)?;
     if text.contains('*') {
@@ -71,7 +72,7 @@ fn prefix(reader: &mut Reader, place: Place<'_>) -> Option<Vec<String>> {
         _ if text.is_empty() => vec!["**".to_owned()],
         None | Some("") => vec![format!("{host}/**")],
         Some(rest) if rest.ends_with('/') => vec![format!("{host}/{rest}**")],
-        // A colon begins the tag, after which no segment follows.
+        // A colon starts the tag, so no further segment can follow.
         Some(rest) if rest.contains(':') => vec![format!("{host}/{rest}*")],
         Some(rest) => vec![format!("{host}/{rest}*"), format!("{host}/{rest}*/**")],
     };

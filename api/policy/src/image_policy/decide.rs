@@ -1,6 +1,6 @@
-//! Decides about an image: first the rule for its name, then what the rule requires.
+//! Evaluates an image: finds the rule for its name, then checks the rule's requirements.
 //!
-//! If an image is denied for several reasons, always the same one is named, since they are checked in a fixed order.
+//! Checks run in a fixed order, so an image that fails several of them is always denied for the same reason.
 
 use trow_api_spec::ImageName;
 
@@ -10,15 +10,15 @@ use super::facts::{Copies, Facts, Needs};
 use super::namespace::NamespacePolicy;
 use super::rules::{Required, Rule};
 
-/// What the name alone tells.
+/// The result of evaluating only the image's name.
 enum ByName<'s> {
-    /// Denied, whatever the facts are.
+    /// Denied regardless of the facts.
     Denied(Denial, DecidedBy, String),
-    /// Allowed by this rule, or by default. The rule may require more.
+    /// Allowed by this rule, or by default. The rule may have further requirements.
     Allowed(Option<&'s Rule>),
 }
 
-/// Decides by the name alone.
+/// Evaluates only the image's name.
 fn by_name<'s>(policy: &'s NamespacePolicy, image: &ImageName) -> ByName<'s> {
     let rule = policy.rule_for(image);
     let bare = || format!("{}/{}", image.host, image.path);
@@ -63,14 +63,14 @@ fn by_name<'s>(policy: &'s NamespacePolicy, image: &ImageName) -> ByName<'s> {
     ByName::Allowed(rule)
 }
 
-/// The facts that `rule` needs.
+/// Returns the facts needed to check the requirements of `rule`.
 fn needs(rule: &Rule, image: &ImageName) -> Needs {
     let Required { exists, replicated, resolves, signed_by, .. } = &rule.required;
     let digest = *resolves && image.tag.is_some();
     Needs { exists: *exists, replicated: *replicated, digest, signed_by: signed_by.clone() }
 }
 
-/// The first requirement of `rule` that is not met, and what to do about it.
+/// Returns the denial for the first unmet requirement of `rule`, with advice on how to fix it.
 fn unmet(rule: &Rule, image: &ImageName, facts: &Facts) -> Option<(Denial, String)> {
     let Required { exists, replicated, resolves, signed_by, .. } = &rule.required;
     let unknown =
@@ -122,7 +122,7 @@ fn unmet(rule: &Rule, image: &ImageName, facts: &Facts) -> Option<(Denial, Strin
     None
 }
 
-/// The decision with these facts.
+/// Evaluates the image with the given facts.
 pub(super) fn decide(policy: &NamespacePolicy, image: &ImageName, facts: &Facts) -> Decision {
     let (denial, rule, why) = match by_name(policy, image) {
         ByName::Denied(denial, rule, why) => (Some(denial), rule, why),
@@ -135,7 +135,7 @@ pub(super) fn decide(policy: &NamespacePolicy, image: &ImageName, facts: &Facts)
     decision(policy, image, denial, rule, why)
 }
 
-/// The decision if all requirements of the rule are met, and the facts that are needed to know that.
+/// Returns the decision assuming that all of the rule's requirements are met, and the facts needed to check them.
 pub(super) fn decide_by_name(policy: &NamespacePolicy, image: &ImageName) -> (Decision, Needs) {
     let (denial, rule, why, needs) = match by_name(policy, image) {
         ByName::Denied(denial, rule, why) => (Some(denial), rule, why, Needs::default()),

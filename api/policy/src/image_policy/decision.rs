@@ -1,4 +1,4 @@
-//! The decision about an image, and how it is told to people.
+//! The result of evaluating an image, and its human-readable form.
 
 use std::fmt;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub enum Mode {
 }
 
 impl Verdict {
-    /// `allow` or `deny`.
+    /// Returns `allow` or `deny`.
     pub fn as_str(self) -> &'static str {
         match self {
             Verdict::Allow => "allow",
@@ -42,7 +42,7 @@ impl Verdict {
 }
 
 impl Mode {
-    /// As in a policy.
+    /// Returns the mode's name as written in a policy.
     pub fn as_str(self) -> &'static str {
         match self {
             Mode::Enforce => "enforce",
@@ -52,38 +52,38 @@ impl Mode {
     }
 }
 
-/// The place of a rule in the policy, and its pattern.
+/// A reference to a rule: its position in the policy and its pattern.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ListedRule {
-    /// `allow` or `deny`; in an override `namespaces[0].allow`.
+    /// The path of the list: `allow`, `deny`, or in an override, for example, `namespaces[0].allow`.
     pub list: Arc<str>,
-    /// The position in the list, from 0.
+    /// The zero-based position in the list.
     pub index: usize,
-    /// The pattern as it is written.
+    /// The pattern as written.
     pub pattern: Arc<str>,
 }
 
-/// What a decision is based on.
+/// The rule or setting that determined a decision.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum DecidedBy {
-    /// A rule of an `allow` list: it allowed the image, or the image lacks what the rule requires.
+    /// An `allow` rule. It either allowed the image, or has a requirement that the image does not meet.
     Allow(ListedRule),
-    /// A rule of a `deny` list.
+    /// A `deny` rule.
     Deny(ListedRule),
-    /// `default`, since no rule matches.
+    /// The `default` setting, because no rule matches.
     Default,
     /// This entry of `forbidTags`.
     ForbidTags(Arc<str>),
-    /// `requireDigest`, of a rule in an `allow` list or of the whole policy.
+    /// `requireDigest`, set either by an `allow` rule or for the whole policy.
     RequireDigest(Option<ListedRule>),
-    /// No policy is set yet.
+    /// No policy has been set yet.
     NotSet,
-    /// The text is not the name of an image.
+    /// The text is not a valid image reference.
     Unreadable,
 }
 
 impl DecidedBy {
-    /// The kind of rule, for metrics.
+    /// Returns the kind of rule, for metrics.
     pub fn kind(&self) -> &'static str {
         match self {
             DecidedBy::Allow(_) => "allow",
@@ -96,7 +96,7 @@ impl DecidedBy {
         }
     }
 
-    /// The rule of a list, if one decided.
+    /// Returns the `allow` or `deny` rule that determined the decision, if any.
     pub fn listed(&self) -> Option<&ListedRule> {
         match self {
             DecidedBy::Allow(listed) | DecidedBy::Deny(listed) | DecidedBy::RequireDigest(Some(listed)) => {
@@ -126,35 +126,35 @@ impl fmt::Display for DecidedBy {
     }
 }
 
-/// The decision about an image.
+/// The result of evaluating an image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// The full name of the image. If it cannot be read, the text as written, shortened.
+    /// The fully qualified image name. For an invalid reference, the truncated original text.
     pub image: String,
-    /// Whether it may run.
+    /// Whether the image is allowed.
     pub verdict: Verdict,
-    /// What happens when an image is denied in this namespace.
+    /// The enforcement mode of the namespace.
     pub mode: Mode,
-    /// What the decision is based on.
+    /// The rule or setting that determined the decision.
     pub rule: DecidedBy,
     /// The reason, if the image is denied.
     pub denial: Option<Denial>,
-    /// For a denial what to do about it, otherwise why the image is allowed.
+    /// For a denial, advice on how to fix it. Otherwise, the reason that the image is allowed.
     pub why: String,
 }
 
 impl Decision {
-    /// Whether the image runs: it is allowed, or denials are not enforced.
+    /// Returns whether the image is admitted, because it is allowed or because denials are not enforced.
     pub fn runs(&self) -> bool {
         self.verdict == Verdict::Allow || self.mode != Mode::Enforce
     }
 
-    /// Whether it is denied only because a fact that its rule requires is unknown. The next attempt may allow it.
+    /// Returns whether the image is denied only because a required fact is unknown. A retry may allow it.
     pub fn lacks_fact(&self) -> bool {
         self.denial == Some(Denial::LookupFailed)
     }
 
-    /// One sentence for people: `image "…" (container "…") denied by deny[0] "…": what to do`.
+    /// Formats the decision for users: `image "…" (container "…") denied by deny[0] "…": advice`.
     pub fn sentence(&self, container: Option<&str>) -> String {
         let container = container.map(|name| format!(" (container {name:?})")).unwrap_or_default();
         let verb = match (self.verdict, self.mode) {

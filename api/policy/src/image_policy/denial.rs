@@ -36,7 +36,7 @@ pub enum Denial {
 }
 
 impl Denial {
-    /// A short description, without the details and advice of the full message.
+    /// Returns a short description, without the details and advice of the full message.
     pub fn summary(self) -> &'static str {
         match self {
             Denial::DenyRule => "a deny rule matches the image",

@@ -1,27 +1,27 @@
-//! Facts about an image that a decision may need besides its name.
+//! Facts about an image that a decision may need in addition to its name.
 
 use trow_raft_types::Digest;
 
-/// The facts that must be looked up for a decision. Most need none.
+/// The facts that must be looked up for a decision. Most decisions need none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Needs {
     /// Whether the image exists.
     pub exists: bool,
-    /// Whether all its blobs are on all their nodes.
+    /// Whether all of its blobs are fully replicated.
     pub replicated: bool,
     /// The digest that its tag points to.
     pub digest: bool,
-    /// Which of these keys, by name, signed it. One is enough.
+    /// The names of the keys whose signatures to check. One valid signature is enough.
     pub signed_by: Vec<String>,
 }
 
 impl Needs {
-    /// Whether the name alone decides.
+    /// Returns whether the image's name is sufficient for a decision.
     pub fn is_empty(&self) -> bool {
         *self == Needs::default()
     }
 
-    /// In words, as a policy writes them.
+    /// Returns a description of each requirement, in the terms of the policy.
     pub fn words(&self) -> Vec<String> {
         let required = [(self.exists, "exists"), (self.replicated, "replicated"), (self.digest, "resolves")];
         let required = required.into_iter().filter(|(needed, _)| *needed).map(|(_, word)| word.to_owned());
@@ -37,14 +37,14 @@ pub enum Fact<T> {
     /// Not looked up.
     #[default]
     NotAsked,
-    /// Found out.
+    /// The lookup succeeded.
     Known(T),
-    /// It could not be found out; the text tells users why.
+    /// The lookup failed, with a user-facing reason.
     Unknown(String),
 }
 
 impl<T> Fact<T> {
-    /// The value, or why it is not known.
+    /// Returns the value, or the reason that it is unknown.
     pub(super) fn known(&self) -> Result<&T, &str> {
         match self {
             Fact::Known(value) => Ok(value),
@@ -54,24 +54,24 @@ impl<T> Fact<T> {
     }
 }
 
-/// Whether an image has the copies that it should have.
+/// The replication status of an image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Copies {
-    /// It has them.
+    /// The image is fully replicated.
     Enough,
-    /// It does not; the text tells users what is missing and what to do.
+    /// Replicas are missing. The user-facing message says which, and what to do.
     Missing(String),
 }
 
-/// What is known about an image.
+/// The facts that have been looked up about an image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
-    /// Whether it exists.
+    /// Whether the image exists.
     pub exists: Fact<bool>,
-    /// Whether all its blobs are on their nodes.
+    /// Whether all of its blobs are fully replicated.
     pub replicated: Fact<Copies>,
-    /// The digest that its tag points to. None if there is no such tag.
+    /// The digest that its tag points to, or `None` if the tag does not exist.
     pub digest: Fact<Option<Digest>>,
-    /// The names of the keys that signed it, of those that were asked for.
+    /// The names of the requested keys that signed the image.
     pub signed_by: Fact<Vec<String>>,
 }

@@ -1,39 +1,39 @@
-//! Finds the first of many rules that matches an image.
+//! An index that finds the highest-priority rule that matches an image.
 //!
-//! The patterns are in a tree of segments. Segments without `*` are found in a map, and those with `*` in a map by the
-//! text before the first and after the last `*`. So only rules that nearly match are compared one by one.
+//! Patterns are stored in a trie of segments. Literal segments are looked up in a map. Segments with `*` are
+//! looked up by the text before the first `*` and after the last. Only near matches are compared individually.
 
 use std::collections::{HashMap, HashSet};
 
 use super::pattern::{Glob, ImagePattern, Segment};
 
-/// Patterns in a tree. Each rule is known by its rank, and the lowest rank wins.
+/// A trie of patterns. Each rule is identified by its rank, and the lowest rank wins.
 #[derive(Clone, Debug)]
 pub(super) struct Index {
-    /// The first branch is where every image begins.
+    /// The nodes of the trie. The first is the root.
     branches: Vec<Branch>,
 }
 
-/// The patterns that begin with the same segments.
+/// A trie node: the patterns that start with the same segments.
 #[derive(Clone, Debug, Default)]
 struct Branch {
     next: GlobMap<usize>,
     /// The branch after `**`.
     any: Option<usize>,
-    /// The ranks of patterns that end here: those with a tag, and those without.
+    /// The ranks of the patterns that end here, with and without a tag.
     tagged: GlobMap<Vec<usize>>,
     untagged: Vec<usize>,
 }
 
-/// A map with globs as keys, in which the values for a text are found.
+/// A map keyed by globs, which finds the values of all globs that match a string.
 #[derive(Clone, Debug)]
 pub(super) struct GlobMap<T> {
     literal: HashMap<Box<str>, T>,
-    /// By the lengths of these two texts.
+    /// The globs that contain `*`, grouped by the lengths of their literal prefix and suffix.
     shapes: Vec<((usize, usize), ByEnds<T>)>,
 }
 
-/// Globs by the text before their first `*` and after the last one.
+/// Globs keyed by their literal prefix (before the first `*`) and suffix (after the last).
 type ByEnds<T> = HashMap<(Box<str>, Box<str>), Vec<(Glob, T)>>;
 
 impl<T> Default for GlobMap<T> {
@@ -43,7 +43,7 @@ impl<T> Default for GlobMap<T> {
 }
 
 impl<T> GlobMap<T> {
-    /// The value of `glob`, made if there is none.
+    /// Returns the value for `glob`, inserting the result of `make` if there is none.
     pub(super) fn entry(&mut self, glob: &Glob, make: impl FnOnce() -> T) -> &mut T {
         let text = glob.as_str();
         let (Some((begin, _)), Some((_, end))) = (text.split_once('*'), text.rsplit_once('*')) else {
@@ -62,7 +62,7 @@ impl<T> GlobMap<T> {
         &mut alike[at].1
     }
 
-    /// The values of all globs that match `text`. `steps` grows by the number of globs that were compared.
+    /// Returns the values of all globs that match `text`. Adds the number of lookups and comparisons to `steps`.
     pub(super) fn matching<'g>(&'g self, text: &str, steps: &mut usize) -> Vec<&'g T> {
         *steps += 1 + self.shapes.len();
         let mut found: Vec<&T> = self.literal.get(text).into_iter().collect();
@@ -78,7 +78,7 @@ impl<T> GlobMap<T> {
 }
 
 impl Index {
-    /// `ranked` has the patterns in the order of their rank.
+    /// Builds an index from patterns that are sorted by rank.
     pub(super) fn new<'p>(ranked: impl Iterator<Item = &'p ImagePattern>) -> Index {
         let mut index = Index { branches: vec![Branch::default()] };
         for (rank, pattern) in ranked.enumerate() {
@@ -105,7 +105,7 @@ impl Index {
         next
     }
 
-    /// The lowest rank of a pattern that matches these segments and this tag.
+    /// Returns the lowest rank of any pattern that matches `segments` and `tag`.
     pub(super) fn find(&self, segments: &[&str], tag: Option<&str>) -> Option<usize> {
         self.search(segments, tag).best
     }
@@ -122,13 +122,13 @@ struct Search<'i> {
     segments: &'i [&'i str],
     tag: Option<&'i str>,
     best: Option<usize>,
-    /// Branches after `**` and the segment at which they were reached, since there may be several ways there.
+    /// The visited pairs of a branch after `**` and a segment index. Several paths can lead to the same pair.
     seen: HashSet<(usize, usize)>,
     steps: usize,
 }
 
 impl Search<'_> {
-    /// Searches below a branch that was reached with all segments before `at`.
+    /// Searches the subtree of a branch that matched all segments before `at`.
     fn branch(&mut self, branch: usize, at: usize) {
         self.steps += 1;
         let here = &self.index.branches[branch];
@@ -139,7 +139,7 @@ impl Search<'_> {
             self.branch(*next, at + 1);
         }
         let Some(any) = here.any else { return };
-        // At the end of a pattern `**` needs at least one segment, and there is one.
+        // A trailing `**` requires at least one segment, and one remains here.
         self.end(any);
         for after in at..self.segments.len() {
             if self.seen.insert((any, after)) {

@@ -1,41 +1,41 @@
-//! Labels of namespaces, as Kubernetes defines them: `IsQualifiedName` and `IsValidLabelValue` of its apimachinery.
+//! Namespace labels, validated like `IsQualifiedName` and `IsValidLabelValue` in Kubernetes' apimachinery.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-/// Labels by their keys.
+/// Label values by key.
 pub type Labels = BTreeMap<String, String>;
 
-/// The label in which Kubernetes itself gives every namespace its name.
+/// The label that Kubernetes sets to the name of each namespace.
 pub(super) const NAME: &str = "kubernetes.io/metadata.name";
 
-/// Longest value, and longest key without its prefix.
+/// The maximum length of a value, and of a key without its prefix.
 const LENGTH_MAX: usize = 63;
-/// Longest prefix of a key.
+/// The maximum length of a key's prefix.
 const PREFIX_MAX: usize = 253;
 
-/// A label, written `key=value`.
+/// A label, written as `key=value`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Label {
-    /// Its key, such as `environment` or `example.com/team`.
+    /// The key, such as `environment` or `example.com/team`.
     pub key: String,
-    /// Its value, which may be empty.
+    /// The value, which may be empty.
     pub value: String,
 }
 
-/// The text is no label.
+/// An error from parsing a label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidLabel {
-    /// It has no `=`.
+    /// The `=` is missing.
     #[error("expected key=value, such as environment=production")]
     Form,
-    /// What is before the `=`.
+    /// The key is invalid.
     #[error(
         "a label key must have 1 to {LENGTH_MAX} letters, digits, '-', '_' or '.', and start and end with a letter \
          or digit; it may have a domain and '/' as a prefix"
     )]
     Key,
-    /// What is after it.
+    /// The value is invalid.
     #[error(
         "a label value must have at most {LENGTH_MAX} letters, digits, '-', '_' or '.', and start and end with a \
          letter or digit"
@@ -72,12 +72,12 @@ fn is_domain(text: &str) -> bool {
     text.len() <= PREFIX_MAX && text.split('.').all(part)
 }
 
-/// Whether the first and the last character are letters or digits, if there are any.
+/// Returns whether `text` is empty, or starts and ends with a letter or digit.
 fn has_ends(text: &str) -> bool {
     [text.bytes().next(), text.bytes().next_back()].into_iter().flatten().all(|b| b.is_ascii_alphanumeric())
 }
 
-/// Whether `labels` has all of `asked`.
+/// Returns whether `labels` contains every label in `asked`.
 pub(super) fn has_all(labels: &Labels, asked: &Labels) -> bool {
     asked.iter().all(|(key, value)| labels.get(key) == Some(value))
 }

@@ -1,4 +1,4 @@
-//! Where the rules of a policy stand in its text.
+//! Maps rules and settings to their lines in the text of a policy.
 
 use std::ops::RangeInclusive;
 
@@ -6,17 +6,18 @@ use super::decision::{DecidedBy, ListedRule};
 use super::facts::Fact;
 use crate::yaml::{Field, Node, Value, root};
 
-/// The text of a policy, read for its lines.
+/// The parsed text of a policy, used to look up line numbers.
 pub struct Lines(Option<Node>);
 
 impl Lines {
-    /// A text that is no YAML has no lines.
+    /// Parses `text`. If it is not valid YAML, every lookup returns `None`.
     pub fn of(text: &str) -> Lines {
         Lines(root(text).ok())
     }
 
-    /// The lines of what decided, from 1. `entry` is the place in `namespaces` that applies, if one does. None if the policy
-    /// does not state it, or if it is not known which entry applies.
+    /// Returns the one-based line range of the rule or setting that determined a decision. `entry` is the index of
+    /// the applicable override in `namespaces`, if any. Returns `None` if the policy omits the setting, or if the
+    /// applicable override is unknown.
     pub fn find(&self, rule: &DecidedBy, entry: &Fact<Option<usize>>) -> Option<RangeInclusive<u64>> {
         let top = self.0.as_ref()?;
         if let Some(listed) = rule.listed() {

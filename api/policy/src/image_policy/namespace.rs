@@ -1,4 +1,4 @@
-//! The policy for one namespace: the settings of its override, and the top-level settings for the rest.
+//! The effective policy for one namespace: its override merged with the top-level settings.
 
 use std::sync::Arc;
 
@@ -35,27 +35,27 @@ impl PolicySettings {
     }
 }
 
-/// A setting, and the position of the override that states it. None if it is stated for all namespaces.
+/// A setting's value, and the index of the override that sets it (`None` for a top-level setting).
 #[derive(Clone, Debug)]
 pub(super) struct Setting<T> {
     pub(super) value: T,
     pub(super) stated_by: Option<usize>,
 }
 
-/// The policy for a namespace.
+/// The effective policy for a namespace.
 #[derive(Clone, Debug)]
 pub(super) struct NamespacePolicy {
     pub(super) mode: Mode,
     pub(super) default: Verdict,
     pub(super) forbid_tags: Setting<Arc<[Glob]>>,
     pub(super) require_digest: Setting<bool>,
-    /// Lists that several namespaces have in common are shared.
+    /// Rule lists are shared between the namespaces that have them in common.
     pub(super) allow: Arc<Rules>,
     pub(super) deny: Arc<Rules>,
 }
 
 impl NamespacePolicy {
-    /// The policy where nothing is stated.
+    /// Returns the policy with every setting at its default.
     pub(super) fn unstated() -> NamespacePolicy {
         let none = || Arc::new(Rules::new(Vec::new()));
         NamespacePolicy {
@@ -68,7 +68,7 @@ impl NamespacePolicy {
         }
     }
 
-    /// This policy, overridden by `settings`. `stated_by` is the position of their override, if any.
+    /// Returns this policy overridden by `settings`. `stated_by` is the index of their override, if any.
     pub(super) fn with(&self, settings: &PolicySettings, stated_by: Option<usize>) -> NamespacePolicy {
         let rules = |stated: &Option<Vec<Rule>>, own: &Arc<Rules>| match stated {
             Some(rules) => Arc::new(Rules::new(rules.clone())),
@@ -87,7 +87,7 @@ impl NamespacePolicy {
         }
     }
 
-    /// The rule that applies to the image.
+    /// Returns the rule that applies to the image.
     pub(super) fn rule_for(&self, image: &ImageName) -> Option<&Rule> {
         let segments: Vec<&str> =
             std::iter::once(image.host.as_str()).chain(image.path.as_str().split('/')).collect();
@@ -101,8 +101,8 @@ impl NamespacePolicy {
         }
     }
 
-    /// Whether a `deny` rule matches the image and spells out the first component of its path, without a
-    /// star. That component is checked first, since images have many names and few rules spell it out.
+    /// Returns whether a `deny` rule matches the image and has a literal first path component. That component is
+    /// checked first, because images have many names and few rules have a literal there.
     pub(super) fn denies_local_name(&self, image: &ImageName) -> bool {
         let first = image.path.as_str().split('/').next().unwrap_or_default();
         self.deny.has_first_component(first)

@@ -1,17 +1,17 @@
-//! Patterns of images, `host/path[:tag]`, and which of two patterns is more specific.
+//! Image patterns of the form `host/path[:tag]`, and their ordering by specificity.
 //!
-//! The order depends on the patterns alone, so of all patterns that match an image the same one always wins. Images are
-//! matched in `index`, against many patterns at once.
+//! The order depends only on the patterns, so the same pattern always wins among those that match an image.
+//! Matching is implemented in `index`, which tests many patterns in one pass.
 
 use std::cmp::Reverse;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// Longest pattern.
+/// The maximum length of a pattern.
 const LENGTH_MAX: usize = 512;
 
-/// A pattern of images.
+/// An image pattern.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct ImagePattern {
     text: Arc<str>,
@@ -19,34 +19,34 @@ pub(super) struct ImagePattern {
     tag: Option<Glob>,
 }
 
-/// A part between two slashes.
+/// A slash-separated segment of a pattern.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Segment {
-    /// `**`: one or more segments at the end of a pattern, none or more elsewhere.
+    /// `**`: one or more segments at the end of a pattern, zero or more elsewhere.
     Any,
     /// One segment.
     One(Glob),
 }
 
-/// Text in which `*` stands for any characters.
+/// A string in which `*` matches any sequence of characters.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Glob(Box<str>);
 
-/// How specific a part of a pattern is. The order of the variants is the rule: a greater one is more specific.
+/// The specificity of one part of a pattern. Variants are ordered from least to most specific.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Weight {
     /// `**`.
     Any,
-    /// With `*`, and this many other characters.
+    /// A glob with `*` and this many literal characters.
     Stars(usize),
-    /// Without `*`.
+    /// A glob without `*`.
     Literal,
 }
 
-/// How specific a pattern is: compared by segment from the left, then by tag.
+/// The specificity of a pattern, compared by segment from left to right and then by tag.
 pub(super) type Specificity = (Vec<Weight>, Option<Weight>);
 
-/// The text is not a pattern of images.
+/// An error from parsing an image pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum InvalidImagePattern {
     #[error(
@@ -63,13 +63,13 @@ pub(super) enum InvalidImagePattern {
 }
 
 impl Glob {
-    /// `text`, if it consists of `*` and bytes that `plain` accepts, and has no `**`.
+    /// Returns a glob if `text` is non-empty, has only `*` and bytes that `plain` accepts, and has no `**`.
     pub(super) fn new(text: &str, plain: impl Fn(u8) -> bool) -> Option<Glob> {
         let valid = !text.is_empty() && !text.contains("**") && text.bytes().all(|b| b == b'*' || plain(b));
         valid.then(|| Glob(text.into()))
     }
 
-    /// `*`.
+    /// Returns the glob `*`.
     pub(super) fn any() -> Glob {
         Glob("*".into())
     }
@@ -82,8 +82,8 @@ impl Glob {
         trow_api_spec::pattern::within(&self.0, text)
     }
 
-    /// Whether this matches everything that `other` matches. It is enough to match the text of `other`, since no name
-    /// contains a `*`, so that a `*` in `other` can only be matched by one in `self`.
+    /// Returns whether this glob matches every string that `other` matches. Matching the text of `other` is
+    /// sufficient: names never contain `*`, so a `*` in `other` can only be matched by a `*` in `self`.
     pub(super) fn covers(&self, other: &Glob) -> bool {
         self.matches(&other.0)
     }
@@ -96,7 +96,7 @@ impl Glob {
     }
 }
 
-/// Whether a tag may contain the byte.
+/// Returns whether the byte is valid in a tag.
 pub(super) fn in_tag(b: u8) -> bool {
     b.is_ascii_alphanumeric() || b"._-".contains(&b)
 }
@@ -114,7 +114,7 @@ impl ImagePattern {
         self.tag.as_ref()
     }
 
-    /// Where one pattern is the beginning of another, the longer one is more specific.
+    /// Returns the pattern's specificity. If one pattern is a prefix of another, the longer one is more specific.
     pub(super) fn specificity(&self) -> Specificity {
         let weight = |segment: &Segment| match segment {
             Segment::Any => Weight::Any,
@@ -123,7 +123,7 @@ impl ImagePattern {
         (self.segments.iter().map(weight).collect(), self.tag.as_ref().map(Glob::weight))
     }
 
-    /// Sorts the most specific pattern first.
+    /// Returns a sort key that orders the most specific pattern first.
     pub(super) fn rank(&self) -> Reverse<Specificity> {
         Reverse(self.specificity())
     }

@@ -1,6 +1,6 @@
-//! Reads a policy: its parts and their fields.
+//! Parses the sections and fields of an image policy.
 //!
-//! Whether the rules make sense together is checked in `warn`.
+//! Interactions between rules are checked in `lint`.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::signature::PublicKey;
 use crate::yaml::reader::{Fields, Invalid, Place, Reader};
 use crate::yaml::{Node, Position, Value};
 
-/// The fields of each part. A test compares them with the published schema.
+/// The valid fields of each section. A test compares them with the published schema.
 pub(super) const TOP: &[&str] = &[
     "version",
     "mode",
@@ -36,14 +36,15 @@ pub(super) const DENY: &[&str] = &["image"];
 pub(super) const MUTATE: &[&str] = &["tagToDigest", "mirror"];
 pub(super) const REQUIRE: &[&str] = &["exists", "replicated", "resolves"];
 
-/// Most keys, and the longest name of one.
+/// The maximum number of keys, and the maximum length of a key name.
 const KEYS_MAX: usize = 100;
 const KEY_NAME_MAX: usize = 64;
 
-/// Most overrides that ask for labels. All of them are considered while the labels of a namespace are not known.
+/// The maximum number of overrides that select by label. All of them are evaluated while a namespace's labels
+/// are unknown.
 const LABELLED_MAX: usize = 100;
 
-/// A policy as it is written.
+/// A policy as written, before overrides are merged with the top-level settings.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Document {
     pub(super) top: PolicySettings,
@@ -52,29 +53,29 @@ pub(super) struct Document {
     pub(super) mutate: Mutate,
 }
 
-/// What is stated for some namespaces.
+/// Settings that apply to selected namespaces.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Override {
     pub(super) selector: Selector,
     pub(super) settings: PolicySettings,
 }
 
-/// How images are rewritten before they run.
+/// The settings for rewriting image references on admission.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mutate {
-    /// A tag gets the digest that it points to.
+    /// Whether to resolve a tag and add its digest to the reference.
     pub tag_to_digest: bool,
-    /// Images of other registries are pulled through this host.
+    /// The host through which upstream images are pulled.
     pub mirror: Option<Host>,
 }
 
-/// The name of a key in `signedBy`, with its field and place.
+/// A reference to a key in `signedBy`: its field path, position and key name.
 type Signer = (String, Position, String);
 
-/// Reads a policy.
+/// Parses a policy.
 ///
 /// # Errors
-/// All mistakes.
+/// Returns all validation errors.
 pub(super) fn document(root: &Node) -> Result<Document, Vec<Invalid>> {
     let mut reader = Reader::default();
     let document = parts(&mut reader, root).unwrap_or_default();
@@ -146,7 +147,7 @@ fn rules(
     let place = fields.get(list)?;
     let name: Arc<str> = place.field.as_str().into();
     let mut rules = reader.items(Some(place), |reader, place| Some(rule(reader, &place, verdict, signers)));
-    // A rule with a mistake still counts for the positions of those after it.
+    // An invalid rule keeps its position, so that later rules have the right index.
     for (index, rule) in rules.iter_mut().enumerate() {
         if let Some(rule) = rule {
             rule.listed.list = name.clone();
@@ -193,7 +194,7 @@ fn required(reader: &mut Reader, fields: &Fields<'_>) -> Required {
     Required { exists, replicated, resolves, ..Required::default() }
 }
 
-/// The keys by name. A key that cannot be read keeps its name, so that `signedBy` may mention it.
+/// Parses the named keys. An invalid key keeps its name, so that `signedBy` can still refer to it.
 fn keys(reader: &mut Reader, top: &Fields<'_>) -> Vec<(String, Option<PublicKey>)> {
     let Some(place) = top.get("keys") else { return Vec::new() };
     if let Value::Fields(all) = &place.node.value

@@ -1,7 +1,6 @@
-//! A list of rules, and which of them applies to an image.
+//! Rule lists, and selection of the rule that applies to an image.
 //!
-//! The most specific rule that matches applies. Of equally specific ones `deny` comes before `allow`, and then the
-//! one that is written first.
+//! The most specific matching rule applies. In a tie, `deny` wins over `allow`, and then the earlier rule wins.
 
 use std::collections::HashSet;
 
@@ -9,7 +8,7 @@ use super::decision::{DecidedBy, ListedRule, Verdict};
 use super::index::Index;
 use super::pattern::{ImagePattern, Segment, Weight};
 
-/// What a rule of an `allow` list requires.
+/// The requirements of an `allow` rule.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Required {
     pub(super) digest: Option<bool>,
@@ -26,7 +25,7 @@ impl Required {
     }
 }
 
-/// A rule of a list.
+/// An `allow` or `deny` rule.
 #[derive(Clone, Debug)]
 pub(super) struct Rule {
     pub(super) pattern: ImagePattern,
@@ -40,7 +39,7 @@ pub(super) struct Rule {
 pub(super) struct Rules {
     ranked: Vec<Rule>,
     index: Index,
-    /// The first components of paths in the patterns, if they have no star.
+    /// The literal first path components of the patterns.
     first_components: HashSet<Box<str>>,
 }
 
@@ -55,7 +54,7 @@ impl Rule {
 
 impl Rules {
     pub(super) fn new(mut rules: Vec<Rule>) -> Rules {
-        // The sort is stable, so of equal patterns the first one stays first.
+        // The sort is stable, so equally specific patterns keep their written order.
         rules.sort_by_cached_key(|rule| rule.pattern.rank());
         let index = Index::new(rules.iter().map(|rule| &rule.pattern));
         let first = rules.iter().filter_map(|rule| match rule.pattern.segments().get(1) {
@@ -65,17 +64,17 @@ impl Rules {
         Rules { first_components: first.collect(), index, ranked: rules }
     }
 
-    /// The rule that wins of those that match.
+    /// Returns the matching rule with the highest precedence.
     pub(super) fn find(&self, segments: &[&str], tag: Option<&str>) -> Option<&Rule> {
         self.ranked.get(self.index.find(segments, tag)?)
     }
 
-    /// Whether a pattern has this component first in its path.
+    /// Returns whether any pattern has `component` as its first path component.
     pub(super) fn has_first_component(&self, component: &str) -> bool {
         self.first_components.contains(component)
     }
 
-    /// The rules in the order in which they are written.
+    /// Returns the rules in their written order.
     pub(super) fn written(&self) -> impl Iterator<Item = &ListedRule> {
         let mut listed: Vec<&ListedRule> = self.ranked.iter().map(|rule| &rule.listed).collect();
         listed.sort_by_key(|listed| listed.index);

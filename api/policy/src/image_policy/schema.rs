@@ -1,7 +1,7 @@
-//! The published JSON schema of policies, for editors.
+//! The published JSON Schema of the image policy, for use in editors.
 //!
-//! It has the same fields as the reader, which a test checks. A document that fits the schema may still have mistakes
-//! in patterns and keys. The doc comments of the types below are the descriptions in the schema.
+//! A test checks that it has the same fields as the parser. A document that conforms to the schema can still
+//! have invalid patterns and keys. The doc comments of the types below are the descriptions in the schema.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use schemars::{JsonSchema, generate::SchemaSettings};
 
 use super::decision::{Mode, Verdict};
 
-/// The schema, in JSON Schema 2020-12.
+/// Returns the schema in JSON Schema 2020-12 format.
 pub fn schema() -> serde_json::Value {
     let schema = SchemaSettings::draft2020_12().into_generator().into_root_schema_for::<Policy>();
     schema.to_value()
@@ -64,8 +64,8 @@ struct Namespaces {
     deny: Option<Vec<Deny>>,
 }
 
-// A schema of Kubernetes knows no value of several types. Where this one becomes that of an object there, `match` has to be
-// anything (`x-kubernetes-preserve-unknown-fields: true`, without a type), and the nodes check it.
+// Kubernetes schemas have no union types. If this schema is used for a Kubernetes object, `match` must be
+// untyped (`x-kubernetes-preserve-unknown-fields: true`, without a type) and validated by the nodes.
 /// The namespaces to match: a list of names, or a selector with names and labels.
 #[derive(JsonSchema)]
 #[schemars(untagged)]

@@ -14,33 +14,33 @@ use super::{NOT_SET, Policy, decide};
 pub struct InNamespace<'p> {
     policy: &'p Policy,
     there: &'p NamespacePolicy,
-    /// The place in `namespaces` that applies, if one does.
+    /// The index of the applicable override in `namespaces`, if any.
     entry: Option<usize>,
 }
 
 /// The policies that may apply in a namespace.
 #[derive(Clone, Debug)]
 pub struct Scope<'p> {
-    /// The one that applies. If the labels are unknown, the one for a namespace without labels.
+    /// The policy that applies. If the labels are unknown, the policy for a namespace without labels.
     pub plain: InNamespace<'p>,
-    /// Others that may apply, if the policy depends on labels that are unknown.
+    /// Other policies that may apply, if the selection depends on unknown labels.
     pub others: Vec<InNamespace<'p>>,
-    /// Why they are not known.
+    /// The reason that the labels are unknown.
     unknown: String,
 }
 
 impl Policy {
-    /// Whether the policy for this namespace depends on its labels.
+    /// Returns whether the policy for this namespace depends on its labels.
     pub fn needs_labels(&self, namespace: &str) -> bool {
         self.selectors.need_labels(namespace)
     }
 
-    /// The policy for a namespace with these labels.
+    /// Returns the policy for a namespace with these labels.
     pub fn in_namespace(&self, name: &str, labels: &Labels) -> InNamespace<'_> {
         self.there(self.selectors.find(name, labels))
     }
 
-    /// The policies that may apply in a namespace, given the result of looking up its labels.
+    /// Returns the policies that may apply in a namespace, given the result of looking up its labels.
     pub fn scope(&self, name: &str, labels: &Fact<Labels>) -> Scope<'_> {
         let certain = |plain| Scope { plain, others: Vec::new(), unknown: String::new() };
         let why = match labels.known() {
@@ -64,12 +64,12 @@ impl Policy {
 }
 
 impl Scope<'_> {
-    /// All policies that may apply in the namespace.
+    /// Returns all policies that may apply in the namespace.
     pub fn possible(&self) -> impl Iterator<Item = InNamespace<'_>> {
         std::iter::once(self.plain).chain(self.others.iter().copied())
     }
 
-    /// The place in `namespaces` that applies, if one does.
+    /// Returns the index of the applicable override in `namespaces`, if any.
     pub fn entry(&self) -> Fact<Option<usize>> {
         match self.others.is_empty() {
             true => Fact::Known(self.plain.entry),
@@ -77,7 +77,7 @@ impl Scope<'_> {
         }
     }
 
-    /// The stricter of two decisions, for when it is unknown which of them applies.
+    /// Returns the stricter of two decisions. Used when it is unknown which of them applies.
     pub fn stricter(&self, one: Decision, other: Decision) -> Decision {
         let strict = match strictness(&one).cmp(&strictness(&other)) {
             // The labels do not matter.
@@ -99,30 +99,30 @@ fn strictness(decision: &Decision) -> u8 {
 }
 
 impl InNamespace<'_> {
-    /// Whether the image may run.
+    /// Evaluates the image with the given facts.
     pub fn decide(self, image: &ImageName, facts: &Facts) -> Decision {
         self.with_reason(decide::decide(self.there, image, facts))
     }
 
-    /// The decision by name alone, and the facts that must be looked up to allow the image.
+    /// Returns the decision based only on the name, and the facts that must be looked up to allow the image.
     pub fn decide_by_name(self, image: &ImageName) -> (Decision, Needs) {
         let (decision, needs) = decide::decide_by_name(self.there, image);
         (self.with_reason(decision), needs)
     }
 
-    /// The decision about a local name of an upstream's image. None unless a `deny` rule denies it. Only
-    /// rules that spell out the first component of the path count.
+    /// Returns the decision for the local name of an upstream image if a `deny` rule denies it. Only rules with a
+    /// literal first path component count.
     pub fn denial_of_local_name(self, image: &ImageName) -> Option<Decision> {
         let denied = self.there.denies_local_name(image);
         denied.then(|| self.with_reason(decide::decide_by_name(self.there, image).0))
     }
 
-    /// Whether the image's rule has requirements of its own. A general `requireDigest` does not count.
+    /// Returns whether the image's rule has its own requirements. A policy-wide `requireDigest` does not count.
     pub fn rule_requires(self, image: &ImageName) -> bool {
         self.there.rule_for(image).is_some_and(|rule| rule.required.anything())
     }
 
-    /// The decision about a text that is not the name of an image: it is denied.
+    /// Returns the decision for an invalid image reference, which is denied if a policy is set.
     pub fn decide_unreadable(self, invalid: &InvalidImage) -> Decision {
         self.with_reason(Decision {
             image: invalid.text().to_owned(),
@@ -137,7 +137,7 @@ impl InNamespace<'_> {
         })
     }
 
-    /// Before a policy is set, that is the reason for every decision.
+    /// Replaces the decision's rule and reason if no policy has been set.
     fn with_reason(self, decision: Decision) -> Decision {
         if self.policy.set {
             return decision;

@@ -1,28 +1,28 @@
-//! `match`: which namespaces an override is for.
+//! The `match` field, which selects the namespaces that an override applies to.
 
 use super::labels::{self, Labels};
 use super::pattern::Glob;
 use crate::yaml::Value;
 use crate::yaml::reader::{Place, Reader};
 
-/// The fields of `match`, if it is no list of names.
+/// The fields of `match` when it is a mapping instead of a list of names.
 pub(super) const FIELDS: &[&str] = &["names", "labels"];
 
-/// The feature level of the first policies, and the one that brought the fields of `match`.
+/// The feature levels that introduced image policies and the mapping form of `match`.
 const FIRST_LEVEL: u32 = 3;
 const FIELDS_LEVEL: u32 = 5;
 
-/// Which namespaces an override is for: those with one of the names and all of the labels.
+/// Selects the namespaces that match one of the names and have all of the labels.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Selector {
     pub(super) names: Vec<Glob>,
     pub(super) labels: Labels,
-    /// The feature level whose programs can read it.
+    /// The minimum feature level at which every node can parse this selector.
     pub(super) level: u32,
 }
 
 impl Selector {
-    /// Reads a list of names, or fields.
+    /// Parses a list of names, or a mapping with `names` and `labels`.
     pub(super) fn read(reader: &mut Reader, place: Place<'_>) -> Selector {
         let Value::Fields(written) = &place.node.value else {
             let names = reader.items(Some(place), namespace);

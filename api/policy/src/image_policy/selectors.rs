@@ -4,19 +4,19 @@ use super::index::GlobMap;
 use super::labels::{Labels, has_all};
 use super::read::Override;
 
-/// The overrides of a policy by the namespaces that they are for. Each is known by its position.
+/// A policy's overrides, indexed by namespace. Each override is identified by its position.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Selectors {
     by_name: GlobMap<Vec<usize>>,
-    /// What each override asks for; nothing if only names count.
+    /// The labels that each override requires. Empty if it selects only by name.
     labels: Vec<Labels>,
 }
 
-/// The overrides that match a name, as far as they matter.
+/// The overrides that can apply to a namespace name.
 struct Named {
-    /// Those that also require labels, in order.
+    /// The overrides that also require labels, in order.
     asking: Vec<usize>,
-    /// The first one that requires no labels. It always applies, so later ones do not matter.
+    /// The first override that requires no labels. It always matches, so it shadows all later ones.
     last: Option<usize>,
 }
 
@@ -35,34 +35,34 @@ impl Selectors {
         let last = others.into_iter().min();
         asking.retain(|at| last.is_none_or(|last| *at < last));
         asking.sort_unstable();
-        // Two of its names may match.
+        // An override can match through more than one of its name patterns.
         asking.dedup();
         Named { asking, last }
     }
 
-    /// Whether any override asks for labels.
+    /// Returns whether any override selects by label.
     pub(super) fn use_labels(&self) -> bool {
         self.labels.iter().any(|asked| !asked.is_empty())
     }
 
-    /// Whether the override for a namespace of this name depends on its labels.
+    /// Returns whether the override for the namespace `name` depends on its labels.
     pub(super) fn need_labels(&self, name: &str) -> bool {
         !self.named(name).asking.is_empty()
     }
 
-    /// The override for a namespace with these labels.
+    /// Returns the index of the override for a namespace with this name and these labels.
     pub(super) fn find(&self, name: &str, labels: &Labels) -> Option<usize> {
         let Named { asking, last } = self.named(name);
         asking.into_iter().find(|at| has_all(labels, &self.labels[*at])).or(last)
     }
 
-    /// What [`Selectors::find`] returns for this namespace without labels, and what it could return with
-    /// labels.
+    /// Returns the result of [`Selectors::find`] for this namespace without labels, and its other possible results
+    /// with labels.
     pub(super) fn possible(&self, name: &str) -> (Option<usize>, Vec<usize>) {
         let Named { asking, last } = self.named(name);
         let mut possible: Vec<usize> = Vec::new();
         for at in asking {
-            // An earlier override may already catch every namespace that has these labels.
+            // An earlier override may already match every namespace that has these labels.
             let is_taken = possible.iter().any(|earlier| has_all(&self.labels[at], &self.labels[*earlier]));
             if !is_taken {
                 possible.push(at);

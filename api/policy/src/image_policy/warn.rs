@@ -1,7 +1,7 @@
-//! Finds what is odd in a policy: rules that never match, or that have no effect because of others.
+//! Lints an image policy for rules that never match or are shadowed by other rules.
 //!
-//! A policy with warnings is in force all the same. Not everything odd is found, such as a rule that several others
-//! together make useless. The work has a limit, whatever the document is like.
+//! A policy with warnings still takes effect. The checks are incomplete: for example, they miss a rule that is
+//! shadowed only by a combination of others. The amount of work is bounded for any input.
 
 use std::collections::{HashMap, HashSet};
 
@@ -16,12 +16,12 @@ use super::read::{Document, Override};
 use super::rules::Rule;
 use super::selector::Selector;
 
-/// The most comparisons of rules, tags and names, summed over all namespaces, and the most warnings. They
-/// limit the work that a crafted document can cause.
+/// The maximum number of comparisons of rules, tags and names across all namespaces, and the maximum number of
+/// warnings. They limit the work that a crafted policy can cause.
 const STEPS_MAX: usize = 500_000;
 const WARNINGS_MAX: usize = 1_000;
 
-/// The warnings about a policy, in the order of its parts.
+/// Returns the warnings for a policy, in the order of its sections.
 pub(super) fn about(document: &Document) -> Vec<String> {
     let mut search = Search::default();
     search.document(document);
@@ -38,12 +38,12 @@ pub(super) fn about(document: &Document) -> Vec<String> {
 struct Search {
     warnings: Vec<String>,
     steps: usize,
-    /// Whether something was left out.
+    /// Whether a limit was reached and checks were skipped.
     cut: bool,
 }
 
 impl Search {
-    /// Spends `steps` of the budget. False if it is used up.
+    /// Spends `steps` of the budget. Returns false if the budget is exhausted.
     fn may(&mut self, steps: usize) -> bool {
         let may = self.steps.saturating_add(steps) <= STEPS_MAX && self.warnings.len() < WARNINGS_MAX;
         if may {
@@ -78,7 +78,7 @@ impl Search {
             .extend(unused.map(|(name, _)| format!("keys.{name} is not used: no rule lists it in signedBy")));
     }
 
-    /// Warnings about an override. `earlier` are those before it, which have `names` names in all.
+    /// Checks an override. `earlier` are the preceding overrides, which have `names` name patterns in total.
     fn over(&mut self, top: &PolicySettings, at: usize, over: &Override, earlier: &[Override], names: usize) {
         let Override { selector, settings: stated } = over;
         let place = format!("namespaces[{at}]");
@@ -103,7 +103,7 @@ impl Search {
             self.warnings.push(format!("{place} overrides nothing: the top-level settings apply"));
         }
         self.unmatched(stated);
-        // The lists of this override are compared with each other; where it has none, with those for all namespaces.
+        // Compare the override's lists with each other. The top-level lists replace any that it omits.
         let allow = slice(stated.allow.as_ref().map_or(&top.allow, |_| &stated.allow));
         let deny = slice(stated.deny.as_ref().map_or(&top.deny, |_| &stated.deny));
         let forbidden = slice(stated.forbid_tags.as_ref().map_or(&top.forbid_tags, |_| &stated.forbid_tags));
@@ -124,7 +124,7 @@ impl Search {
         }
     }
 
-    /// Rules whose tag `forbidTags` forbids.
+    /// Warns about `allow` rules whose tag is denied by `forbidTags`.
     fn forbidden(&mut self, allow: &[Rule], forbidden: &[Glob]) {
         for rule in allow {
             if !self.may(1) {
@@ -142,13 +142,13 @@ impl Search {
         }
     }
 
-    /// Warns of rules that lose to another one with the same pattern, if `asked` selects one of the two.
+    /// Warns about rules that are shadowed by a rule with the same pattern, if `asked` selects either of the two.
     fn alike(&mut self, allow: &[Rule], deny: &[Rule], asked: impl Fn(&ListedRule) -> bool) {
         if !self.may(allow.len() + deny.len()) {
             return;
         }
         let mut first: HashMap<(&[Segment], Option<&Glob>), &Rule> = HashMap::new();
-        // Of equal patterns `deny` wins, then the one that is written first.
+        // Among equal patterns, `deny` wins, and then the earlier rule.
         for rule in deny.iter().chain(allow) {
             let winner = *first.entry((rule.pattern.segments(), rule.pattern.tag())).or_insert(rule);
             if winner.listed == rule.listed || !(asked(&rule.listed) || asked(&winner.listed)) {
@@ -187,25 +187,25 @@ fn unmatched(rule: &Rule) -> Option<String> {
         Verdict::Allow => {
             format!("{listed} allows nothing: images are evaluated without port 443, so use {without}")
         }
-        // A `deny` rule is compared with names as they are written as well.
+        // `deny` rules are also matched against names as written.
         Verdict::Deny => format!(
             "{listed} does not deny references without port 443: use {without}, which denies both forms"
         ),
     })
 }
 
-/// If earlier overrides catch every namespace of this selector, the position of the last of them.
+/// If earlier overrides match every namespace that this selector does, returns the index of the last of them.
 fn covered(selector: &Selector, earlier: &[Override]) -> Option<usize> {
     let covers = |earlier: &Selector, name: &Glob| {
         earlier.names.iter().any(|glob| glob.covers(name)) && has_all(&selector.labels, &earlier.labels)
     };
     let by = |name: &Glob| earlier.iter().position(|over| covers(&over.selector, name));
     let all: Option<Vec<usize>> = selector.names.iter().map(by).collect();
-    // Without names there is no last one.
+    // A selector without names yields `None`.
     all?.into_iter().max()
 }
 
-/// Why no image can match the pattern, if none can.
+/// Returns the reason that no image can match the pattern, or `None` if it may match.
 fn never_matches(pattern: &ImagePattern) -> Option<String> {
     let literal = |glob: &Glob| (!glob.as_str().contains('*')).then(|| glob.as_str().to_owned());
     if let Some(tag) = pattern.tag().and_then(literal)

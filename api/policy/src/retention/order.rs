@@ -1,12 +1,12 @@
-//! Which images are newer than others, and how long ago they arrived.
+//! Orders images by recency and determines their arrival times.
 //!
-//! The order is partial. One image is newer than another only if that is known:
+//! The order is partial. One image is newer than another only if this is known:
 //!
 //! - Pushes to this cluster are ordered by its log, and are newer than every copy that had already arrived.
-//! - Copies from one source have the order of that source, whenever they arrived.
-//! - Copies of unknown order tie within their batch. Batches are ordered by their arrival.
+//! - Copies from one source keep the order of that source, regardless of when they arrived.
+//! - Copies of unknown order tie within their batch. Batches are ordered by arrival.
 //!
-//! All other pairs tie, and an image loses its place among the newest only to images that are known to be newer.
+//! All other pairs tie. An image is displaced from the newest only by images that are known to be newer.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,8 +23,8 @@ pub(super) enum Sequence {
     Source(ClusterId),
     /// The batches of copies whose order is unknown.
     Batches,
-    /// The clock, as a second opinion on pushes below feature level 10. There an undelete got a new log index but kept
-    /// its time, which cannot be told apart from a push under a wrong clock.
+    /// Wall-clock time, as a second ordering for pushes below feature level 10. At those levels, an undelete got a
+    /// new log index but kept its timestamp, which is indistinguishable from a push under a wrong clock.
     Clock,
 }
 
@@ -38,9 +38,9 @@ pub(super) struct Place {
 /// The pushes of one repository.
 pub(super) struct Timeline {
     cluster: Option<ClusterId>,
-    /// The log index at which each batch began to arrive. A resumed import belongs to the same batch.
+    /// The log index of the first arrival of each batch. A resumed import belongs to the same batch.
     batches: BTreeMap<ClusterId, u64>,
-    /// By log index, the time of each arrival in milliseconds since 1970, corrected so that it never decreases.
+    /// The arrival time for each log index, in milliseconds since the Unix epoch, corrected to be monotonic.
     arrivals: BTreeMap<u64, u64>,
     /// The log index of the last push below feature level 10.
     last_legacy: Option<u64>,
@@ -54,7 +54,7 @@ pub(super) struct Ranking<'t> {
 }
 
 impl Timeline {
-    /// `now` is in milliseconds since 1970.
+    /// Builds the timeline of `pushes`. `now` is in milliseconds since the Unix epoch.
     pub(super) fn new(
         pushes: impl Iterator<Item = Pushed>,
         cluster: Option<ClusterId>,
@@ -80,7 +80,7 @@ impl Timeline {
         Timeline { cluster, batches, arrivals, last_legacy }
     }
 
-    /// When it arrived here. That is never earlier than a push before it in the log.
+    /// Returns the arrival time in this cluster. It is never earlier than that of a preceding push in the log.
     pub(super) fn arrival(&self, pushed: Pushed) -> u64 {
         self.arrivals.get(&pushed.order.index).copied().unwrap_or(pushed.at)
     }
@@ -91,7 +91,7 @@ impl Timeline {
             Some(batch) if !batch.is_known() => {
                 (Sequence::Batches, self.batches.get(&batch.id).copied().unwrap_or(order.index))
             }
-            // An image that was exported from this cluster returns to its old place.
+            // An image that was exported from this cluster returns to its original position.
             Some(source) if Some(source.id) == self.cluster => {
                 (Sequence::Log, source.position.min(order.index))
             }
@@ -100,7 +100,8 @@ impl Timeline {
         Place { sequence, position }
     }
 
-    /// Its place by the clock, if the repository has pushes from below feature level 10. Later pushes follow them all.
+    /// Returns the position by wall-clock time, if the repository has pushes from below feature level 10. Later
+    /// pushes rank as newer than all of those.
     fn place_by_clock(&self, pushed: Pushed) -> Option<Place> {
         let place = Some(self.place(pushed)).filter(|place| place.sequence == Sequence::Log)?;
         let position = if place.position > self.last_legacy? { u64::MAX } else { pushed.at };
@@ -127,7 +128,7 @@ impl Timeline {
 }
 
 impl Ranking<'_> {
-    /// Whether fewer than `count` other images are known to be newer than this push of `digest`.
+    /// Returns whether fewer than `count` other images are known to be newer than this push of `digest`.
     pub(super) fn is_among_newest(&self, digest: Digest, pushed: Pushed, count: usize) -> bool {
         let place = self.timeline.place(pushed);
         let pushed_since = match place.sequence {
@@ -145,7 +146,7 @@ impl Ranking<'_> {
     }
 }
 
-/// Whether the lists have fewer than `count` distinct images other than `own`.
+/// Returns whether the lists contain fewer than `count` distinct images other than `own`.
 fn are_fewer(lists: [&[(u64, Digest)]; 2], own: Digest, count: usize) -> bool {
     if lists[0].len() + lists[1].len() < count {
         return true;

@@ -1,8 +1,8 @@
-//! What the rules would delete in one repository, and when. Nothing is changed here.
+//! Computes which images the retention policy would delete from one repository, and when. Planning is read-only.
 //!
-//! No clock decides which image is newer. The age of a push comes from the machines' clocks; pulls and notice periods
-//! use the cluster's clock. So a clock that jumps can list an image too early, but cannot delete it before its notice is
-//! over.
+//! Clocks do not determine which image is newer. The age of a push comes from the nodes' wall clocks, while
+//! pulls and notice periods use cluster time. A clock jump can therefore list an image too early, but cannot
+//! delete it before its notice period ends.
 
 use std::cell::RefCell;
 use std::cmp::Reverse;
@@ -18,43 +18,43 @@ use trow_raft_types::{Digest, Reference, RepoName};
 use super::order::{Place, Sequence, Timeline};
 use super::{DeleteRule, Rules, running};
 
-/// A tag or an untagged manifest that a rule deletes.
+/// A tag or an untagged manifest that a rule will delete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Due {
     /// The tag or the manifest.
     pub reference: Reference,
-    /// The position of the rule in `delete`.
+    /// The index of the rule in `delete`.
     pub rule: usize,
-    /// Whether its notice period has already begun.
+    /// Whether the notice period has started.
     pub is_noticed: bool,
-    /// How much of its notice is left.
+    /// The remaining notice period.
     pub left: Duration,
 }
 
 /// The plan for one repository.
 #[derive(Debug, Default)]
 pub struct Plan {
-    /// What is due for deletion, parents first.
+    /// The tags and manifests that are due for deletion, parents first.
     pub due: Vec<Due>,
-    /// What has been given notice, but is no longer due.
+    /// The references whose notice period has started, but which are no longer due.
     pub saved: Vec<Reference>,
 }
 
-/// What a plan needs besides the state: the time, and the grace period.
+/// The inputs to planning that are not in the metadata store: the current time and the grace period.
 #[derive(Clone, Copy)]
 pub struct Clock {
-    /// The time of day.
+    /// The wall-clock time.
     pub now: SystemTime,
     /// `gc.grace`.
     pub grace: Duration,
 }
 
-/// A tag or an untagged manifest that a rule names.
+/// A tag or an untagged manifest that a rule selects.
 struct Image {
     reference: Reference,
     digest: Digest,
     pushed: Pushed,
-    /// A signature or the like, which does not count as an image.
+    /// Whether it is an attachment, such as a signature, which does not count as an image.
     is_attachment: bool,
 }
 
@@ -63,19 +63,19 @@ struct Planner<'p> {
     repo: &'p RepoName,
     contents: Contents,
     timeline: Timeline,
-    /// The time of day in milliseconds since 1970.
+    /// The wall-clock time in milliseconds since the Unix epoch.
     now: u64,
     grace: Duration,
-    /// State time.
+    /// The cluster time.
     time: Duration,
-    /// Whether a manifest is part of a running image. Many indexes may share one.
+    /// Caches whether each manifest is part of a running image, since many indexes can share a manifest.
     in_use: RefCell<BTreeMap<Digest, bool>>,
 }
 
-/// Plans for one repository.
+/// Computes the plan for one repository.
 ///
 /// # Errors
-/// The state cannot be read.
+/// Fails if the metadata store cannot be read.
 pub fn plan(view: &View, rules: &Rules, repo: &RepoName, clock: Clock) -> Result<Plan, StateError> {
     let mut noticed: BTreeMap<_, _> = view.due_in(repo)?.into_iter().collect();
     let mut due = Vec::new();
@@ -95,7 +95,7 @@ pub fn plan(view: &View, rules: &Rules, repo: &RepoName, clock: Clock) -> Result
         };
         for (reference, digest, rule) in planner.due(rules)? {
             let since = noticed.remove(&reference).map(|since| Duration::from_millis(since.time));
-            // A pull begins the notice anew.
+            // A pull restarts the notice period.
             let begins = since.unwrap_or(time).max(planner.last_pull(digest)?.unwrap_or_default());
             let left = begins.saturating_add(rules.delete[rule].notice).saturating_sub(time);
             due.push(Due { reference, rule, is_noticed: since.is_some(), left });
@@ -105,7 +105,7 @@ pub fn plan(view: &View, rules: &Rules, repo: &RepoName, clock: Clock) -> Result
 }
 
 impl Planner<'_> {
-    /// Everything that is due, each with the image it belongs to and the first rule that deletes that image.
+    /// Returns all references that are due, each with its image and the index of the first rule that deletes it.
     fn due(&self, rules: &Rules) -> Result<Vec<(Reference, Digest, usize)>, StateError> {
         let untagged = self.contents.untagged();
         let mut images = BTreeMap::new();
@@ -132,7 +132,7 @@ impl Planner<'_> {
         Ok(due)
     }
 
-    /// What the rule names and `keep` does not.
+    /// Returns the images that `rule` selects and no `keep` rule protects.
     fn named(
         &self,
         rules: &Rules,
@@ -164,7 +164,7 @@ impl Planner<'_> {
         Ok(named)
     }
 
-    /// The images that do not run and that no `unless` condition protects.
+    /// Returns the images that are not in use and that no `unless` condition protects.
     fn not_saved(&self, rule: &DeleteRule, named: Vec<Image>) -> Result<Vec<Image>, StateError> {
         let is_within = |age: Duration, limit: Option<Duration>| limit.is_some_and(|limit| age < limit);
         let newest = rule.unless.newest.map(|count| self.newest(&named, count)).unwrap_or_default();
@@ -188,10 +188,10 @@ impl Planner<'_> {
         Ok(due)
     }
 
-    /// The `count` newest images with their child manifests and referrers, and all that tie with them.
+    /// Returns the `count` newest images with their child manifests and referrers, including all ties.
     ///
-    /// An image counts once, however many tags it and its platforms have. Attachments whose subject is gone never
-    /// displace an image.
+    /// An image counts once, regardless of how many tags it and its platforms have. Attachments whose subject no
+    /// longer exists never displace an image.
     fn newest(&self, named: &[Image], count: usize) -> BTreeSet<Digest> {
         let children = named.iter().flat_map(|image| self.contents.parts(image.digest).into_iter().skip(1));
         let merged = self.contents.merged_indexes(named.iter().map(|image| image.digest));
@@ -213,12 +213,12 @@ impl Planner<'_> {
         kept
     }
 
-    /// The most recently pushed or pulled images that fit into `size` bytes, and all that tie with them.
+    /// Returns the most recently pushed or pulled images that fit into `size` bytes, including all ties.
     fn most_recently_used(&self, named: &[Image], size: u64) -> Result<BTreeSet<Digest>, StateError> {
         let mut placed: Vec<(Place, &Image)> =
             named.iter().map(|image| (self.timeline.place(image.pushed), image)).collect();
         placed.sort_by_key(|(place, image)| (*place, Reverse(image.pushed.order.index)));
-        // Copies arrive in any order, so none counts as older than one that precedes it at its source.
+        // Copies arrive in any order, so a copy never counts as older than one that precedes it at its source.
         let (mut latest, mut by_use) = (BTreeMap::<Sequence, u64>::new(), Vec::new());
         for (Place { sequence, position }, image) in placed {
             let arrival = latest.entry(sequence).or_default();
@@ -250,7 +250,7 @@ impl Planner<'_> {
         Ok(self.last_pull(digest)?.map_or(Duration::MAX, |at| self.time.saturating_sub(at)))
     }
 
-    /// The latest time, by the cluster's clock, at which the image, a part or a conversion of it may have been pulled.
+    /// Returns the latest cluster time at which the image, or a part or conversion of it, may have been pulled.
     fn last_pull(&self, digest: Digest) -> Result<Option<Duration>, StateError> {
         let pushed = self.contents.manifests.get(&digest).map_or(0, |manifest| manifest.pushed.order.index);
         let unknown = self.view.pulls_unknown_until()?.filter(|until| pushed <= until.index);
@@ -277,7 +277,7 @@ impl Planner<'_> {
         Ok(false)
     }
 
-    /// The bytes of those of the image's blobs that were not `counted` yet.
+    /// Returns the total size of the image's blobs that are not yet in `counted`, and adds them to it.
     fn size(&self, digest: Digest, counted: &mut BTreeSet<Digest>) -> Result<u64, StateError> {
         let mut size = 0;
         for part in self.contents.parts(digest) {

@@ -1,4 +1,4 @@
-//! Parses the retention rules. An empty field is an error, since it would look as if it protected something.
+//! Parses the retention policy. An empty field is an error, because it would appear to protect something.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::{DeleteRule, KeepRule, Limit, Repos, Rules, Tags, Unless};
 use crate::yaml::reader::{Fields, Invalid, Place, Reader};
 use crate::yaml::{Node, Value};
 
-/// The notice of a rule that states none.
+/// The notice period of a rule that does not set one.
 const NOTICE: Duration = Duration::from_secs(7 * 24 * 3600);
 const EMPTY: &str = "is empty: set a value or omit the field";
 
@@ -124,7 +124,7 @@ fn patterns<T>(
 }
 
 fn time(r: &mut Reader, fields: &Fields<'_>, key: &str) -> Option<Duration> {
-    // Refuse `6m`: somebody who means months would lose all but the last six minutes.
+    // Reject `6m`: a user who means months would lose everything older than six minutes.
     value(r, fields, key, "a duration such as 14d, 12h or 30min", |value| match value {
         Value::Text(text) if !text.trim_end().ends_with('m') => humantime::parse_duration(text).ok(),
         _ => None,

@@ -1,4 +1,4 @@
-//! Which workloads run an image, according to the last list in the metadata. Kubernetes is not asked here.
+//! Finds the workloads that use an image, from the latest list in the metadata store. Does not query Kubernetes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,10 +7,10 @@ use trow_raft_state::{StateError, View};
 use trow_raft_types::command::Running;
 use trow_raft_types::{Digest, Reference, RepoName};
 
-/// The manifest that a reference names in the repository, if there is one.
+/// Resolves a reference to the digest of a manifest in `repo`, if it exists.
 ///
 /// # Errors
-/// The state cannot be read.
+/// Fails if the metadata store cannot be read.
 pub fn resolve(view: &View, repo: &RepoName, reference: &Reference) -> Result<Option<Digest>, StateError> {
     Ok(match reference {
         Reference::Tag(tag) => view.tag(repo, tag)?.map(|row| row.digest),
@@ -18,13 +18,13 @@ pub fn resolve(view: &View, repo: &RepoName, reference: &Reference) -> Result<Op
     })
 }
 
-/// The users of the manifest, and of every image that shares a child manifest with it.
+/// Returns the workloads that use the manifest, or any image that shares a child manifest with it.
 ///
-/// Runtimes identify an image by its config, and report any digest under which they have seen that config: the platform
-/// manifest, its index, or another index that lists it.
+/// Runtimes identify an image by its config, and report any digest under which they have seen that config: the
+/// platform manifest, its index, or another index that lists it.
 ///
 /// # Errors
-/// The state cannot be read.
+/// Fails if the metadata store cannot be read.
 pub fn users(view: &View, repo: &RepoName, digest: &Digest) -> Result<Vec<Running>, StateError> {
     let mut users = BTreeMap::new();
     for (part, _) in image::parts(view, repo, [*digest])? {
@@ -33,7 +33,7 @@ pub fn users(view: &View, repo: &RepoName, digest: &Digest) -> Result<Vec<Runnin
     Ok(users.into_values().collect())
 }
 
-/// The users of a manifest and of the indexes that list it, in any repository.
+/// Returns the workloads that use a manifest or an index that lists it, in any repository.
 pub(super) fn users_of_part(view: &View, part: Digest) -> Result<Vec<Running>, StateError> {
     let mut images = BTreeSet::from([part]);
     for repo in view.repos_with_manifest(&part)? {
@@ -46,10 +46,10 @@ pub(super) fn users_of_part(view: &View, part: Digest) -> Result<Vec<Running>, S
     Ok(users)
 }
 
-/// The message with which a manual delete is refused, if workloads use the manifest.
+/// Returns the error message that rejects a manual delete, if workloads use the manifest.
 ///
 /// # Errors
-/// The state cannot be read.
+/// Fails if the metadata store cannot be read.
 pub fn refusal(view: &View, repo: &RepoName, digest: &Digest) -> Result<Option<String>, StateError> {
     let mut names = BTreeSet::new();
     for one in users(view, repo, digest)? {

@@ -1,8 +1,8 @@
-//! cosign's newer form, written by cosign 3: a referrer of the image whose only layer is a Sigstore bundle, which has a
-//! DSSE envelope with an in-toto statement about the image.
+//! The Sigstore bundle format, which cosign 3 writes. The signature is a referrer of the image whose only layer
+//! is a bundle. The bundle contains a DSSE envelope with an in-toto statement about the image.
 //!
-//! Attestations have the same form. They differ in the predicate type of the signed statement. What a bundle says about
-//! its key or about a transparency log is not read.
+//! Attestations use the same format, with a different predicate type in the signed statement. The bundle's key
+//! and transparency log information is ignored.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,10 @@ use trow_raft_types::Digest;
 
 use super::signed::{Descriptor, NotASignature, SIGNATURE_MAX, Signed, decode_base64};
 
-/// The type of the bundle, and of the layer and the artifact, as cosign writes it.
+/// The media type that cosign uses for the bundle, the layer and the artifact.
 pub const BUNDLE: &str = "application/vnd.dev.sigstore.bundle.v0.3+json";
-/// The beginning of that type in all versions and both spellings (`.v0.3+json` and `+json;version=0.3`). The parts that
-/// are read here are the same in all of them.
+/// The media type prefix shared by all bundle versions and both spellings (`.v0.3+json` and
+/// `+json;version=0.3`). The fields parsed here are the same in all of them.
 const ANY_BUNDLE: &str = "application/vnd.dev.sigstore.bundle";
 /// The annotation in which cosign repeats the predicate type, so that attestations need not be fetched.
 const PREDICATE: &str = "dev.sigstore.bundle.predicateType";
@@ -23,9 +23,10 @@ const PREDICATE: &str = "dev.sigstore.bundle.predicateType";
 const SIGN: &str = "https://sigstore.dev/cosign/sign/v1";
 /// The payload type of the envelope.
 const IN_TOTO: &str = "application/vnd.in-toto+json";
-/// The type of the statement.
+/// The in-toto statement type.
 const STATEMENT: &str = "https://in-toto.io/Statement/v1";
-/// Longest bundle, in bytes. cosign's have some 700, and up to 10,000 with entries of a log.
+/// Maximum bundle size, in bytes. cosign's bundles are about 700 bytes, or up to 10,000 with transparency log
+/// entries.
 pub const BUNDLE_MAX: u64 = 256 * 1024;
 
 #[derive(Deserialize)]
@@ -93,7 +94,8 @@ struct Subject {
     _others: UnknownKeys,
 }
 
-/// Whether the annotations of a referrer or of its descriptor say that it is a signature. None if they do not tell.
+/// Returns whether the annotations of a referrer or its descriptor mark it as a signature, or `None` if they
+/// have no predicate type.
 pub fn says_that_it_signs(annotations: &BTreeMap<String, String>) -> Option<bool> {
     annotations.get(PREDICATE).map(|predicate| predicate == SIGN)
 }
@@ -102,7 +104,7 @@ fn is_bundle(media_type: &str) -> bool {
     media_type.strip_prefix(ANY_BUNDLE).is_some_and(|version| version.starts_with(['.', '+']))
 }
 
-/// The blob of the bundle in a referrer.
+/// Returns the descriptor of the bundle in a referrer manifest.
 pub fn content(manifest: &[u8]) -> Result<Descriptor, NotASignature> {
     check_unambiguous(manifest)
         .map_err(|_| NotASignature("the manifest is invalid JSON or has duplicate keys"))?;
@@ -124,7 +126,7 @@ pub fn content(manifest: &[u8]) -> Result<Descriptor, NotASignature> {
     Ok(Descriptor { digest, size: layer.size })
 }
 
-/// The signature, if `bundle` is the blob of `descriptor` and is about the image.
+/// Extracts the signature from `bundle`, after checking that it matches `descriptor` and refers to `image`.
 pub fn signed(bundle: &[u8], descriptor: &Descriptor, image: &Digest) -> Result<Signed, NotASignature> {
     if bundle.len() as u64 != descriptor.size || descriptor.size > BUNDLE_MAX {
         return Err(NotASignature("the bundle has the wrong size or is too large"));
@@ -142,7 +144,7 @@ pub fn signed(bundle: &[u8], descriptor: &Descriptor, image: &Digest) -> Result<
     if envelope.payload_type != IN_TOTO {
         return Err(NotASignature("unsupported envelope payload type"));
     }
-    // Sigstore allows one signature; with several it would be open which one counts.
+    // Sigstore allows exactly one signature. With several, it would be ambiguous which one to verify.
     let [Signature { sig, .. }] = envelope.signatures.as_slice() else {
         return Err(NotASignature("the envelope does not have exactly one signature"));
     };
@@ -174,7 +176,8 @@ fn about(statement: &[u8], image: &Digest) -> Result<(), NotASignature> {
     }
 }
 
-/// The bytes that an envelope's signature covers: DSSE's "PAE", which keeps the parts apart by their lengths.
+/// Returns the message that an envelope's signature covers: DSSE's pre-authentication encoding (PAE), which
+/// length-prefixes each field.
 fn authenticated(payload_type: &str, payload: &[u8]) -> Vec<u8> {
     let mut message = format!("DSSEv1 {} {payload_type} {} ", payload_type.len(), payload.len()).into_bytes();
     message.extend_from_slice(payload);

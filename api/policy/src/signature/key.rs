@@ -1,8 +1,8 @@
-//! Reads public keys as `cosign generate-key-pair` and `openssl pkey -pubout` write them: one PEM block with a
-//! SubjectPublicKeyInfo.
+//! Parses public keys in the format that `cosign generate-key-pair` and `openssl pkey -pubout` write: a single
+//! PEM block with a SubjectPublicKeyInfo.
 //!
-//! The algorithm follows from the key and never from what a signature states. Weak keys are refused: points that are
-//! not on their curve or of a small order, and RSA below 2048 bits. Errors never repeat the text, which may be a
+//! The algorithm is determined by the key, never by the signature. Weak keys are rejected: points that are off
+//! their curve or of small order, and RSA keys below 2048 bits. Errors never include the input, which may be a
 //! private key.
 
 use std::fmt;
@@ -16,9 +16,9 @@ use x509_parser::der_parser::asn1_rs::{Any, FromDer as _, Oid, Tag, oid};
 use x509_parser::public_key::RSAPublicKey;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
-/// Longest text, in bytes; the largest supported key has about 1,500.
+/// Maximum PEM size, in bytes. The largest supported key takes about 1,500.
 const PEM_MAX: usize = 16 * 1024;
-/// Largest public exponent of RSA keys, the limit of ring. The usual one is 65537.
+/// Maximum RSA public exponent, as limited by ring. The usual exponent is 65537.
 const EXPONENT_MAX: u64 = (1 << 33) - 1;
 
 const EC: Oid<'static> = oid!(1.2.840.10045.2.1);
@@ -32,11 +32,11 @@ const RSA_PSS: Oid<'static> = oid!(1.2.840.113549.1.1.10);
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct PublicKey {
     kind: Kind,
-    /// In the form that the algorithm takes: a point, 32 bytes, or PKCS#1.
+    /// The key in the encoding that its algorithm expects: a curve point, 32 bytes, or PKCS#1.
     bytes: Box<[u8]>,
 }
 
-/// The kind of key, which also decides how it signs.
+/// The key type, which also determines the signature algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Kind {
     P256,
@@ -45,41 +45,41 @@ enum Kind {
     Rsa,
 }
 
-/// The text is not a usable key.
+/// The error for an invalid or unsupported public key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidKey {
-    /// Not exactly one PEM block.
+    /// The input is not exactly one PEM block.
     #[error(
         "not a PEM public key: expected exactly one block from -----BEGIN PUBLIC KEY----- to -----END PUBLIC KEY-----"
     )]
     NotPem,
-    /// A private key. Everybody who can read the policy knows it now.
+    /// The input is a private key, which is now exposed to everyone who can read the policy.
     #[error(
         "this is a private key: treat it as compromised, generate a new key pair and use the public key here"
     )]
     Private,
-    /// Another kind of PEM block.
+    /// The PEM block has a different label.
     #[error("the PEM block is not a PUBLIC KEY{0}")]
     OtherBlock(&'static str),
-    /// The content of the block is damaged.
+    /// The content of the PEM block is malformed.
     #[error("the PEM block is malformed: expected {0}")]
     Damaged(&'static str),
-    /// A kind of key that is not supported.
+    /// The key type is not supported.
     #[error("{0} is not supported: use ECDSA P-256 or P-384, Ed25519, or RSA of 2048 to 8192 bits")]
     Unsupported(&'static str),
     /// An RSA key that is too short or too long.
     #[error("an RSA key of {bits} bits is not supported: use 2048 to 8192 bits")]
     RsaSize {
-        /// Bits of its modulus.
+        /// The modulus size in bits.
         bits: usize,
     },
-    /// The numbers in it are not those of a key.
+    /// The key's parameters are mathematically invalid or weak.
     #[error("this {0} is not valid")]
     Numbers(&'static str),
 }
 
 impl PublicKey {
-    /// Reads a key from PEM.
+    /// Parses a PEM-encoded key.
     ///
     /// # Errors
     /// See [`InvalidKey`].
@@ -97,7 +97,7 @@ impl PublicKey {
         let kind = if *named == EC {
             curve(parameters, bytes)?
         } else if *named == ED25519 {
-            // Keys of a small order have signatures that fit any message.
+            // Small-order keys have signatures that are valid for any message.
             let point = ed25519_dalek::VerifyingKey::try_from(bytes);
             if parameters.is_some() || !point.is_ok_and(|point| !point.is_weak()) {
                 return Err(InvalidKey::Numbers("Ed25519 key"));
@@ -113,26 +113,26 @@ impl PublicKey {
         Ok(PublicKey { kind, bytes: bytes.into() })
     }
 
-    /// Whether `signature` is one of `message` by this key: in DER for ECDSA, in PKCS#1 v1.5 for RSA. The hash is the
-    /// one that cosign uses with the kind of key.
+    /// Returns whether `signature` is this key's signature of `message`. ECDSA signatures are DER-encoded, and RSA
+    /// signatures use PKCS#1 v1.5. The hash function is the one that cosign uses for the key type.
     pub fn verifies(&self, message: &[u8], signature: &[u8]) -> bool {
         let verifies = |algorithm: &'static dyn VerificationAlgorithm| {
             UnparsedPublicKey::new(algorithm, &self.bytes).verify(message, signature).is_ok()
         };
         match self.kind {
             Kind::P256 => verifies(&algorithm::ECDSA_P256_SHA256_ASN1),
-            // Earlier versions of cosign used SHA-256 with every key, later ones the hash that fits the curve's size.
+            // Earlier cosign versions use SHA-256 for every key, and later ones match the hash to the curve size.
             Kind::P384 => {
                 verifies(&algorithm::ECDSA_P384_SHA384_ASN1) || verifies(&algorithm::ECDSA_P384_SHA256_ASN1)
             }
-            // cosign 3 signs envelopes themselves, but the hash of payloads ("Ed25519ph").
+            // cosign 3 signs envelopes directly, but prehashes payloads (Ed25519ph).
             Kind::Ed25519 => verifies(&algorithm::ED25519) || self.verifies_hashed(message, signature),
             Kind::Rsa => verifies(&algorithm::RSA_PKCS1_2048_8192_SHA256),
         }
     }
 
-    /// Checks Ed25519ph, which ring does not support. It hashes another prefix than Ed25519, so the two cannot be
-    /// confused.
+    /// Verifies an Ed25519ph signature, which ring does not support. Ed25519ph hashes a different prefix than
+    /// Ed25519, so the two cannot be confused.
     fn verifies_hashed(&self, message: &[u8], signature: &[u8]) -> bool {
         use ed25519_dalek::Digest as _;
         let key = ed25519_dalek::VerifyingKey::try_from(self.bytes.as_ref());
@@ -144,7 +144,7 @@ impl PublicKey {
         }
     }
 
-    /// The kind of key, as `ECDSA P-256`.
+    /// Returns the name of the key type, such as `ECDSA P-256`.
     pub fn kind(&self) -> &'static str {
         match self.kind {
             Kind::P256 => "ECDSA P-256",
@@ -161,7 +161,7 @@ impl fmt::Debug for PublicKey {
     }
 }
 
-/// The content of the PEM block.
+/// Decodes the PEM block to DER.
 fn decode(text: &str) -> Result<Vec<u8>, InvalidKey> {
     if text.len() > PEM_MAX {
         return Err(InvalidKey::NotPem);
@@ -189,7 +189,7 @@ fn decode(text: &str) -> Result<Vec<u8>, InvalidKey> {
     STANDARD.decode(digits).map_err(|_| InvalidKey::Damaged("base64"))
 }
 
-/// Checks a point, and returns its curve.
+/// Validates a point and returns its curve.
 fn curve(parameters: Option<&Any<'_>>, point: &[u8]) -> Result<Kind, InvalidKey> {
     let named = parameters.filter(|any| any.tag() == Tag::Oid);
     let Some(named) = named.and_then(|any| Oid::try_from(any.clone()).ok()) else {
@@ -205,7 +205,7 @@ fn curve(parameters: Option<&Any<'_>>, point: &[u8]) -> Result<Kind, InvalidKey>
     if matches!(point.first(), Some(2 | 3)) {
         return Err(InvalidKey::Unsupported("ECDSA with a compressed point"));
     }
-    // ring checks a point only when it is used, so it is used for a key agreement here.
+    // ring validates a point only on use, so perform a throwaway key agreement.
     let invalid = InvalidKey::Numbers("ECDSA key");
     let own = EphemeralPrivateKey::generate(agreement, &SystemRandom::new()).map_err(|_| invalid.clone())?;
     let peer = agreement::UnparsedPublicKey::new(agreement, point);
@@ -219,7 +219,7 @@ fn rsa(pkcs1: &[u8]) -> Result<Kind, InvalidKey> {
     let exponent = key.try_exponent().map_err(|_| invalid.clone())?;
     let modulus = match key.modulus {
         [0, modulus @ ..] => modulus,
-        // Without the zero byte a number whose first bit is set is negative.
+        // Without a leading zero byte, an integer with its high bit set is negative.
         [first, ..] if first & 0x80 != 0 => return Err(invalid),
         modulus => modulus,
     };

@@ -1,15 +1,15 @@
-//! What cosign's two forms of signatures have in common.
+//! Types and limits shared by both cosign signature formats.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use trow_raft_types::Digest;
 
-/// Most signatures of an image that are checked in each form.
+/// Maximum number of signatures checked per image, both under its signature tag and among its referrers.
 pub const SIGNATURES_MAX: usize = 64;
-/// Longest signature in base64, in bytes: an RSA key of 8192 bits makes 1,368.
+/// Maximum size of a base64-encoded signature, in bytes. An 8192-bit RSA signature takes 1,368.
 pub const SIGNATURE_MAX: usize = 2048;
 
-/// A signature that names the image, and that still has to be checked with a key.
+/// A signature that refers to the image but has not been verified against a key yet.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Signed {
     /// The bytes that were signed.
@@ -18,17 +18,17 @@ pub struct Signed {
     pub signature: Vec<u8>,
 }
 
-/// Why something is not a signature of the image. For logs and tests.
+/// The reason why a candidate is not a signature of the image. Used in logs and tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a signature of the image: {0}")]
 pub struct NotASignature(pub &'static str);
 
-/// A blob in a manifest of signatures.
+/// A blob descriptor in a signature manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Descriptor {
     /// The blob's digest.
     pub digest: Digest,
-    /// Its size in bytes, as the manifest states it.
+    /// The size in bytes that the manifest declares.
     pub size: u64,
 }
 

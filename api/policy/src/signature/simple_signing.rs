@@ -1,9 +1,9 @@
-//! cosign's older form, "simple signing": each layer of a manifest is a payload, and its signature is in an annotation.
-//! cosign defines it in `specs/SIGNATURE_SPEC.md`. The manifest has the tag `sha256-<hex>.sig`, or refers to the image
-//! (`cosign sign --registry-referrers-mode=oci-1-1`).
+//! cosign's older "simple signing" format, specified in its `specs/SIGNATURE_SPEC.md`. Each manifest layer is a
+//! payload, with its signature in an annotation. The manifest is either tagged `sha256-<hex>.sig` or a referrer
+//! of the image (`cosign sign --registry-referrers-mode=oci-1-1`).
 //!
-//! The payload's `docker-reference` is not checked. It is the name under which the image was signed, and images are
-//! signed in one registry and run from another. Other annotations are ignored too.
+//! The payload's `docker-reference` is not checked. It is the name under which the image was signed, and images
+//! may be signed in one registry and run from another. Other annotations are ignored too.
 
 use std::collections::BTreeMap;
 
@@ -13,18 +13,18 @@ use trow_raft_types::{Digest, Tag};
 
 use super::signed::{Descriptor, NotASignature, SIGNATURE_MAX, SIGNATURES_MAX, Signed, decode_base64};
 
-/// The artifact type of such a manifest if it refers to the image.
+/// The artifact type of a signature manifest that is stored as a referrer.
 pub const ARTIFACT: &str = "application/vnd.dev.cosign.artifact.sig.v1+json";
-/// The type of its layers.
+/// The media type of payload layers.
 const LAYER: &str = "application/vnd.dev.cosign.simplesigning.v1+json";
-/// The annotation with the signature.
+/// The annotation that contains the signature.
 const SIGNATURE: &str = "dev.cosignproject.cosign/signature";
-/// The type that a payload states.
+/// The required value of a payload's `critical.type`.
 const TYPE: &str = "cosign container image signature";
-/// Longest payload, in bytes. cosign's have some 250, and whatever the signer adds.
+/// Maximum payload size, in bytes. cosign's payloads are about 250 bytes, plus any data that the signer adds.
 pub const PAYLOAD_MAX: u64 = 64 * 1024;
 
-/// The tag of the manifest with the signatures of an image.
+/// Returns the tag of an image's signature manifest.
 pub fn tag(image: &Digest) -> Option<Tag> {
     format!("{}-{}.sig", image.algorithm().as_str(), image.hex()).parse().ok()
 }
@@ -32,9 +32,9 @@ pub fn tag(image: &Digest) -> Option<Tag> {
 /// The signatures in a manifest.
 #[derive(Debug, Default)]
 pub struct Listed {
-    /// The payload's blob and a signature of it, the latest first.
+    /// The payload descriptors and their signatures, newest first.
     pub signatures: Vec<(Descriptor, Vec<u8>)>,
-    /// Whether there are more than are checked.
+    /// Whether the manifest has more signatures than the limit.
     pub more: bool,
 }
 
@@ -82,7 +82,7 @@ struct Image {
     _others: UnknownKeys,
 }
 
-/// The signatures in a manifest. Layers that cannot be one are skipped.
+/// Returns the signatures in a manifest, skipping layers that cannot be signatures.
 pub fn signatures(manifest: &[u8]) -> Result<Listed, NotASignature> {
     check_unambiguous(manifest)
         .map_err(|_| NotASignature("the manifest is invalid JSON or has duplicate keys"))?;
@@ -104,7 +104,7 @@ pub fn signatures(manifest: &[u8]) -> Result<Listed, NotASignature> {
     Ok(listed)
 }
 
-/// The signature, if `payload` is the blob of `descriptor` and is about the image.
+/// Pairs `signature` with `payload`, after checking that the payload matches `descriptor` and refers to `image`.
 pub fn signed(
     payload: &[u8],
     descriptor: &Descriptor,

@@ -1,26 +1,26 @@
-//! Reads values from the YAML tree and collects the mistakes, each with its field, line and column.
+//! Reads values from the YAML tree and collects validation errors, each with its field, line and column.
 //!
-//! Everything unknown is a mistake. What the fields mean is up to the callers.
+//! Unknown fields and values are errors. Callers define the meaning of the fields.
 
 use std::collections::HashMap;
 use std::str::FromStr;
 
 use super::{Field, Node, Position, Value};
 
-/// Most mistakes that are reported.
+/// The maximum number of errors reported.
 const MISTAKES_MAX: usize = 100;
 
-/// A mistake in a policy.
+/// A validation error in a policy.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, thiserror::Error)]
 #[error("line {line}, column {column}: {}{why}", prefix(.field))]
 pub struct Invalid {
-    /// The field, as `allow[2].image`; empty if it is the whole document.
+    /// The field path, such as `allow[2].image`. Empty if the error concerns the whole document.
     pub field: String,
-    /// The line, from 1.
+    /// The one-based line.
     pub line: u64,
-    /// The column, from 1.
+    /// The one-based column.
     pub column: u64,
-    /// What is wrong, and what would be right.
+    /// A description of the error and of the expected value.
     pub why: String,
 }
 
@@ -28,7 +28,7 @@ fn prefix(field: &str) -> String {
     if field.is_empty() { String::new() } else { format!("{field}: ") }
 }
 
-/// A value and its field, as `allow[2].image`.
+/// A node with its field path, such as `allow[2].image`.
 pub(crate) struct Place<'n> {
     pub(crate) field: String,
     pub(crate) node: &'n Node,
@@ -44,7 +44,7 @@ impl<'n> Place<'n> {
     }
 }
 
-/// The fields of an object.
+/// The fields of a mapping.
 pub(crate) struct Fields<'n> {
     within: String,
     pub(crate) at: Position,
@@ -52,17 +52,17 @@ pub(crate) struct Fields<'n> {
 }
 
 impl<'n> Fields<'n> {
-    /// How mistakes name one of these fields.
+    /// Returns the path of the field `key`, for error messages.
     pub(crate) fn named(&self, key: &str) -> String {
         if self.within.is_empty() { key.to_owned() } else { format!("{}.{key}", self.within) }
     }
 
-    /// Whether the field is written, be it empty.
+    /// Returns whether the field is present, even if it is empty.
     pub(crate) fn has(&self, key: &str) -> bool {
         self.stated.iter().any(|field| field.key == key)
     }
 
-    /// The value of a field. None if it is missing or empty.
+    /// Returns the value of a field, or `None` if it is missing or null.
     pub(crate) fn get(&self, key: &str) -> Option<Place<'n>> {
         let field = self.stated.iter().find(|field| field.key == key)?;
         let empty = matches!(field.node.value, Value::Nothing);
@@ -70,14 +70,14 @@ impl<'n> Fields<'n> {
     }
 }
 
-/// Reads values and remembers what was wrong with them.
+/// Reads values and collects validation errors.
 #[derive(Default)]
 pub(crate) struct Reader {
     mistakes: Vec<Invalid>,
 }
 
 impl Reader {
-    /// What was read, if there was no mistake.
+    /// Returns `read` if there were no errors, and otherwise the errors in source order.
     pub(crate) fn finish<T>(mut self, read: T) -> Result<T, Vec<Invalid>> {
         if self.mistakes.is_empty() {
             return Ok(read);
@@ -92,7 +92,7 @@ impl Reader {
         self.mistakes.push(Invalid { field: field.to_owned(), line, column, why: why.to_string() });
     }
 
-    /// The fields of an object. Unknown and repeated fields are mistakes; if `known` is empty, any name is known.
+    /// Returns the fields of a mapping, and reports unknown and duplicate fields. An empty `known` allows any key.
     pub(crate) fn fields<'n>(&mut self, place: &Place<'n>, known: &[&str]) -> Option<Fields<'n>> {
         let Value::Fields(all) = &place.node.value else {
             let kind = place.node.value.kind();
@@ -118,8 +118,8 @@ impl Reader {
         Some(fields)
     }
 
-    /// The value of a field that must not be empty if it is written: an empty one would require nothing, though it looks
-    /// as if it did.
+    /// Returns the value of an optional field, and reports an error if it is present but empty. An empty field
+    /// would appear to require something while having no effect.
     pub(crate) fn not_empty<'n>(&mut self, fields: &Fields<'n>, key: &str, why: &str) -> Option<Place<'n>> {
         let field = fields.stated.iter().find(|field| field.key == key)?;
         let empty = match &field.node.value {
@@ -134,19 +134,19 @@ impl Reader {
         (!empty).then(|| Place { field: fields.named(key), node: &field.node })
     }
 
-    /// A mistake if the field is not written.
+    /// Reports an error if the field is missing.
     pub(crate) fn require(&mut self, fields: &Fields<'_>, key: &str, remedy: &str) {
         if !fields.has(key) {
             self.mistake(&fields.named(key), fields.at, format!("is missing: {remedy}"));
         }
     }
 
-    /// Text, read as a `T`.
+    /// Parses a string value as a `T`.
     pub(crate) fn parsed<T: FromStr<Err: ToString>>(&mut self, place: &Place<'_>) -> Option<T> {
         self.text(place)?.parse().map_err(|why| self.mistake(&place.field, place.node.at, why)).ok()
     }
 
-    /// The items of a list, each read by `read`.
+    /// Reads each item of a list with `read`.
     pub(crate) fn items<'n, T>(
         &mut self,
         list: Option<Place<'n>>,
@@ -191,7 +191,7 @@ impl Reader {
         }
     }
 
-    /// One of a few words.
+    /// Reads a string that must be one of `words`, and returns the associated value.
     pub(crate) fn word<T: Copy>(&mut self, place: Option<Place<'_>>, words: &[(&str, T)]) -> Option<T> {
         let place = place?;
         let text = self.text(&place)?;

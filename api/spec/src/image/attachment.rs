@@ -18,7 +18,7 @@ use trow_raft_types::{Algorithm, Digest, Reference, RepoName, Tag};
 
 /// The suffixes of cosign's tags for signatures, attestations and SBOMs.
 const COSIGN_SUFFIXES: [&str; 3] = ["sig", "att", "sbom"];
-/// How the media types of their layers begin: cosign's `pkg/types`.
+/// Media type prefixes of the layers in those attachments, from cosign's `pkg/types`.
 const COSIGN_LAYERS: [&str; 5] = [
     "application/vnd.dev.cosign.simplesigning.",
     "application/vnd.dsse.envelope.",
@@ -26,14 +26,15 @@ const COSIGN_LAYERS: [&str; 5] = [
     "application/vnd.syft",
     "text/spdx",
 ];
-/// How the artifact types of the referrers that cosign writes begin.
+/// Artifact type prefixes of the referrers that cosign writes.
 const COSIGN_ARTIFACTS: [&str; 2] = ["application/vnd.dev.cosign.", "application/vnd.dev.sigstore."];
 /// The referrers tag schema truncates a digest to 64 hex digits.
 const SUBJECT_BYTES: usize = 32;
 /// The length of `sha256-HEX` and of `sha512-HEX`.
 const SUBJECT_LEN: usize = "sha256-".len() + 2 * SUBJECT_BYTES;
 
-/// The manifest that something is attached to, as precisely as a tag can name it. Its text form is the referrers tag.
+/// The manifest that an attachment refers to, identified by its digest truncated to fit in a tag. Its string
+/// form is the referrers tag.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Subject {
@@ -41,12 +42,12 @@ pub struct Subject {
     bytes: Vec<u8>,
 }
 
-/// The text is not a referrers tag.
+/// The error for a string that is not a referrers tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a subject must be sha256- or sha512- followed by 64 hex digits")]
 pub struct InvalidSubject;
 
-/// An attachment that may belong to an image of another repository.
+/// An attachment that may belong to an image in another repository.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Detached {
     /// The attachment's repository.
@@ -54,61 +55,61 @@ pub struct Detached {
     /// The attachment's tag, unless it is attached by its `subject` field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tag: Option<Tag>,
-    /// The attachment's manifest.
+    /// The digest of the attachment's manifest.
     pub digest: Digest,
-    /// What it is attached to.
+    /// The manifest that it is attached to.
     pub subject: Subject,
-    /// Whether the attachment's own repository has the subject too, or can undelete it. The attachment then belongs to
-    /// that copy, and is not exported or restored with another one.
+    /// Whether the attachment's own repository also has the subject, or can undelete it. If so, the attachment
+    /// belongs to that copy of the subject, and is not exported or restored with any other copy.
     #[serde(default)]
     pub shared: bool,
 }
 
 impl Subject {
-    /// The subject that stands for this manifest.
+    /// Returns the subject that identifies the manifest `digest`.
     pub fn of(digest: &Digest) -> Subject {
         Subject { algorithm: digest.algorithm(), bytes: digest.as_bytes()[..SUBJECT_BYTES].to_vec() }
     }
 
-    /// The manifest whose digest is in the tag's name, wherever the tag points.
+    /// Parses the subject from a tag's name, regardless of the tag's target.
     pub fn named_by(tag: &Tag) -> Option<Subject> {
         let text = tag.as_str();
         let prefixed = || {
             let (stem, _) = text.rsplit_once('.').filter(|(_, suffix)| COSIGN_SUFFIXES.contains(suffix))?;
             stem.get(stem.len().checked_sub(SUBJECT_LEN)?..)?.parse().ok()
         };
-        // Other tools follow cosign's convention with suffixes of their own.
+        // Other tools follow cosign's convention with their own suffixes.
         text.split('.').next()?.parse().ok().or_else(prefixed)
     }
 
-    /// The manifest that a tag attaches its `target` to. An image tagged with its own digest, as oc-mirror does, is not
-    /// an attachment.
+    /// Returns the subject to which `tag` attaches `target`. An image tagged with its own digest, as oc-mirror
+    /// does, is not an attachment.
     pub fn of_tag(tag: &Tag, target: &Digest) -> Option<Subject> {
         Subject::named_by(tag).filter(|subject| !subject.is(target))
     }
 
-    /// Whether it stands for this manifest.
+    /// Returns whether this subject identifies the manifest `digest`.
     pub fn is(&self, digest: &Digest) -> bool {
         digest.algorithm() == self.algorithm && digest.as_bytes().starts_with(&self.bytes)
     }
 
-    /// Whether any repository has the manifest.
+    /// Returns whether any repository has the manifest.
     ///
     /// # Errors
-    /// The state cannot be read.
+    /// Fails if the metadata store cannot be read.
     pub fn exists(&self, view: &View) -> Result<bool, StateError> {
         self.is_stored(view, |_| true)
     }
 
-    /// Whether `repo` has the manifest.
+    /// Returns whether `repo` has the manifest.
     ///
     /// # Errors
-    /// The state cannot be read.
+    /// Fails if the metadata store cannot be read.
     pub fn is_in(&self, view: &View, repo: &RepoName) -> Result<bool, StateError> {
         self.is_stored(view, |name| name == repo.as_str())
     }
 
-    /// Whether a repository other than `repo` has the manifest.
+    /// Returns whether a repository other than `repo` has the manifest.
     pub(super) fn is_outside(&self, view: &View, repo: &RepoName) -> Result<bool, StateError> {
         self.is_stored(view, |name| name != repo.as_str())
     }
@@ -124,20 +125,20 @@ impl Subject {
 }
 
 impl Detached {
-    /// The name under which it is pulled.
+    /// Returns the tag or digest by which the attachment is pulled.
     pub fn reference(&self) -> Reference {
         self.tag.clone().map_or(Reference::Digest(self.digest), Reference::Tag)
     }
 }
 
-/// The tags under which cosign attaches to a manifest by default.
+/// Returns the default tags that cosign uses for a manifest's attachments.
 pub fn cosign_tags(digest: &Digest) -> impl Iterator<Item = Tag> + use<> {
     let subject = Subject::of(digest);
     COSIGN_SUFFIXES.iter().filter_map(move |suffix| format!("{subject}.{suffix}").parse().ok())
 }
 
-/// Whether all layers of a manifest are signatures, attestations or SBOMs as cosign writes them. Such a manifest has an
-/// image's config and no `subject`, so nothing else tells it from an image once its tag has moved.
+/// Returns whether all layers of a manifest are cosign signatures, attestations or SBOMs. Such a manifest has an
+/// image config and no `subject`, so only its layers distinguish it from an image once its tag has moved.
 pub(super) fn has_only_cosign_layers(manifest: &[u8]) -> bool {
     let manifest: serde_json::Value = serde_json::from_slice(manifest).unwrap_or_default();
     let is_cosign = |layer: &serde_json::Value| {
@@ -148,17 +149,18 @@ pub(super) fn has_only_cosign_layers(manifest: &[u8]) -> bool {
     manifest["layers"].as_array().is_some_and(|layers| !layers.is_empty() && layers.iter().all(is_cosign))
 }
 
-/// Whether a referrer that is stored beside its subject may be meant for a copy of the subject in another repository.
-/// Only cosign writes to another repository than the image's.
+/// Returns whether a referrer in the same repository as its subject may be intended for a copy of the subject in
+/// another repository. Only cosign writes attachments to a repository other than the image's.
 fn may_be_shared(artifact_type: Option<&str>) -> bool {
     artifact_type.is_some_and(|kind| COSIGN_ARTIFACTS.iter().any(|known| kind.starts_with(known)))
 }
 
-/// The attachments in `repo` whose subject is not in `repo`, and those that may be shared with a copy of their subject
-/// in another repository that `is_visible`. They are ordered by their reference. Reads the whole repository.
+/// Returns the attachments in `repo` whose subject is not in `repo`, or that may be shared with a copy of their
+/// subject in another repository for which `is_visible` is true. The result is sorted by reference. Scans the
+/// whole repository.
 ///
 /// # Errors
-/// The state cannot be read.
+/// Fails if the metadata store cannot be read.
 pub fn detached(
     view: &View,
     repo: &RepoName,

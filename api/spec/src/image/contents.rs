@@ -8,7 +8,7 @@ use trow_raft_types::{Digest, PushOrder, RepoName, Tag};
 
 use super::attachment::{Subject, has_only_cosign_layers};
 
-/// The media type of the configuration of a cache of BuildKit.
+/// The config media type of a BuildKit cache.
 const BUILD_CACHE: &str = "application/vnd.buildkit.cacheconfig.v0";
 
 /// The artifact types of manifests that a container runtime can run.
@@ -18,17 +18,17 @@ const RUNNABLE: [&str; 3] = [
     "application/vnd.nydus.image.manifest.v1+json",
 ];
 
-/// A snapshot of a repository.
+/// A snapshot of a repository's tags and manifests.
 pub struct Contents {
-    /// Its manifests.
+    /// The manifests, by digest.
     pub manifests: BTreeMap<Digest, Manifest>,
-    /// Its tags: name, manifest, and when it was put there.
+    /// The tags, each with its target manifest and push time.
     pub tags: Vec<(Tag, Digest, Pushed)>,
     /// The manifests whose subject is in another repository.
     attached_elsewhere: Vec<Digest>,
 }
 
-/// A manifest's place among the others.
+/// A manifest's push time and its relationships to other manifests in the repository.
 pub struct Manifest {
     /// The time and order of its push.
     pub pushed: Pushed,
@@ -41,22 +41,23 @@ pub struct Manifest {
     lists_blobs_as_manifests: bool,
 }
 
-/// When something was pushed.
+/// The time and order of a push.
 #[derive(Clone, Copy)]
 pub struct Pushed {
-    /// By the clock of the node that received it, in milliseconds since 1970.
+    /// The push time on the receiving node's clock, in milliseconds since the Unix epoch.
     pub at: u64,
     /// Its position in the push order.
     pub order: PushOrder,
-    /// It was stored below feature level 10, so `order` may be that of an undelete instead of the push.
+    /// Whether the row was stored below feature level 10, in which case `order` may refer to an undelete instead of
+    /// the push.
     pub is_legacy: bool,
 }
 
 impl Contents {
-    /// Reads all of it.
+    /// Reads all tags and manifests of `repo`.
     ///
     /// # Errors
-    /// The state cannot be read.
+    /// Fails if the metadata store cannot be read.
     pub fn read(view: &View, repo: &RepoName) -> Result<Contents, StateError> {
         let (mut manifests, mut subjects, mut attached_elsewhere) = (BTreeMap::new(), Vec::new(), Vec::new());
         for found in Page::all(|from| view.manifests_of(repo, from)) {
@@ -82,14 +83,14 @@ impl Contents {
         Ok(Contents { manifests, tags: tags.collect::<Result<_, StateError>>()?, attached_elsewhere })
     }
 
-    /// The manifests that belong to a tagged image, or to an image of another repository.
+    /// Returns the manifests that belong to a tagged image, or to an image in another repository.
     pub fn tagged(&self) -> BTreeSet<Digest> {
         let mut tagged = BTreeSet::new();
         self.walk(self.roots().copied(), true, &mut tagged);
         tagged
     }
 
-    /// The manifests that have no tag and are not part of, or attached to, another one.
+    /// Returns the untagged manifests that are neither children nor attachments of another manifest.
     pub fn untagged(&self) -> Vec<(Digest, Pushed)> {
         let named = self.manifests.values().flat_map(|one| one.children.iter().chain(&one.referrers));
         let named: BTreeSet<&Digest> = named.chain(self.roots()).collect();
@@ -101,23 +102,23 @@ impl Contents {
         self.tags.iter().map(|(_, digest, _)| digest).chain(&self.attached_elsewhere)
     }
 
-    /// The pushes of all tags and manifests.
+    /// Returns the push information of all tags and manifests.
     pub fn pushes(&self) -> impl Iterator<Item = Pushed> {
         self.tags.iter().map(|(.., pushed)| *pushed).chain(self.manifests.values().map(|one| one.pushed))
     }
 
-    /// The manifest, and if it is an index, those that it lists.
+    /// Returns the manifest and, if it is an index, its descendants.
     pub fn parts(&self, digest: Digest) -> Vec<Digest> {
         self.walk([digest], false, &mut BTreeSet::new())
     }
 
-    /// The runnable images whose subject is a part of this one, such as its conversions to Nydus.
+    /// Returns the runnable images whose subject is this manifest or a descendant, such as Nydus conversions.
     pub fn conversions(&self, digest: Digest) -> Vec<Digest> {
         let referrers = self.parts(digest).into_iter().flat_map(|part| &self.manifests[&part].referrers);
         referrers.filter(|referrer| self.manifests[referrer].is_runnable).copied().collect()
     }
 
-    /// The manifests that can be reached from `from` and were not `seen` yet, parents first.
+    /// Returns the manifests that are reachable from `from` and not yet in `seen`, parents first.
     pub fn walk(
         &self,
         from: impl IntoIterator<Item = Digest>,
@@ -135,8 +136,8 @@ impl Contents {
         found
     }
 
-    /// Whether an untagged manifest is what an attachment tag pointed to. Each signing replaces the manifest of cosign's
-    /// tag, or the index of the referrers tag.
+    /// Returns whether an untagged manifest is a previous target of an attachment tag. Each signing operation
+    /// replaces the manifest under cosign's tag, or the index under the referrers tag.
     pub fn is_superseded_attachment(&self, view: &View, digest: &Digest) -> Result<bool, StateError> {
         let is_referrer = |child| self.manifests.get(child).is_some_and(|child| child.has_subject);
         Ok(match self.children(digest) {
@@ -145,8 +146,8 @@ impl Contents {
         })
     }
 
-    /// Those of the `indexes` whose manifests another one lists too, together with more. `docker buildx imagetools create`
-    /// merges the indexes of single platforms in this way.
+    /// Returns the `indexes` whose children are a proper subset of the children of another one.
+    /// `docker buildx imagetools create` merges single-platform indexes in this way.
     pub fn merged_indexes(&self, indexes: impl IntoIterator<Item = Digest>) -> BTreeSet<Digest> {
         let lists: BTreeMap<Digest, BTreeSet<&Digest>> =
             indexes.into_iter().map(|index| (index, self.children(&index).iter().collect())).collect();
@@ -165,12 +166,12 @@ impl Contents {
         lists.iter().filter(|(_, list)| is_merged(list)).map(|(index, _)| *index).collect()
     }
 
-    /// The manifests that an index lists.
+    /// Returns the manifests that an index lists.
     pub fn children(&self, digest: &Digest) -> &[Digest] {
         self.manifests.get(digest).map_or(&[], |manifest| &manifest.children)
     }
 
-    /// Whether the manifest is a cache of BuildKit, which writes it as an image manifest or as an index of blobs.
+    /// Returns whether the manifest is a BuildKit cache, which is either an image manifest or an index of blobs.
     pub fn is_build_cache(&self, view: &View, digest: &Digest) -> Result<bool, StateError> {
         let Some(manifest) = self.manifests.get(digest) else { return Ok(false) };
         let index = if manifest.lists_blobs_as_manifests { view.body(digest)? } else { None };

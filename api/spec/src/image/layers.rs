@@ -1,7 +1,7 @@
 //! The blobs of an image, including foreign layers.
 //!
-//! Manifests stored below feature level 10 have no references to their foreign layers until the migration adds them.
-//! Meanwhile the functions here read the manifests' bytes, so their results are always complete.
+//! Manifests stored below feature level 10 have no references to their foreign layers until the migration adds
+//! them. Until then, these functions parse the manifest bodies, so their results are always complete.
 
 use std::collections::BTreeSet;
 
@@ -11,11 +11,11 @@ use trow_raft_types::{Digest, RepoName};
 
 use crate::manifest::parse::parse;
 
-/// The blobs of a manifest, which may be a deleted one: those that it requires, and the foreign layers that were pushed
-/// to its repository.
+/// Returns the blobs of a manifest, which may be deleted: its required blobs, and the foreign layers that were
+/// pushed to its repository.
 ///
 /// # Errors
-/// The state cannot be read.
+/// Fails if the metadata store cannot be read.
 pub fn blobs(
     view: &View,
     repo: &RepoName,
@@ -37,10 +37,10 @@ pub fn blobs(
     Ok(blobs)
 }
 
-/// The manifests, including deleted ones, that have any of the blobs.
+/// Returns the manifests, including deleted ones, that reference any of `blobs`.
 ///
 /// # Errors
-/// The state cannot be read.
+/// Fails if the metadata store cannot be read.
 pub fn users_of(view: &View, blobs: &BTreeSet<Digest>) -> Result<BTreeSet<(RepoName, Digest)>, StateError> {
     let mut users = BTreeSet::new();
     for blob in blobs {
@@ -65,21 +65,21 @@ pub fn users_of(view: &View, blobs: &BTreeSet<Digest>) -> Result<BTreeSet<(RepoN
     Ok(users)
 }
 
-/// Whether the manifest that [`View::lists`] returns has the blob as a foreign layer. Such a manifest is no proof that
-/// its registry has the blob.
+/// Returns whether `blob` is a foreign layer of the manifest that [`View::lists`] returns. Such a manifest does
+/// not prove that its registry has the blob.
 ///
 /// # Errors
-/// The state cannot be read.
+/// Fails if the metadata store cannot be read.
 pub fn is_listed_as_foreign(view: &View, repo: &RepoName, blob: &Digest) -> Result<bool, StateError> {
     let Some(manifest) = view.lists(repo, blob)? else { return Ok(false) };
     Ok(view.manifest(repo, &manifest)?.is_some_and(|row| row.foreign_layers.contains(blob)))
 }
 
-/// The foreign layers in a manifest's bytes that its row does not reference, ascending.
+/// Returns the foreign layers that a manifest's body lists but its row does not reference, in ascending order.
 pub fn unreferenced_layers(digest: Digest, row: &ManifestRow, body: &Bytes) -> Vec<Digest> {
     let listed: BTreeSet<Digest> = match parse(digest, Some(&row.media_type), body.clone()) {
         Ok(parsed) => parsed.manifest.foreign_layers.into_iter().flatten().collect(),
-        // An earlier version accepted it. Any digest in it may be a layer.
+        // An earlier version accepted this manifest, so treat every digest in it as a possible layer.
         Err(_) => String::from_utf8_lossy(body).split('"').filter_map(|text| text.parse().ok()).collect(),
     };
     let known: BTreeSet<Digest> = row.referenced_blobs().chain(&row.children).copied().collect();

@@ -1,7 +1,8 @@
-//! Finds the media type of a manifest from its content.
+//! Detects the media type of a manifest from its content.
 //!
-//! Some registries send manifests as `text/plain`, `application/json`, `application/octet-stream` or with a wrong type.
-//! The manifest itself names its type, or its fields show it. It is not validated here; [`super::parse`] does that.
+//! Some registries serve manifests as `text/plain`, `application/json`, `application/octet-stream` or with an
+//! incorrect type. The type is then taken from the `mediaType` field or inferred from the other fields.
+//! Validation is left to [`super::parse`].
 
 use bytes::Bytes;
 use serde::Deserialize;
@@ -36,12 +37,12 @@ struct Config {
     media_type: Option<String>,
 }
 
-/// Whether a `Content-Type` names a manifest type.
+/// Returns whether a `Content-Type` is a manifest type.
 pub fn is_manifest_type(content_type: &str) -> bool {
     content_type.starts_with("application/vnd.")
 }
 
-/// The media type of a manifest that came with this `Content-Type`. None if neither tells.
+/// Returns the media type of a manifest from its content and `Content-Type`, or `None` if neither identifies it.
 pub fn of(bytes: &Bytes, content_type: Option<&str>) -> Option<String> {
     let document: Option<KindFields> = serde_json::from_slice(bytes).ok();
     let stated = document.as_ref().and_then(|document| document.media_type.as_deref());
@@ -53,7 +54,7 @@ pub fn of(bytes: &Bytes, content_type: Option<&str>) -> Option<String> {
     found.map(str::to_owned)
 }
 
-/// The type that a document without `mediaType` has by its fields.
+/// Infers the media type of a manifest without `mediaType` from its other fields.
 fn type_by_fields(document: &KindFields) -> Option<&'static str> {
     match (document.schema_version, &document.config, &document.layers, &document.manifests) {
         (Some(1), ..) => Some(SCHEMA_1[usize::from(document.signatures.is_some())]),

@@ -1,6 +1,6 @@
-//! The media types of manifests that can be pushed, and the shape that each has.
+//! The manifest media types that can be pushed, and the structure of each.
 
-/// What shape a manifest has.
+/// The structure of a manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// A config and layers.
@@ -22,17 +22,17 @@ const KNOWN: [(&str, Kind); 5] = [
 /// The OCI image index, also the type of a list of referrers.
 pub const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 
-/// The supported type that `text` names, and its shape.
+/// Looks up a supported media type and its kind.
 pub(super) fn known(text: &str) -> Option<(&'static str, Kind)> {
     KNOWN.iter().copied().find(|(name, _)| *name == text)
 }
 
-/// Whether a descriptor of this type may name a manifest; one without a type may.
+/// Returns whether a descriptor of this media type may reference a manifest. True for an empty type.
 pub(super) fn may_be_manifest(text: &str) -> bool {
     text.is_empty() || known(text).is_some()
 }
 
-/// Layers that a registry need not have.
+/// Returns whether this is the media type of a non-distributable layer, which a registry need not store.
 pub(crate) fn is_nondistributable(text: &str) -> bool {
     text.starts_with("application/vnd.oci.image.layer.nondistributable.")
         || text == "application/vnd.docker.image.rootfs.foreign.diff.tar.gzip"

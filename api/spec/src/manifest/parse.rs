@@ -1,7 +1,7 @@
-//! Reads a manifest that is pushed: the image-spec's "Image Manifest" and "Image Index", and Docker's schema 2.
+//! Parses pushed manifests: the image-spec's "Image Manifest" and "Image Index", and Docker's schema 2.
 //!
-//! The result has everything that the log entry needs, so that nodes never parse a manifest while they apply it. A
-//! document that two readers could understand differently is refused.
+//! The result contains everything that the log entry needs, so nodes never parse a manifest while applying it.
+//! A manifest that two parsers could interpret differently is rejected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,12 +16,12 @@ use super::strict_json::{UnknownKeys, check_unambiguous, confusable_key};
 use crate::error::{Error, Problem};
 use crate::text::excerpt;
 
-/// A manifest, and the sizes that it states.
+/// A parsed manifest and the sizes that it declares.
 #[derive(Debug)]
 pub struct Parsed {
-    /// As it goes into the log.
+    /// The manifest as it is written to the Raft log.
     pub manifest: NewManifest,
-    /// The size that the descriptors state for each digest.
+    /// The size that the descriptors declare for each digest.
     pub sizes: BTreeMap<Digest, u64>,
 }
 
@@ -54,10 +54,10 @@ struct Descriptor {
     others: UnknownKeys,
 }
 
-/// The keys that decide what a descriptor names.
+/// The keys that determine the meaning of a descriptor.
 const DESCRIPTOR_KEYS: [&str; 4] = ["mediaType", "digest", "size", "urls"];
 
-/// The keys that decide what a manifest is.
+/// The keys that determine the meaning of a manifest.
 const KEYS: [&str; 9] = [
     "schemaVersion",
     "mediaType",
@@ -70,10 +70,10 @@ const KEYS: [&str; 9] = [
     "annotations",
 ];
 
-/// Reads `bytes`, whose digest is `digest`, pushed with this `Content-Type`.
+/// Parses the manifest `bytes`, which has the digest `digest` and was pushed with `content_type`.
 ///
 /// # Errors
-/// `ManifestInvalid`; `DigestInvalid` or `SizeInvalid` for a wrong descriptor.
+/// `ManifestInvalid`, or `DigestInvalid` or `SizeInvalid` for an invalid descriptor.
 pub fn parse(digest: Digest, content_type: Option<&str>, bytes: Bytes) -> Result<Parsed, Error> {
     let malformed = |why: serde_json::Error| {
         invalid(format!("the manifest is not valid JSON: {why}"))
@@ -138,7 +138,8 @@ fn invalid(why: impl Into<std::borrow::Cow<'static, str>>) -> Error {
     Error::new(Problem::ManifestInvalid, why)
 }
 
-/// Some parsers ignore the case of keys, so a second spelling of a key could override the value that we read.
+/// Rejects keys that differ from a known key only in case. A case-insensitive parser could let them override
+/// the value that Trow reads.
 fn check_case(others: &UnknownKeys, known: &[&str]) -> Result<(), Error> {
     match confusable_key(others, known) {
         Some(key) => {
@@ -168,7 +169,7 @@ fn media_type_of(content_type: Option<&str>, declared: Option<&str>) -> Result<(
     })
 }
 
-/// Refuses a document that one reader takes for an image and another for an index.
+/// Rejects a manifest that one parser could interpret as an image and another as an index.
 fn check_shape(kind: Kind, document: &ManifestFields) -> Result<(), Error> {
     let version = document.schema_version.as_ref();
     if version.is_some_and(|version| version.as_u64() != Some(2)) {
@@ -190,7 +191,7 @@ fn check_shape(kind: Kind, document: &ManifestFields) -> Result<(), Error> {
     }
 }
 
-/// What a manifest refers to, each digest once.
+/// The deduplicated references of a manifest.
 #[derive(Default)]
 struct References {
     blobs: BTreeSet<Digest>,
@@ -232,7 +233,7 @@ impl References {
     }
 }
 
-/// 400: the manifest states `size` where the content has `known` bytes.
+/// Returns the 400 error for a descriptor that declares `size` for content of `known` bytes.
 pub fn size_differs(digest: &Digest, size: u64, known: u64) -> Error {
     Error::new(Problem::SizeInvalid, "a descriptor's size does not match its content")
         .detail(json!({ "digest": digest, "size": size, "known": known }))

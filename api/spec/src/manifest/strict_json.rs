@@ -1,23 +1,23 @@
-//! Refuses JSON that two readers could understand differently.
+//! Rejects JSON that two parsers could interpret differently.
 //!
-//! Parsers differ on which value of a repeated key counts, and some ignore the case of keys. Such a document could pass
-//! our checks and mean something else to a client. serde_json bounds the depth, to 128 levels.
+//! Parsers disagree on which value of a duplicate key wins, and some ignore the case of keys. Such a document
+//! could pass validation and mean something else to a client. serde_json limits nesting to 128 levels.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 
 use serde::de::{self, Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 
-/// Fails unless `bytes` is one JSON value in which no object has a key twice.
+/// Checks that `bytes` is a single JSON value without duplicate keys.
 pub fn check_unambiguous(bytes: &[u8]) -> Result<(), serde_json::Error> {
     serde_json::from_slice::<Unambiguous>(bytes).map(drop)
 }
 
-/// The keys of an object that its type does not know; their values are ignored. A field of this type also
-/// makes serde accept only an object, and not a list of the values.
+/// The unrecognized keys of an object, whose values are ignored. A field of this type also makes serde accept
+/// only an object, and not an array of the values.
 pub type UnknownKeys = BTreeMap<String, de::IgnoredAny>;
 
-/// A key among the `others` that a reader who ignores case would take for one of `known`.
+/// Finds a key in `others` that a case-insensitive parser would confuse with one in `known`.
 pub(super) fn confusable_key<'o>(others: &'o UnknownKeys, known: &[&str]) -> Option<&'o str> {
     let folded = |key: &str| key.replace('\u{17f}', "s").replace('\u{212a}', "k").to_ascii_lowercase();
     others.keys().map(String::as_str).find(|key| {

@@ -1,6 +1,6 @@
-//! Makes operations durable in the log's two files: small appends in the write-ahead file, all else in the database.
+//! Persists log operations: small appends go to the WAL, and everything else to the database.
 //!
-//! Always holds: a commit of the database first takes over what the write-ahead file has, so the order is kept.
+//! Invariant: every database commit first absorbs the records in the WAL, which preserves the write order.
 
 use std::sync::Arc;
 
@@ -25,18 +25,18 @@ pub(super) struct Files {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum WalUse {
     NotYet,
-    /// The file is prepared. It is in use from the next commit on.
+    /// The file is initialized, and is used from the next commit on.
     Wanted,
-    /// Not by this process.
+    /// This process will not use the WAL.
     Never,
 }
 
 impl Files {
-    /// Takes over what a process that crashed has left in the write-ahead file. The database has all of the log then.
+    /// Replays the records that a crashed process left in the WAL. The database then contains the whole log.
     pub(super) fn recover(db: Arc<Database>, wal: Wal, has_loss: bool) -> Result<Files, redb::Error> {
         let mut files = Files { db, wal, wal_use: WalUse::NotYet };
         if files.wal.is_in_use() {
-            // In the same commit, because the next turn overwrites the evidence.
+            // Record the loss in the same commit, because the next WAL turn overwrites the evidence.
             let loss = files.wal.has_unreadable_end().then_some(Loss::Entries).filter(|_| !has_loss);
             let note = loss.map(|loss| Op::SetLoss { loss: Some(loss), done: oneshot::channel().0 });
             files.commit(note.as_slice())?;
@@ -44,7 +44,7 @@ impl Files {
         Ok(files)
     }
 
-    /// Makes `ops` durable, in order. Up to `most` bytes of appends may wait for the database.
+    /// Persists `ops` in order. Up to `most` bytes of appends may accumulate in the WAL.
     pub(super) fn write(&mut self, ops: &[Op], most: usize) -> Result<(), redb::Error> {
         if let Some(record) = small_appends(ops)
             && self.wal.append(record, most)?
@@ -59,7 +59,7 @@ impl Files {
         self.commit(ops)
     }
 
-    /// The first entry that the database does not have, though it is durable.
+    /// Returns the index of the first entry that is durable in the WAL but not yet in the database.
     pub(super) fn first_in_wal(&self) -> Option<u64> {
         Some(self.wal.pending()?.entries.first()?.index)
     }
@@ -71,11 +71,12 @@ impl Files {
             return Ok(());
         }
         self.wal_use = WalUse::Wanted;
-        // A turn without records. If redb later drops a damaged commit, the one before has a mark too, and the loss is seen.
+        // Commit an empty turn. If redb later discards a corrupt commit, the previous one also has a mark, so
+        // the loss is detected.
         self.commit(&[])
     }
 
-    /// Commits the records of the write-ahead file, and then `ops`.
+    /// Commits the WAL's records and then `ops` to the database.
     fn commit(&mut self, ops: &[Op]) -> Result<(), redb::Error> {
         let mark = self.wal.next_mark(self.wal_use == WalUse::Wanted);
         let txn = self.db.begin_write()?;
@@ -95,7 +96,7 @@ impl Files {
     }
 }
 
-/// `ops` as one record, if they are only appends, and few bytes.
+/// Merges `ops` into one WAL record, if they are all appends and small enough.
 fn small_appends(ops: &[Op]) -> Option<WalRecord> {
     if ops.iter().map(Op::bytes).sum::<usize>() > RECORD_MAX {
         return None;

@@ -1,8 +1,8 @@
-//! The checksummed frames of the write-ahead file.
+//! The checksummed frames of the write-ahead log.
 //!
-//! A frame begins a page, so that a torn write touches no earlier one. It has its turn in 8 bytes, its length in 4, the
-//! content, and a CRC-64 in 8, all big-endian. The CRC also covers the frame's offset and a secret, so that the bytes of a
-//! manifest cannot pass for a frame.
+//! Frames are page-aligned, so a torn write cannot affect an earlier frame. A frame consists of its turn
+//! (8 bytes), its length (4 bytes), the content and a CRC-64 (8 bytes), all big-endian. The CRC also covers
+//! the frame's offset and a secret, so that the bytes of a manifest cannot be mistaken for a frame.
 
 use std::ops::Range;
 
@@ -10,20 +10,20 @@ use bytes::{Buf as _, BufMut as _};
 use trow_raft_disk::checksum::crc64;
 
 pub(crate) const PAGE: usize = 4 << 10;
-/// Bytes before and after the content.
+/// The size of the header before the content, in bytes.
 pub(super) const HEAD: usize = 12;
 const CRC: usize = 8;
-/// The bits of the head that hold the length.
+/// The header bits that contain the length.
 const LENGTH_BITS: Range<usize> = 64..96;
 /// The polynomial of CRC-64/NVME, reflected.
 const POLYNOMIAL: u64 = 0x9a6c_9329_ac4b_c9b5;
 
-/// The bytes that a frame with this content takes in the file.
+/// Returns the size on disk of a frame with this content.
 pub(super) fn size(content: &[u8]) -> usize {
     (HEAD + content.len() + CRC).next_multiple_of(PAGE)
 }
 
-/// The pages of a frame that is written at offset `at`.
+/// Encodes a frame for offset `at`, padded to whole pages.
 pub(super) fn encode(secret: u64, turn: u64, at: usize, content: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(size(content));
     bytes.put_u64(turn);
@@ -34,25 +34,26 @@ pub(super) fn encode(secret: u64, turn: u64, at: usize, content: &[u8]) -> Vec<u
     bytes
 }
 
-/// The turn and the content of the frame at offset `at`, if an intact one is there.
+/// Returns the turn and content of the frame at offset `at`, if it is intact.
 pub(super) fn decode(secret: u64, file: &[u8], at: usize) -> Option<(u64, &[u8])> {
     let (covered, stored) = split(file, at)?;
     (stored == checksum(secret, at, covered)).then_some((claimed_turn(file, at)?, &covered[HEAD..]))
 }
 
-/// The turn that the bytes at `at` claim, whether or not they are an intact frame.
+/// Returns the turn field at `at` without verifying the frame.
 pub(super) fn claimed_turn(file: &[u8], at: usize) -> Option<u64> {
     file.get(at..)?.try_get_u64().ok()
 }
 
 /// Corrects the frame at `at` if exactly one of its bits is flipped, and returns whether it did.
 ///
-/// A frame has fewer than 2^23 bits and the CRC has 64, so other damage passes for a flipped bit less than once in 2^41.
+/// A frame has fewer than 2^23 bits and the CRC has 64, so the probability of mistaking other corruption for a
+/// flipped bit is below 2^-41.
 pub(super) fn correct(secret: u64, file: &mut [u8], at: usize) -> bool {
     if at >= file.len() || decode(secret, file, at).is_some() {
         return false;
     }
-    // A wrong length also moves the CRC, so those bits are tried one by one.
+    // A corrupt length also changes where the CRC is read, so the length bits are tried individually.
     flipped_bit(secret, file, at).into_iter().chain(LENGTH_BITS).any(|bit| {
         file[at + bit / 8] ^= 1 << (bit % 8);
         let is_intact = decode(secret, file, at).is_some();
@@ -63,8 +64,8 @@ pub(super) fn correct(secret: u64, file: &mut [u8], at: usize) -> bool {
     })
 }
 
-/// The single bit that would explain the frame's CRC mismatch. A CRC is linear, so the mismatch depends only on how far
-/// that bit is from the end.
+/// Returns the single bit that would explain the frame's CRC mismatch. A CRC is linear, so the mismatch
+/// depends only on that bit's distance from the end.
 fn flipped_bit(secret: u64, file: &[u8], at: usize) -> Option<usize> {
     let (covered, stored) = split(file, at)?;
     let (mismatch, bits) = (stored ^ checksum(secret, at, covered), covered.len() * 8);
@@ -79,7 +80,7 @@ fn flipped_bit(secret: u64, file: &[u8], at: usize) -> Option<usize> {
     })
 }
 
-/// The bytes that the CRC covers, and the stored CRC.
+/// Returns the bytes that the CRC covers, and the stored CRC.
 fn split(file: &[u8], at: usize) -> Option<(&[u8], u64)> {
     let length = file.get(at + 8..)?.try_get_u32().ok()? as usize;
     let (covered, mut rest) = file[at..].split_at_checked(HEAD.checked_add(length)?)?;

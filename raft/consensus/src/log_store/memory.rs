@@ -1,7 +1,7 @@
-//! What is known of the log without reading the file: its ends, the vote, and the newest entries.
+//! The in-memory state of the log: its first and last IDs, the vote, and a tail of the newest entries.
 //!
-//! Every entry that the database does not have yet is here, so that an append is readable at once. Older ones
-//! are kept while they fit, because followers and apply mostly read the newest.
+//! The tail contains every entry that is not yet in the database, so an append is readable immediately. Older
+//! entries are cached up to a size limit, because followers and the state machine mostly read recent ones.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use super::table::Loaded;
 use crate::types::{LogId, TypeConfig, Vote};
 
-/// Bytes of durable entries that are kept, unless [`Memory::keep_at_most`] says less.
+/// The size limit for durable entries in the tail, in bytes, unless [`Memory::limit_tail_bytes`] lowers it.
 const KEEP: usize = 12 << 20;
 
 pub(super) struct Memory {
@@ -27,14 +27,14 @@ struct Inner {
     purged: Option<LogId>,
     last: Option<LogId>,
     committed: Option<LogId>,
-    /// Whether `committed` is not on disk yet.
+    /// Whether `committed` has yet to be persisted.
     committed_is_new: bool,
-    /// The newest entries, without a gap and ending with `last`.
+    /// The newest entries, contiguous and ending with `last`.
     tail: VecDeque<(LogId, Bytes)>,
     tail_bytes: usize,
-    /// Bytes of durable entries that are kept.
+    /// The size limit for durable entries in the tail, in bytes.
     keep: usize,
-    /// Whether older entries had to be dropped from the tail.
+    /// Whether any entry has been evicted from the tail.
     tail_is_full: bool,
     log_bytes: u64,
 }
@@ -62,7 +62,7 @@ impl Memory {
         inner.keep = inner.keep.min(usize::try_from(bytes).unwrap_or(usize::MAX));
     }
 
-    /// Bytes of durable entries that are kept.
+    /// Returns the size limit for durable entries in the tail, in bytes.
     pub(super) fn keep(&self) -> usize {
         self.lock().keep
     }
@@ -90,7 +90,7 @@ impl Memory {
         inner.committed = committed;
     }
 
-    /// The committed id, if it is not on disk yet. The caller writes it.
+    /// Returns the committed log ID if it has not been persisted yet. The caller must write it.
     pub(super) fn take_committed(&self) -> Option<LogId> {
         let mut inner = self.lock();
         if std::mem::take(&mut inner.committed_is_new) { inner.committed } else { None }
@@ -109,16 +109,16 @@ impl Memory {
         self.lock().log_bytes
     }
 
-    /// Where the tail begins, once it has grown to its full length. After a start it is empty.
+    /// Returns the first index of the tail, once the tail is full. The tail is empty at startup.
     pub(super) fn newest_from(&self) -> Option<u64> {
         let inner = self.lock();
-        // The tail may be empty, because a single entry can be larger than what is kept.
+        // The tail may be empty, because a single entry can exceed the limit.
         let after_last = inner.last.map(|id| id.index + 1);
         let first = inner.tail.front().map(|(id, _)| id.index).or(after_last);
         first.filter(|_| inner.tail_is_full)
     }
 
-    /// Returns the bytes of the log with these entries.
+    /// Appends `entries` and returns the new size of the log in bytes.
     pub(super) fn append(&self, entries: &[(LogId, Bytes)]) -> u64 {
         let mut inner = self.lock();
         for (id, bytes) in entries {
@@ -145,7 +145,8 @@ impl Memory {
         });
     }
 
-    /// Returns the bytes of the log that is left. Entries before the tail are taken to be of one size.
+    /// Purges the entries up to `upto` and returns the remaining size of the log in bytes. Entries before the
+    /// tail are assumed to be of equal size.
     pub(super) fn purge(&self, upto: LogId) -> u64 {
         let mut inner = self.lock();
         let after = |id: Option<LogId>| id.map_or(0, |id| id.index + 1);
@@ -159,7 +160,7 @@ impl Memory {
             }
         }
         inner.purged = inner.purged.max(Some(upto));
-        // Compared by index, because an installed state may end with an older term than the entries that it
+        // Compare by index, because an installed snapshot may end in an older term than the entries that it
         // replaces.
         if inner.last.is_none_or(|last| last.index <= upto.index) {
             inner.last = Some(upto);
@@ -168,11 +169,11 @@ impl Memory {
         inner.log_bytes
     }
 
-    /// Notes that everything below `end` is durable, and drops the oldest entries beyond what is kept. Those
-    /// from `first_in_wal` on stay, since readers do not look into that file.
+    /// Marks all entries below `end` as durable, and evicts the oldest entries that exceed the tail limit.
+    /// Entries from `first_in_wal` on are kept, because readers do not read the WAL.
     pub(super) fn mark_flushed(&self, end: u64, first_in_wal: Option<u64>) {
         let mut inner = self.lock();
-        // The log may have been truncated while this was committed.
+        // The log may have been truncated during the write.
         let end = end.min(inner.last.map_or(0, |id| id.index + 1));
         self.flushed.send_if_modified(|flushed| std::mem::replace(flushed, end.max(*flushed)) < end);
         let readable = end.min(first_in_wal.unwrap_or(end));
@@ -184,7 +185,7 @@ impl Memory {
         }
     }
 
-    /// Splits `range` into what must be read from the file and the entries that are in memory.
+    /// Splits `range` into the part that must be read from disk and the entries that are in memory.
     pub(super) fn read(&self, range: Range<u64>, max_bytes: usize) -> (Range<u64>, Vec<Bytes>) {
         let inner = self.lock();
         let end = range.end.min(inner.last.map_or(0, |id| id.index + 1));

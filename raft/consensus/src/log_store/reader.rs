@@ -1,4 +1,4 @@
-//! Reads the log, in pieces of bounded size where the caller can ask for more.
+//! Reads log entries, in batches of bounded size if the caller accepts partial results.
 
 use std::fmt::Debug;
 use std::io;
@@ -20,10 +20,10 @@ use crate::too_old::too_old;
 use crate::types::{Entry, TypeConfig, Vote};
 use crate::wire::{self, WireError};
 
-/// Apply gets entries in pieces of about this many bytes.
+/// The approximate size in bytes of the batches in which entries are streamed to the state machine.
 const STREAM_BYTES: usize = 4 << 20;
 
-/// A handle for one reader. Cheap to make.
+/// A handle for reading the log. Cheap to create.
 #[derive(Clone)]
 pub(crate) struct LogReader {
     db: Arc<Database>,
@@ -36,7 +36,7 @@ impl LogReader {
         LogReader { db, memory, planted }
     }
 
-    /// Entries of `range`, in order, and at most `max_bytes` of them, but at least one entry.
+    /// Reads the entries in `range` in order, up to `max_bytes`. The first entry may exceed the limit.
     async fn read(&self, range: Range<u64>, max_bytes: usize) -> io::Result<Vec<Entry>> {
         if range.is_empty() {
             return Ok(Vec::new());
@@ -56,7 +56,7 @@ impl LogReader {
     }
 }
 
-/// An entry of this node's own log.
+/// Decodes an entry from this node's own log.
 fn entry(bytes: Bytes) -> io::Result<Entry> {
     match wire::decode_entry(bytes) {
         Err(error @ WireError::Newer) => too_old(&error),

@@ -1,6 +1,7 @@
-//! Rebuilds a corrupt log from what can still be read of its two files.
+//! Rebuilds a corrupt log from the readable parts of its database and WAL.
 //!
-//! Always holds: the new log continues the state on disk without a gap, and is marked as having lost entries and the vote.
+//! Invariant: the new log continues from the checkpoint on disk without a gap, and is marked as having lost
+//! entries and the vote.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -28,17 +29,17 @@ pub(crate) struct Salvaged {
     entries: BTreeMap<u64, Bytes>,
 }
 
-/// What a rebuilt log has.
+/// A summary of a rebuilt log.
 pub(crate) struct Rebuilt {
     /// The index of its last entry.
     pub last: u64,
-    /// How many readable entries were left out because an earlier one is missing.
+    /// The number of readable entries that were discarded because an earlier entry is missing.
     pub dropped: usize,
 }
 
 impl Salvaged {
-    /// Reads the database from index `from` on. Its entries have no checksums of their own, so it is used only if all of it
-    /// is intact. redb may panic on a corrupt file.
+    /// Reads the database from index `from` on. Entries have no individual checksums, so the database is used
+    /// only if all of it is intact. redb may panic on a corrupt file.
     pub(crate) fn from_database(path: &Path, from: u64) -> Result<Salvaged, LogError> {
         let db = Database::builder().set_check_integrity_on_open(true).open(path)?;
         let (vote, mark, mut entries) = (table::load(&db)?.vote, table::wal_mark(&db)?, BTreeMap::new());
@@ -49,21 +50,22 @@ impl Salvaged {
         Ok(Salvaged { vote, mark, entries })
     }
 
-    /// Adds the readable records of the write-ahead file.
+    /// Adds the readable records of the WAL.
     pub(crate) fn add_wal(&mut self, path: &Path) -> io::Result<()> {
         let mut file = match fs::read(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             read => read?,
         };
         for entry in wal::salvage(&mut file, self.mark).into_iter().flat_map(|record| record.entries) {
-            // An entry that was appended again replaced everything from there on.
+            // Appending at an existing index replaced that entry and all later ones.
             self.entries.split_off(&entry.index);
             self.entries.insert(entry.index, entry.entry);
         }
         Ok(())
     }
 
-    /// Replaces the database at `path` by one with the entries that follow `applied`, the last entry of the state.
+    /// Replaces the database at `path` with one that contains the entries after `applied`, the last entry
+    /// applied to the metadata store.
     pub(crate) fn rebuild(
         self,
         path: &Path,
@@ -97,11 +99,11 @@ impl Salvaged {
         Ok(Rebuilt { last: last.index, dropped: self.entries.range(last.index + 1..).count() })
     }
 
-    /// The entries that follow `applied` without a gap, and the id of the last.
+    /// Returns the contiguous entries that follow `applied`, and the ID of the last one.
     fn continuing(&self, applied: LogId) -> (Vec<(u64, Bytes)>, LogId) {
         let id_at = |index| Some(wire::decode_entry(self.entries.get(&index)?.clone()).ok()?.log_id);
         let (mut entries, mut last) = (Vec::new(), applied);
-        // Otherwise a snapshot has replaced these entries.
+        // If the IDs differ, a snapshot has superseded these entries.
         if id_at(applied.index).is_none_or(|id| id == applied) {
             while let Some(next) = id_at(last.index + 1).filter(|id| id.index == last.index + 1 && *id > last)
             {

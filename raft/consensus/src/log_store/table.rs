@@ -1,4 +1,4 @@
-//! The tables of the log file, and what a start reads from them.
+//! The tables of the log database, and the state that is loaded from them at startup.
 
 use bytes::Bytes;
 use openraft::entry::RaftEntry;
@@ -17,14 +17,14 @@ pub(super) const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta
 pub(super) const VOTE: &str = "vote";
 pub(super) const PURGED: &str = "purged";
 pub(super) const COMMITTED: &str = "committed";
-/// Bytes of all entries, which decide when the log is cut. Stored, so that a start need not read the entries.
+/// The total size of all entries, which triggers log compaction. Stored so that startup need not read them.
 pub(super) const BYTES: &str = "bytes";
-/// Only if the write-ahead file was ever used.
+/// Present only if the WAL has ever been used.
 pub(super) const WAL: &str = "wal";
-/// Only while the log may lack something that the node has acknowledged. Earlier versions ignore it.
+/// Present only while the log may lack data that the node has acknowledged. Earlier versions ignore it.
 pub(super) const LOSS: &str = "loss";
 
-/// What is read from the file when it is opened.
+/// The log state that is read when the database is opened.
 #[derive(Default)]
 pub(super) struct Loaded {
     pub vote: Option<Vote>,
@@ -35,7 +35,7 @@ pub(super) struct Loaded {
     pub loss: Option<Loss>,
 }
 
-/// Makes the tables of a new file, or reads where the log stands.
+/// Reads the log state, or creates the tables if the database is new.
 pub(super) fn load(db: &Database) -> Result<Loaded, LogError> {
     let txn = db.begin_read()?;
     let Ok(meta) = txn.open_table(META) else {
@@ -67,11 +67,11 @@ pub(super) fn load(db: &Database) -> Result<Loaded, LogError> {
         true => Loss::Entries,
         false => Loss::EntriesAndVote,
     });
-    // Without entries the log ends where it was cut.
+    // A log without entries ends at the last purged ID.
     Ok(Loaded { vote, purged, committed, last: last.or(purged), bytes, loss })
 }
 
-/// What the database knows of the write-ahead file.
+/// Reads the database's WAL mark.
 pub(super) fn wal_mark(db: &Database) -> Result<Option<pb::WalMark>, LogError> {
     let meta = match db.begin_read()?.open_table(META) {
         Err(redb::TableError::TableDoesNotExist(_)) => return Ok(None),

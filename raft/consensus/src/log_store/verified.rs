@@ -1,8 +1,9 @@
-//! Detects pages of the log's database that change on disk while the node runs.
+//! Detects corruption of the log database's pages while the node is running.
 //!
-//! redb verifies its checksums only when it opens a file. Later it would return a corrupt entry, which the node would apply
-//! or replicate, and it would copy a corrupt page under a new, valid checksum. So this backend keeps a CRC in memory for
-//! each page that it has written or read. The check at the start reads every page that is in use.
+//! redb verifies checksums only when it opens a file. After that it would return a corrupt entry, which the
+//! node would apply or replicate, and it would copy a corrupt page under a new, valid checksum. This backend
+//! therefore keeps an in-memory CRC of each page that it has written or read. The integrity check at startup
+//! reads every page that is in use.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,7 +14,7 @@ use trow_raft_disk::checksum::crc32c;
 
 const PAGE: u64 = 4 << 10;
 
-/// A backend whose reads fail if they return other bytes than before. Clones share it.
+/// A backend whose reads fail if a page differs from its last known content. Clones share their state.
 #[derive(Clone, Debug)]
 pub(super) struct Verified {
     file: Arc<dyn StorageBackend>,
@@ -26,11 +27,11 @@ impl Verified {
         Verified { file: Arc::new(file), pages: Arc::default() }
     }
 
-    /// Reads every known page again, free ones included. Blocks.
+    /// Rereads and verifies every known page, including free ones. Blocks.
     pub(super) fn verify_all(&self) -> io::Result<()> {
         let (mut page, mut from) = ([0; PAGE as usize], 0);
         loop {
-            // Held during the read, so that no write comes between.
+            // Hold the lock during the read to exclude concurrent writes.
             let pages = self.lock();
             let Some((&offset, &known)) = pages.range(from..).next() else { return Ok(()) };
             self.file.read(offset, &mut page)?;
@@ -72,7 +73,7 @@ impl StorageBackend for Verified {
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let mut pages = self.lock();
-        // The first and the last page may be written in part.
+        // The first and last pages may be written only partially.
         for byte in [offset, offset + data.len().saturating_sub(1) as u64] {
             pages.remove(&(byte - byte % PAGE));
         }
@@ -85,7 +86,7 @@ impl StorageBackend for Verified {
     }
 }
 
-/// The offset and CRC of each page that `bytes`, which begin at `offset`, cover completely.
+/// Returns the offset and CRC of each page that is completely covered by `bytes`, which start at `offset`.
 fn whole_pages(offset: u64, bytes: &[u8]) -> impl Iterator<Item = (u64, u32)> {
     let first = offset.next_multiple_of(PAGE);
     let aligned = bytes.get((first - offset) as usize..).unwrap_or_default();

@@ -1,17 +1,20 @@
-//! The write-ahead file of the log, for small appends. A commit of redb writes eight pages; a record here is mostly one.
+//! The write-ahead log (WAL) for small appends. A redb commit writes eight pages, while a WAL record usually
+//! needs one.
 //!
-//! The file has a fixed size and is written from its beginning in each *turn*, so that a sync has no metadata to write. Every
-//! commit of the database takes over the records of the turn and begins the next. The database has the [`WalMark`] that says
-//! which turn it is.
+//! The file has a fixed size and is rewritten from the start in each *turn*, so a sync writes no file system
+//! metadata. Every database commit absorbs the current turn's records and starts the next turn. The database
+//! stores the current turn in its [`WalMark`].
 //!
-//! A record is a [`frame`] of its turn that holds a [`WalRecord`]. Two more frames tell a write that a crash interrupted
-//! from one that was lost later. Each is written after the sync that it vouches for, and is not synced itself:
+//! A record is a [`frame`] that contains its turn and a [`WalRecord`]. Two more frames distinguish a write that
+//! was interrupted by a crash from one that was lost later. Each is written after the sync that it attests to,
+//! and is not synced itself:
 //!
-//! - The first page has the turn of the database's last commit, and the secret. redb silently falls back by one commit if
-//!   the last one is corrupt.
-//! - The page after the last record has an end marker: a frame of turn 0 whose content is the current turn.
+//! - The first page contains the turn of the last database commit, and the secret. redb silently rolls back
+//!   one commit if the last one is corrupt.
+//! - The page after the last record contains an end marker: a frame of turn 0 whose content is the current
+//!   turn.
 //!
-//! Always holds: the log is the database, and then the records of its turn.
+//! Invariant: the log consists of the database followed by the WAL records of the database's current turn.
 
 use std::io;
 
@@ -25,25 +28,26 @@ use crate::proto::raft::{WalMark, WalRecord};
 use crate::wire::WireError;
 
 const SIZE: usize = 1 << 20;
-/// More bytes go to the database at once, since writing them twice would cost more than it saves.
+/// The maximum size of a record. Larger appends go directly to the database, because writing them twice would
+/// cost more than it saves.
 pub(super) const RECORD_MAX: usize = 64 << 10;
-/// The turn of an end marker. No record has it.
+/// The turn number reserved for end markers.
 const MARKER_TURN: u64 = 0;
 
 pub(super) struct Wal {
     file: Box<dyn StorageBackend>,
-    /// As the database has it.
+    /// The mark that is stored in the database.
     mark: WalMark,
-    /// The records of this turn as one, and the bytes that they take in the file.
+    /// The records of the current turn, merged into one. `used` is their size in the file.
     pending: Option<WalRecord>,
     used: usize,
-    /// Whether the file had a record after those in `pending` that could not be read.
+    /// Whether an unreadable record followed the records in `pending`.
     has_unreadable_end: bool,
 }
 
 impl Wal {
-    /// Reads the records that continue a database with this `mark`. The next commit must take them over, before anything
-    /// is appended.
+    /// Reads the records that follow a database with this `mark`. They must be committed to the database before
+    /// anything is appended.
     pub(super) fn open(file: Box<dyn StorageBackend>, mark: Option<WalMark>) -> Result<Wal, LogError> {
         let Some(mark) = mark else {
             let mark = WalMark { secret: rand::random(), turn: 0, in_use: false };
@@ -57,7 +61,7 @@ impl Wal {
         Ok(Wal { pending: records.into_iter().reduce(join), file, mark, used: 0, has_unreadable_end })
     }
 
-    /// Whether the last record was torn or is corrupt. It may have been acknowledged.
+    /// Returns whether the last record was torn or is corrupt. That record may have been acknowledged.
     pub(super) fn has_unreadable_end(&self) -> bool {
         self.has_unreadable_end
     }
@@ -66,21 +70,23 @@ impl Wal {
         self.mark.in_use
     }
 
-    /// What the database does not have yet.
+    /// Returns the records that are not yet in the database, merged into one.
     pub(super) fn pending(&self) -> Option<&WalRecord> {
         self.pending.as_ref()
     }
 
-    /// Writes all of the file, which must not be in use.
+    /// Initializes the whole file, which must not be in use.
     pub(super) fn prepare(&self) -> io::Result<()> {
         self.file.set_len(SIZE as u64)?;
         self.write_first_page()?;
-        // Page by page, or the kernel would keep them in larger runs, and go through a whole run at each sync.
+        // Write page by page. Otherwise the kernel would cache the pages in larger runs, and process a whole run
+        // at each sync.
         (PAGE..SIZE).step_by(PAGE).try_for_each(|at| self.file.write(at as u64, &[0; PAGE]))?;
         self.file.sync_data()
     }
 
-    /// Makes `record` durable. False if it belongs in the database, as when the turn would take more than `most` bytes.
+    /// Appends and syncs `record`. Returns `false` if it must be written to the database instead, for example
+    /// because the turn would exceed `most` bytes.
     pub(super) fn append(&mut self, record: WalRecord, most: usize) -> io::Result<bool> {
         if !self.mark.in_use {
             return Ok(false);
@@ -103,13 +109,13 @@ impl Wal {
         Ok(true)
     }
 
-    /// The mark for the next commit of the database. None as long as the file is not used, so that the database stays as
-    /// earlier versions wrote it.
+    /// Returns the mark for the next database commit. Returns `None` while the WAL is unused, so that the
+    /// database keeps the format of earlier versions.
     pub(super) fn next_mark(&self, in_use: bool) -> Option<WalMark> {
         (in_use || self.mark.in_use).then_some(WalMark { turn: self.mark.turn + 1, in_use, ..self.mark })
     }
 
-    /// Begins the next turn. The database durably has the records and `mark`.
+    /// Starts the next turn. The pending records and `mark` must already be durable in the database.
     pub(super) fn begin_turn(&mut self, mark: WalMark) -> io::Result<()> {
         (self.mark, self.pending, self.used) = (mark, None, 0);
         self.write_first_page()
@@ -121,13 +127,13 @@ impl Wal {
     }
 }
 
-/// One record that does what `first` and `then` do.
+/// Merges two consecutive records into one.
 pub(super) fn join(mut first: WalRecord, then: WalRecord) -> WalRecord {
     first.entries.extend(then.entries);
     WalRecord { committed: then.committed.or(first.committed), log_bytes: then.log_bytes, ..first }
 }
 
-/// The records of the mark's turn, and whether an unreadable one follows them.
+/// Returns the records of the mark's turn, and whether an unreadable record follows them.
 fn records_in(file: &mut [u8], mark: &WalMark) -> Result<(Vec<WalRecord>, bool), LogError> {
     let corrupt = |how: &str| Err(LogError::Corrupt(how.to_owned()));
     let (mut records, mut next, mut ends_later) = (Vec::new(), PAGE, false);
@@ -153,8 +159,8 @@ fn records_in(file: &mut [u8], mark: &WalMark) -> Result<(Vec<WalRecord>, bool),
     Ok((records, ends_later || frame::claimed_turn(file, next) == Some(mark.turn)))
 }
 
-/// Every readable record that the database with this `mark` lacks, in the order of writing. There may be gaps between them.
-/// Without a mark, those of the last turn.
+/// Returns every readable record that a database with this `mark` lacks, in write order and possibly with
+/// gaps. Without a mark, returns the records of the last turn.
 pub(super) fn salvage(file: &mut [u8], mark: Option<WalMark>) -> Vec<WalRecord> {
     let in_first_page = || file.get(frame::HEAD..)?.try_get_u64().ok();
     let Some(secret) = mark.map(|mark| mark.secret).or_else(in_first_page) else { return Vec::new() };

@@ -1,8 +1,9 @@
-//! The thread that writes the log. It makes all that has queued up durable with one sync, in order, and then
-//! reports.
+//! The log writer thread. It persists all queued operations in order with one fsync, and then notifies their
+//! callers.
 //!
-//! This group commit is why a slow disk costs latency and not throughput: while one fsync runs, the next
-//! batch gathers. An error ends the process, because a log that may have holes must acknowledge nothing.
+//! Because of this group commit, a slow disk increases latency but does not limit throughput: the next batch
+//! accumulates during each fsync. An error terminates the process, because a log that may have gaps must not
+//! acknowledge anything.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -23,10 +24,10 @@ use super::memory::Memory;
 use crate::proto::raft::WalRecord;
 use crate::types::{LogId, TypeConfig, Vote};
 
-/// A commit has at most about this many bytes.
+/// The approximate maximum size of one group commit, in bytes.
 const GATHER: usize = 16 << 20;
 
-/// One thing to write. `done` and `callback` run when it is durable.
+/// A write operation. `done` or `callback` is notified when it is durable.
 pub(super) enum Op {
     Append {
         record: WalRecord,
@@ -44,7 +45,7 @@ pub(super) enum Op {
     /// Removes the entries up to and including `upto`.
     Purge {
         upto: LogId,
-        /// Bytes of the whole log that is left.
+        /// The size of the remaining log, in bytes.
         bytes: u64,
         done: oneshot::Sender<()>,
     },
@@ -52,12 +53,12 @@ pub(super) enum Op {
         committed: Option<LogId>,
         done: oneshot::Sender<()>,
     },
-    /// Records what the log may have lost, or that it is complete again.
+    /// Records that the log may have lost data, or that it is complete again.
     SetLoss {
         loss: Option<Loss>,
         done: oneshot::Sender<()>,
     },
-    /// Small appends may go to the write-ahead file from now on.
+    /// Enables the WAL for small appends.
     UseWal,
     Close,
 }
@@ -70,13 +71,13 @@ impl Op {
         }
     }
 
-    /// Whether the planted rule skips the fsync of this operation.
+    /// Returns whether a planted bug skips this operation's fsync.
     fn unsynced(&self, planted: Planted) -> bool {
         match self {
             Op::Append { .. } => planted.is(Variant::SkipFsyncLogAppend),
             Op::Vote { .. } => planted.is(Variant::SkipFsyncVote),
-            // Rule C5 of `docs/development/protocol.md` has two parts: truncation is durable, and the state waits for the
-            // log.
+            // Rule C5 of `docs/development/protocol.md` has two parts: truncation is durable, and a checkpoint waits
+            // for the log.
             Op::Truncate { .. } => {
                 planted.is(Variant::SkipFsyncTruncate) || planted.is(Variant::C5CheckpointAhead)
             }
@@ -89,7 +90,7 @@ pub(super) struct Writer {
     queue: Mutex<Sender<Op>>,
     thread: Mutex<Option<JoinHandle<()>>>,
     planted: Planted,
-    /// How long its commits take.
+    /// The latency of its writes.
     pub(super) times: WriteTimes,
 }
 
@@ -166,7 +167,7 @@ fn run(
     }
 }
 
-/// One past the last index that `ops` leave, if any of them moves it up.
+/// Returns the last log index after `ops` plus one, or `None` if no operation extends the log.
 fn end_of(ops: &[Op]) -> Option<u64> {
     ops.iter().fold(None, |end, op| match op {
         Op::Append { record, .. } => record.entries.last().map(|last| last.index + 1).or(end),
@@ -184,7 +185,7 @@ fn report(op: Op) {
         | Op::Purge { done, .. }
         | Op::SetLoss { done, .. }
         | Op::Flush { done, .. } => {
-            // It fails if the caller has stopped waiting.
+            // Sending fails if the caller has stopped waiting.
             let _ = done.send(());
         }
         Op::UseWal | Op::Close => {}

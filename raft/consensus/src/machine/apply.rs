@@ -1,10 +1,10 @@
-//! Applies committed entries in batches, and answers those who proposed them.
+//! Applies committed entries in batches and sends the outcomes to their proposers.
 //!
-//! A short batch of pushes is applied by the task of consensus, since that takes less time than waking another thread. It
-//! may wait there for a page of the state's file, as pulls do on the same threads.
+//! A small batch of pushes is applied inline on Raft's task, which is faster than waking another thread.
+//! It may block there on a page of the state file, as pulls do on the same threads.
 //!
-//! Always holds: batches are applied one at a time in the order of the log, and an outcome is sent only after readers can see
-//! its batch.
+//! Batches are applied one at a time in log order. An outcome is sent only after its batch is visible to
+//! readers.
 
 use std::io;
 use std::time::Instant;
@@ -22,10 +22,10 @@ use crate::too_old::too_old;
 use crate::types::{Encoded, Entry, StoredMembership, TypeConfig};
 use crate::wire;
 
-/// A batch has at most this many entries, and about this many bytes.
+/// The maximum number of entries in a batch. [`BATCH_BYTES`] is its approximate size limit.
 pub(super) const BATCH: usize = 512;
 const BATCH_BYTES: usize = 4 << 20;
-/// A short batch has at most so many entries, each of so many bytes.
+/// The maximum number of entries in a short batch. [`SHORT_BYTES`] limits the size of each.
 const SHORT_ENTRIES: usize = 8;
 const SHORT_BYTES: usize = 8 << 10;
 
@@ -90,7 +90,7 @@ impl Machine {
         join(tokio::task::spawn_blocking(apply)).await.unwrap_or_else(|error| fatal("apply", &error))
     }
 
-    /// Returns the outcomes. Reads the state's file.
+    /// Applies `entries` and returns their outcomes. May block on reads from the state file.
     fn apply_now(&self, begin: Instant, entries: &[ApplyEntry]) -> Vec<Encoded> {
         let commands = entries.iter().filter_map(|entry| Some(&entry.envelope.as_ref()?.command));
         let after = self.journal_position();

@@ -1,4 +1,5 @@
-//! The state hashes after the latest batches, by which nodes find an index to compare at while entries go on coming.
+//! Retains the state hashes after recent batches, so that nodes can compare them at a common index while
+//! writes continue.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -7,11 +8,11 @@ use trow_raft_state::check::kept_hash;
 
 use super::Machine;
 
-/// On every node a batch ends at each multiple of this index, so that they have some in common under any load.
+/// Every node ends a batch at each multiple of this index, so nodes have indexes in common under any load.
 pub(super) const COMMON: u64 = 512;
 const KEPT: usize = 8 * COMMON as usize;
 
-/// Indexes and hashes, the oldest first.
+/// Pairs of log index and state hash, oldest first.
 #[derive(Default)]
 pub(super) struct RecentHashes(Mutex<VecDeque<(u64, u64)>>);
 
@@ -22,7 +23,7 @@ impl RecentHashes {
 }
 
 impl Machine {
-    /// To be called after each batch.
+    /// Records the current state hash. Must be called after each batch.
     pub(super) fn note_hash(&self) {
         let now = kept_hash(&self.view());
         let mut hashes = self.0.hashes.lock();
@@ -32,7 +33,7 @@ impl Machine {
         hashes.extend(now);
     }
 
-    /// The state hashes that are known here, by log index, for `from` and later.
+    /// Returns the known state hashes by log index, from `from` onwards.
     pub(crate) fn hashes(&self, from: u64) -> BTreeMap<u64, u64> {
         let now = kept_hash(&self.view());
         let earlier = self.0.hashes.lock().clone();

@@ -1,4 +1,4 @@
-//! Tells the [`Journal`] what was applied.
+//! Reports applied changes to the [`Journal`].
 
 use std::sync::Arc;
 
@@ -9,25 +9,25 @@ use trow_raft_types::ClusterId;
 use super::Machine;
 
 impl Machine {
-    /// From now on `journal` hears of all that is applied. It learns first where the state stands.
+    /// Attaches `journal`, which receives the current position and then all applied changes.
     pub(crate) fn keep_journal(&self, journal: Arc<dyn Journal>) {
         self.0.journal.get_or_init(|| journal);
         self.tell_journal(self.journal_position(), Vec::new());
     }
 
-    /// The index applied. It is 0 until the cluster has its id, since nothing can be changed before.
+    /// Returns the applied index, or 0 until the cluster has an ID, since nothing can change before then.
     pub(super) fn journal_position(&self) -> u64 {
         self.position_in_cluster().map_or(0, |(_, applied)| applied)
     }
 
-    /// Tells it the `records` of all that was applied since the position `after`.
+    /// Sends the journal the `records` of all entries applied since the position `after`.
     pub(super) fn tell_journal(&self, after: u64, records: Vec<Record>) {
         if let Some((journal, (cluster, through))) = self.0.journal.get().zip(self.position_in_cluster()) {
             journal.applied(Batch { cluster, after, through, records });
         }
     }
 
-    /// Blocks.
+    /// Syncs the journal. Blocks.
     pub(super) fn sync_journal(&self) {
         if let Some(journal) = self.0.journal.get() {
             journal.sync();

@@ -1,10 +1,10 @@
-//! Keeps changes from coming faster than checkpoints write them.
+//! Applies backpressure when changes arrive faster than checkpoints can write them.
 //!
-//! A checkpoint of a large state takes many seconds, above all while the file is not in the kernel's memory. If applying
-//! went on at full speed up to the limit, every write would then wait for the rest of that time. So it slows down as the
-//! room gets less, and each write waits a little.
+//! Checkpointing a large state takes many seconds, especially if the file is not in the page cache.
+//! Applying at full speed up to the limit would then stall every write until the checkpoint ends. Instead,
+//! applying slows down as the limit approaches, which delays each write slightly.
 //!
-//! Always holds: a batch waits only while a checkpoint is under way, and without limit only above [`PENDING_MAX`].
+//! A batch waits only while a checkpoint is running, and waits indefinitely only above [`PENDING_MAX`].
 
 use std::time::Duration;
 
@@ -12,27 +12,27 @@ use tokio::time::timeout;
 
 use super::Machine;
 
-/// When this many bytes of changes wait for a checkpoint to begin, the next batch waits for that as well. Those of a
-/// checkpoint that is being written are in memory besides.
+/// The size of pending changes above which the next batch waits for a checkpoint to start. The changes of
+/// a running checkpoint use additional memory.
 pub(super) const PENDING_MAX: usize = 32 << 20;
-/// Up to so many, nothing waits.
+/// The size of pending changes above which batches are throttled.
 const UNPACED: usize = 12 << 20;
-/// Beyond that, changes come as fast as would use up the room that is left in this time.
+/// Throttled changes are applied at the rate that would use up the remaining capacity in this time.
 const HORIZON: Duration = Duration::from_secs(8);
 /// The longest pause after one batch.
 const LONGEST: Duration = Duration::from_secs(1);
-/// How often a batch that waits looks whether there is room.
+/// How often a blocked batch checks for capacity.
 const LOOK: Duration = Duration::from_millis(50);
 
 impl Machine {
-    /// To be called before a batch.
+    /// Waits until the pending changes are within the limit. Must be called before each batch.
     pub(super) async fn make_room(&self) {
-        // Somebody else may begin one first, whose end is not waited for.
+        // Another task may start a checkpoint first. The timeout avoids waiting for it to finish.
         while self.unsaved() > PENDING_MAX && timeout(LOOK, self.begin_checkpoint()).await.is_err() {}
     }
 
-    /// To be called after a batch, with the bytes that waited before and after it. The pause ends with the checkpoint that
-    /// is under way, if there is one.
+    /// Pauses after a batch, given the pending bytes `before` and `after` it. The pause lasts only as long as a
+    /// checkpoint is running.
     pub(super) async fn slow_down(&self, before: usize, after: usize) {
         if let Some(pause) = pause(before, after) {
             let _ = timeout(pause, self.0.saving.lock()).await;

@@ -1,8 +1,8 @@
-//! Puts another member's state in the place of a damaged one, while consensus runs.
+//! Replaces a corrupt metadata store with a peer's snapshot while Raft is running.
 //!
-//! The other state is brought up to the very entry at which this node's stands, with entries of this node's own log.
-//! So consensus sees no change, log and vote are not touched, and nothing that was acknowledged can go. Until `CURRENT`
-//! is renamed the old state is the one in use, whatever fails.
+//! The local log is replayed onto the snapshot up to exactly the local applied index. Raft therefore sees no
+//! change, the log and vote are untouched, and no acknowledged write is lost. Regardless of failures, the
+//! old store remains in use until `CURRENT` is replaced.
 
 use std::io;
 use std::path::Path;
@@ -20,21 +20,21 @@ use super::{Machine, PENDING_MAX};
 use crate::log_store::LogStore;
 use crate::snapshot::{SnapshotData, position};
 
-/// How long this node may take to apply what the other state has already.
+/// How long this node may take to catch up with the snapshot.
 const CATCH_UP: Duration = Duration::from_secs(30);
-/// How long applying may be held up for the log to be flushed.
+/// How long applying may be blocked while the log is flushed.
 const FLUSH: Duration = Duration::from_secs(10);
 
 impl Machine {
-    /// Replaces the state by the checked file at `path`, unless it was replaced since it counted `installs`. The file
-    /// must have all that was applied then. Must not be interrupted.
+    /// Replaces the state with the validated file at `path`, unless the install count is no longer `installs`.
+    /// The file must include all entries that were applied when that count was read. Not cancel-safe.
     pub(crate) async fn replace(&self, path: &Path, log: &LogStore, installs: u64) -> io::Result<()> {
         let (file, planted) = (path.to_owned(), self.0.planted);
         let state = spawn_blocking(move || State::open(&file, planted)).await?.map_err(io::Error::other)?;
         if !self.applied_within(applied(&state)?, CATCH_UP).await {
             return Err(io::Error::other("this node failed to catch up with the received snapshot"));
         }
-        // Most entries first, while the node goes on applying.
+        // Replay most entries before locking, while the node continues to apply.
         let state = replay(state, log, applied(&self.state())?).await?;
 
         let _saving = self.0.saving.lock().await;
@@ -45,7 +45,7 @@ impl Machine {
         let last = position(&self.view())?.last_log_id;
         let index = last.map_or(0, |id| id.index);
         let state = replay(state, log, index).await?;
-        // C5: the state on disk is never ahead of the durable log.
+        // C5: the checkpoint is never ahead of the durable log.
         let mut flushed = self.0.flushed.clone();
         if !matches!(timeout(FLUSH, flushed.wait_for(|flushed| *flushed > index)).await, Ok(Ok(_))) {
             return Err(io::Error::other("timed out flushing the log"));
@@ -57,7 +57,7 @@ impl Machine {
                 return Err(io::Error::other("the received snapshot belongs to a different log"));
             }
             drop(state);
-            // After a failure in here it is not known which of the two files the next start would open.
+            // After a failure here, it is unknown which of the two files the next startup would open.
             if let Err(error) = machine.0.changes.during_everything(|| machine.install(file, last)) {
                 trow_raft_disk::fatal("metadata replacement", &error);
             }
@@ -65,7 +65,7 @@ impl Machine {
         })
         .await??;
         self.0.installed.send_modify(|count| *count += 1);
-        // Wakes those that compare their files with the state.
+        // Wake the tasks that reconcile their files with the metadata.
         self.0.applied.send_modify(|_| {});
         Ok(())
     }

@@ -22,31 +22,31 @@ use crate::log_store::Loss;
 use crate::network::{client, vote_reply_from, vote_request_to};
 use crate::types::{LogId, TypeConfig, Vote};
 
-/// How often the voters are queried, and for how long.
+/// The interval between queries to the voters.
 const POLL: Duration = Duration::from_millis(100);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Something about this node's log that an operator should know.
+/// A problem with this node's log that is reported to the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogProblem {
-    /// It may have lost entries, and abstains from elections until it has them again.
+    /// The node may have lost entries, and abstains from elections until it has recovered them.
     Abstaining {
-        /// The voters that it has not reached, if it still has to find out what it lost.
+        /// The unreachable voters, while the node is still determining what it lost.
         waits_for: Vec<NodeId>,
     },
-    /// It may have lost entries, and there was no other voter to get them from. Reported until the process ends.
+    /// The node may have lost entries, and no other voter could provide them. Reported until the process exits.
     EntriesLost {
         /// The last entry that was kept.
         after: u64,
     },
-    /// Its file has changed on disk while the node was running.
+    /// The log file changed on disk while the node was running.
     Corrupt {
-        /// Where, or why it cannot be read.
+        /// The location of the corruption, or the read error.
         cause: String,
     },
 }
 
-/// Whether this node abstains, and what is wrong with its log.
+/// This node's abstention state and current log problem.
 pub(super) struct Abstention(Mutex<Inner>);
 
 #[derive(Default)]
@@ -72,12 +72,12 @@ impl Abstention {
         self.lock().loss.is_some()
     }
 
-    /// Whether entries and snapshots may be accepted.
+    /// Returns whether this node's vote is intact or restored, so that it may accept entries and snapshots.
     pub(super) fn knows_vote(&self) -> bool {
         self.lock().loss != Some(Loss::EntriesAndVote)
     }
 
-    /// Whether a candidate whose log ends with `last` may get this node's vote.
+    /// Returns whether this node may vote for a candidate whose log ends at `last`.
     pub(super) fn may_vote_for(&self, last: Option<LogId>) -> bool {
         let inner = self.lock();
         inner.loss.is_none() || inner.target.is_some_and(|target| last >= target.0)
@@ -89,17 +89,17 @@ impl Abstention {
 }
 
 impl Metadata {
-    /// Whether this node abstains from elections because its log may have lost entries.
+    /// Returns whether this node abstains from elections because its log may have lost entries.
     pub fn is_abstaining(&self) -> bool {
         self.0.abstention.is_abstaining()
     }
 
-    /// What is wrong with this node's log, if anything is.
+    /// Returns the current problem with this node's log, if any.
     pub fn log_problem(&self) -> Option<LogProblem> {
         self.0.abstention.lock().problem.clone()
     }
 
-    /// Reads the log's file. If it has changed on disk since the start, returns where, and reports it as
+    /// Verifies the log file. If it has changed on disk since startup, returns the location and reports it as
     /// [`LogProblem::Corrupt`].
     pub async fn verify_log(&self) -> Option<String> {
         let log = self.0.log.clone();
@@ -155,7 +155,7 @@ pub(super) async fn run(metadata: Metadata) {
     node.raft.runtime_config().elect(true);
 }
 
-/// The target that the `responses` of the other voters establish, if they are enough.
+/// Derives the target from the other voters' `responses`, or returns `None` if they are insufficient.
 fn target(
     me: NodeId,
     voters: &BTreeSet<NodeId>,
@@ -166,7 +166,7 @@ fn target(
     if voters.iter().all(|voter| *voter == me || responses.contains_key(voter)) {
         return Some(Target(responses.values().map(|response| response.last_log_id).max().flatten()));
     }
-    // A leader that was restarted reports its vote as uncommitted, so this one still has every entry that it has sent.
+    // A restarted leader reports its vote as uncommitted, so this leader still has every entry that it sent.
     let leads = |node: &NodeId, vote: &Vote| vote.committed && vote.leader_id.node_id == node.0;
     let leaders = responses.iter().filter(|(node, response)| leads(node, &response.vote));
     let leader = leaders.map(|(_, response)| response).max_by_key(|response| response.vote.leader_id)?;
@@ -178,7 +178,8 @@ fn target(
 }
 
 impl Parts {
-    /// The vote and the last entry of each other voter that responds. A Pre-Vote returns both and changes nothing.
+    /// Returns the vote and last log ID of each other voter that responds. Uses a Pre-Vote, which returns both
+    /// and has no side effects.
     async fn query(&self, voters: &BTreeSet<NodeId>) -> Responses {
         let vote = Vote::new(self.status.term(), self.settings.id.0);
         let query = async |voter: NodeId| {
@@ -198,7 +199,7 @@ impl Parts {
         };
         let is_adopted = || self.log.vote().is_some_and(|vote| vote.leader_id >= highest);
         if !is_adopted() {
-            // A node cannot be asked to vote for itself. No node has the id 0.
+            // A node cannot be asked to vote for itself, so use ID 0, which no node has.
             let vote = match highest.node_id == self.settings.id.0 {
                 true => Vote::new(highest.term + 1, 0),
                 false => Vote::new(highest.term, highest.node_id),

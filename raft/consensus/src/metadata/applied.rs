@@ -1,4 +1,4 @@
-//! Waiting until all members have applied an entry.
+//! Waits for all members to apply an entry.
 
 use std::time::Duration;
 

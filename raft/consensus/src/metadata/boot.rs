@@ -1,4 +1,4 @@
-//! Counts the starts of this node. With the node and a sequence number, the count identifies a proposal.
+//! The node's boot counter. A proposal is identified by its node ID, boot number and sequence number.
 
 use std::path::Path;
 use std::{fs, io};
@@ -6,18 +6,18 @@ use std::{fs, io};
 use trow_raft_disk::atomic_file;
 
 const FILE: &str = "boot";
-/// How far a lost counter skips ahead of what the state has seen. The log may still hold proposals of later
-/// starts that are not applied yet.
+/// The margin added to the last applied boot number if the counter file is lost. The log may still contain
+/// unapplied proposals from later boots.
 const SKIP: u64 = 1 << 16;
 
-/// Counts this start, durably, and returns its number.
+/// Durably increments the boot counter and returns the new value.
 ///
-/// It is greater than that of every earlier process on this directory, so that a proposal that one of those
-/// left under way is not taken for one of this process. `seen` is the latest start whose proposals the state
-/// has seen. With a lower number each of our proposals would be refused.
+/// The value exceeds that of every earlier process in this directory, so their in-flight proposals cannot
+/// be mistaken for ours. It also exceeds `seen`, the latest boot whose proposals were applied. With a lower
+/// number, all our proposals would be rejected.
 ///
 /// # Errors
-/// The file does not hold a number, or cannot be written.
+/// Fails if the file does not contain a number or cannot be written.
 pub(super) fn count(dir: &Path, seen: Option<u64>) -> io::Result<u64> {
     let last = match fs::read_to_string(dir.join(FILE)) {
         Ok(text) => text.trim().parse::<u64>().map_err(io::Error::other)?.max(seen.unwrap_or(0)),
@@ -26,7 +26,7 @@ pub(super) fn count(dir: &Path, seen: Option<u64>) -> io::Result<u64> {
         }
         Err(error) => return Err(error),
     };
-    // A node must start on a full disk, or nothing can be deleted.
+    // A node must be able to start on a full disk, or nothing could be deleted to free space.
     atomic_file::write_or_overwrite(dir, FILE, format!("{}\n", last + 1).as_bytes())?;
     Ok(last + 1)
 }

@@ -1,4 +1,4 @@
-//! The first commands of a new cluster.
+//! Proposes the commands that bootstrap a new cluster.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub(super) async fn bootstrap(metadata: &Metadata, rf: u32, members: Vec<Member>
     }
 }
 
-/// The cluster's id, once it has one and none of `members` is [`MemberState::Joining`] any more.
+/// Returns the cluster ID once it is set and none of `members` is still [`MemberState::Joining`].
 fn bootstrapped(metadata: &Metadata, members: &[Member]) -> Option<ClusterId> {
     let view = metadata.local();
     let done = |member: &Member| {
@@ -31,7 +31,7 @@ fn bootstrapped(metadata: &Metadata, members: &[Member]) -> Option<ClusterId> {
     cluster.filter(|_| members.iter().all(done))
 }
 
-/// Proposes what is not done yet. An earlier leader may have come half way.
+/// Proposes the remaining bootstrap commands. A previous leader may have completed some of them.
 async fn propose_missing(metadata: &Metadata, rf: u32, members: &[Member]) {
     let view = metadata.local();
     let mut commands = Vec::new();

@@ -1,9 +1,8 @@
-//! Whether this node may answer requests by digest from what it has applied.
+//! Tracks whether this node may serve requests by digest from its local metadata.
 //!
-//! A node that was away has missed deletes. It was away before its start, while its process was paused, and
-//! while it had no quorum. It answers again once a quorum has confirmed what is applied here, or while there
-//! certainly is no quorum. That catching up takes long does not mean that there is none. With a quorum it first
-//! drops what was purged.
+//! A node can miss deletions while it is stopped, paused or without a quorum. It resumes serving once a
+//! quorum has confirmed that its metadata is current and it has dropped purged content, or while there is
+//! definitely no quorum. A slow catch-up does not count as a lost quorum.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,9 +16,9 @@ use super::reads::Reads;
 use super::tasks::Tasks;
 use crate::machine::Machine;
 
-/// After this long without a quorum the node answers from what it has. That is several elections.
+/// How long the quorum must be lost before the node serves local data. This spans several elections.
 const NO_QUORUM: Duration = Duration::from_secs(3);
-/// How often a request looks whether the process has noticed that it was paused.
+/// How often a waiting request checks whether a process pause has been detected.
 const LOOK: Duration = Duration::from_millis(20);
 
 pub(super) struct CaughtUp {
@@ -39,11 +38,11 @@ impl CaughtUp {
 
     /// See [`Metadata::is_caught_up`](super::Metadata::is_caught_up).
     pub(super) fn is_caught_up(&self) -> bool {
-        // Nothing notices pauses any more when the tasks have stopped.
+        // Pause detection ends when the background tasks stop.
         *self.now.borrow() && (self.tasks.are_stopped() || !self.quorum.was_just_paused())
     }
 
-    /// See [`Metadata::caught_up`](super::Metadata::caught_up).
+    /// See [`Metadata::wait_caught_up`](super::Metadata::wait_caught_up).
     pub(super) async fn wait(&self, wait: Duration) -> Result<(), Unconfirmed> {
         if self.is_caught_up() {
             return Ok(());
@@ -94,7 +93,7 @@ pub(super) async fn run(
     }
 }
 
-/// Waits until a quorum confirmed a read, or there certainly is none; whether one did.
+/// Waits until a quorum confirms a read (`true`) or there is definitely no quorum (`false`).
 async fn catch_up(quorum: &QuorumWatch, reads: &Reads, planted: Planted) -> bool {
     let slow_is_no_quorum = planted.is(Variant::H3SlowIsLost);
     loop {
@@ -103,7 +102,7 @@ async fn catch_up(quorum: &QuorumWatch, reads: &Reads, planted: Planted) -> bool
                 if confirmed.is_ok() || slow_is_no_quorum {
                     return true;
                 }
-                // Reads of a diverged log fail immediately.
+                // Reads fail immediately if the log has diverged.
                 tokio::time::sleep(LOOK).await;
             }
             () = quorum.gone_for(NO_QUORUM) => {

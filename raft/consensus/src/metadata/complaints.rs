@@ -1,7 +1,7 @@
-//! Limits how many log lines the requests of a peer can cause.
+//! Rate-limits the log lines caused by peer requests.
 //!
-//! A peer causes at most one line about the same thing in each [`PERIOD`]. The next line says how many were
-//! left out.
+//! Each peer causes at most one line per topic in each [`PERIOD`]. The next line reports how many were
+//! suppressed.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -9,42 +9,42 @@ use std::time::{Duration, Instant};
 
 use trow_raft_types::NodeId;
 
-/// The time between two lines about the same.
+/// The minimum interval between two lines for the same peer and topic.
 const PERIOD: Duration = Duration::from_secs(10);
-/// Different lines in one period, which bounds the memory. What comes after them is left out.
+/// The maximum number of distinct lines per period, which bounds memory. Further lines are suppressed.
 const MOST: usize = 1024;
 
-/// The latest lines, by peer and subject.
+/// A rate limiter that tracks the latest log line for each peer and topic.
 #[derive(Default)]
 pub(super) struct Complaints(Mutex<BTreeMap<(NodeId, About), Line>>);
 
-/// What a line is about.
+/// The topic of a rate-limited log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum About {
-    /// It sent what no healthy member sends.
+    /// The peer sent a request that no correct member would send.
     Forged,
-    /// It used another node's name.
+    /// The peer sent a request on behalf of another node.
     Name,
-    /// It has this node's own identity.
+    /// The peer has this node's own identity.
     Identity,
-    /// It was removed.
+    /// The peer was removed from the cluster.
     Removed,
-    /// It is no member.
+    /// The peer is not a member.
     Stranger,
-    /// It sent a snapshot that cannot be taken.
+    /// The peer's snapshot was rejected.
     Snapshot,
-    /// Its snapshot replaced another.
+    /// The peer's snapshot superseded another transfer.
     Turn,
 }
 
 struct Line {
     at: Instant,
-    /// Lines about the same since then.
+    /// The number of lines suppressed since `at`.
     left_out: u64,
 }
 
 impl Complaints {
-    /// Whether a line may be written now: how many were left out since the last one about the same.
+    /// Returns the number of lines suppressed since the last one, or `None` if this one must be suppressed too.
     pub(super) fn due(&self, peer: NodeId, about: About) -> Option<u64> {
         self.due_at(peer, about, Instant::now())
     }

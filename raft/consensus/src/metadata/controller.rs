@@ -1,8 +1,8 @@
-//! Keeps membership, placement and state time in order.
+//! Reconciles membership and placement, and advances cluster time.
 //!
-//! It runs on every node and acts on the one that leads, one step at a time. A leader decides only after a
-//! confirmed read in its own term. Each step is an entry that apply refuses if the state that it was based on
-//! has changed.
+//! The controller runs on every node but acts only on the leader, one step at a time. A leader makes decisions
+//! only after a linearizable read in its own term. Each step is a log entry, which is rejected if the metadata
+//! that it was based on has changed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use trow_raft_types::{Command, MemberState, NodeId};
 
 use crate::metadata::{Liveness, Metadata};
 
-/// How often the leader looks.
+/// The interval between reconciliation rounds.
 const EVERY: Duration = Duration::from_millis(250);
 
 /// Runs the controller.
@@ -31,7 +31,7 @@ pub(crate) async fn run(metadata: Metadata) {
             continue;
         };
         if leader_term.as_ref().is_none_or(|leader_term| leader_term.term != liveness.term) {
-            // What earlier leaders committed must be applied before anything is decided.
+            // Entries committed by earlier leaders must be applied before any decision is made.
             if metadata.read(Duration::from_secs(2)).await.is_err() {
                 continue;
             }
@@ -44,7 +44,7 @@ pub(crate) async fn run(metadata: Metadata) {
     }
 }
 
-/// One term of leading.
+/// The controller's state during one term as leader.
 struct LeaderTerm {
     term: u64,
     ticked: Instant,
@@ -67,9 +67,9 @@ impl LeaderTerm {
             return Ok(());
         }
         let leaves = members.iter().any(|row| row.id == me && row.state == MemberState::Draining);
-        // The successor removes this node once nothing needs it. But if all possible successors are leaving
-        // too, this node goes on: they would hand leadership back, and nodes that join would never be taken
-        // in.
+        // The successor removes this node once no blob depends on it. If all possible successors are also
+        // draining, this node remains the leader. They would transfer leadership back, and joining nodes would
+        // never be admitted.
         if leaves && metadata.has_lasting_successor() {
             metadata.transfer_leadership().await;
             return Ok(());
@@ -108,24 +108,24 @@ impl LeaderTerm {
         if self.ticked.elapsed() >= metadata.tick() {
             let elapsed = counted(self.ticked.elapsed(), metadata.tick());
             self.ticked = Instant::now();
-            // A tick that fails is lost: grace periods get longer, never shorter.
+            // A failed tick is not retried, so grace periods can get longer but never shorter.
             let _ = metadata.propose(SYSTEM, Command::Tick { elapsed }).await;
         }
         Ok(())
     }
 }
 
-/// The milliseconds of `elapsed` that count as cluster time, when a tick is due every `period`.
+/// Returns the milliseconds of `elapsed` that count as cluster time, when a tick is due every `period`.
 ///
-/// A tick that is more than a period late means that this process was frozen or had no quorum. The delay must not use up
-/// grace periods, so only one period counts.
+/// A tick that is more than a period late means that this process was paused or had no quorum. That delay must
+/// not consume grace periods, so only one period counts.
 fn counted(elapsed: Duration, period: Duration) -> u64 {
     let period = period.max(EVERY);
     let counted = if elapsed > 2 * period { period } else { elapsed };
     counted.as_millis() as u64
 }
 
-/// A node that is removed in the state, but still a member for consensus.
+/// Returns a node that is removed in the metadata but is still in the Raft membership.
 fn removed(view: &View, liveness: &Liveness) -> Result<Option<NodeId>, StateError> {
     for node in liveness.voters.iter().chain(&liveness.learners) {
         if view.removed(*node)? {
@@ -164,7 +164,7 @@ async fn propose(metadata: &Metadata, step: Step) {
                 _ => None,
             };
             let change = |voters: &mut BTreeSet<NodeId>, learners: &mut BTreeSet<NodeId>| {
-                // A voter that is demoted stays as a learner.
+                // A demoted voter remains as a learner.
                 learners.extend(voters.iter().copied());
                 learners.retain(|node| !wanted.contains(node) && Some(*node) != leaver);
                 *voters = wanted;

@@ -1,10 +1,10 @@
-//! Cuts the log a little at a time.
+//! Incremental log compaction.
 //!
-//! Consensus does nothing else while entries are deleted, not even heartbeats. A full log has some 400,000 of them, which
-//! took half a second on an idle node. On a busy one that may be long enough for an election.
+//! Raft does nothing else while it deletes entries, not even send heartbeats. Deleting a full log of about
+//! 400,000 entries takes half a second on an idle node. On a busy node, it could trigger an election.
 //!
-//! Always holds: nothing is cut beyond what the caller names. A step that is held up ends the steps, and the rest goes at
-//! once.
+//! Compaction never passes the requested index. If a step stalls, the remaining entries are deleted in one
+//! operation.
 
 use std::time::Duration;
 
@@ -15,14 +15,14 @@ use tokio::time::{Instant, sleep};
 use crate::Raft;
 use crate::types::TypeConfig;
 
-/// So many entries are deleted at once.
+/// The number of entries deleted per step.
 const STEP: u64 = 4096;
-/// The pause between two looks at whether a step is done. Other work has its turn then.
+/// The interval between checks for a step's completion, during which Raft does other work.
 const LOOK: Duration = Duration::from_millis(20);
-/// A leader keeps entries that it is just sending. If a step waits so long for that, the rest is left to consensus.
+/// How long a step may stall before the rest is left to Raft. A leader retains entries that it is sending.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Has the entries up to `upto` deleted. The last of them may still be there when this returns.
+/// Compacts the log up to `upto`. The last entries may not be deleted yet when this returns.
 pub(super) async fn cut_log(raft: &Raft, upto: u64) -> Result<(), Fatal<TypeConfig>> {
     let purged = || raft.metrics().borrow_watched().purged.map_or(0, |id| id.index);
     let (mut step, mut asked_at) = (0, Instant::now());

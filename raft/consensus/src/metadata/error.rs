@@ -1,4 +1,4 @@
-//! Errors of the agreed metadata, divided by what the caller can do about them.
+//! Metadata errors, grouped by how the caller can respond.
 
 use std::path::PathBuf;
 use std::time::SystemTime;
@@ -6,57 +6,57 @@ use std::time::SystemTime;
 use trow_raft_state::LevelRise;
 use trow_raft_types::Refusal;
 
-/// The advice for a corrupt or missing log. It deletes nothing, so it is right for a single node and a last survivor too.
+/// Advice for a corrupt or missing log. It deletes nothing, so it also suits a single node or last survivor.
 const REPAIR_LOG: &str = "Keep the data directory, and start the node once with --repair-log (the setting \
     raft.repair_log). That rebuilds the log from the saved metadata and the readable entries, and keeps all blobs. Missing \
     entries are fetched from the other voters, or reported if there are none. See docs/operations/corrupt-log.md";
 const MANUAL: &str = "docs/operations/corrupt-log.md";
 
-/// The metadata cannot be opened.
+/// An error opening the metadata.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// A file or directory is not usable.
+    /// A file or directory is unusable.
     #[error("open {}", path.display())]
     Io {
-        /// Which.
+        /// The path of the file or directory.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// The log is not readable.
+    /// The log cannot be read.
     #[error("open the log {}: {why}", path.display())]
     Log {
-        /// Which file.
+        /// The path of the log.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         why: String,
     },
     /// The log is corrupt.
     #[error("the log {} is corrupt: {why}. {REPAIR_LOG}", path.display())]
     LogCorrupt {
-        /// Which file.
+        /// The path of the log.
         path: PathBuf,
-        /// What was found.
+        /// A description of the corruption.
         why: String,
     },
     /// A corrupt log could not be rebuilt.
     #[error("failed to repair the log {}: {why}. Keep the data directory, and see {MANUAL}", path.display())]
     LogRepair {
-        /// Which file.
+        /// The path of the log.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         why: String,
     },
-    /// There is a state and no log. The node would vote again in terms in which it has voted, and lack
-    /// entries that it has acknowledged.
+    /// The metadata store exists but the log does not. If the node started, it could vote twice in a term and
+    /// would lack entries that it has acknowledged.
     #[error(
         "the log {} is missing or empty, but the node was a member; never put an older copy in its place. {REPAIR_LOG}", path.display()
     )]
     LogLost {
-        /// Where it should be.
+        /// The expected path of the log.
         path: PathBuf,
     },
-    /// Some entries are neither in the state nor in the log, and no other member gave a state that has them.
+    /// Entries are missing between the metadata store and the log, and no peer provided a snapshot with them.
     #[error(
         "the metadata store {} ends at entry {state}, but the log starts after entry {cut}: an earlier version \
          compacted too much when it was killed soon after startup. This node needs a snapshot, and no peer provided \
@@ -65,62 +65,62 @@ pub enum OpenError {
          node or the last survivor, keep the data directory, and restore a backup into a new cluster", path.display()
     )]
     StateLacks {
-        /// Where the state is.
+        /// The path of the metadata store.
         path: PathBuf,
-        /// Its last entry.
+        /// The index of the last entry in the metadata store.
         state: u64,
-        /// The last entry that the log does not have any more.
+        /// The index of the last compacted entry.
         cut: u64,
-        /// What the others said.
+        /// The reason why no peer provided a snapshot.
         why: String,
     },
-    /// The state is not readable, or needs a newer program.
+    /// The metadata store cannot be read, or requires a newer version of Trow.
     #[error("open the metadata store {}: {why}", path.display())]
     State {
-        /// Which file.
+        /// The path of the metadata store.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         why: String,
     },
-    /// The timers contradict each other.
+    /// The Raft timeouts are inconsistent.
     #[error("invalid Raft timeouts: {0}")]
     Timers(String),
-    /// Log and state do not fit together.
+    /// The log and the metadata store are inconsistent.
     #[error("start consensus: {0}")]
     Consensus(String),
 }
 
-/// The first voters were not recorded.
+/// An error recording the initial voters.
 #[derive(Debug, thiserror::Error)]
 #[error("initialise: {0}")]
 pub struct InitializeError(pub String);
 
-/// A proposal failed.
+/// An error proposing a command.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ProposeError {
-    /// Nobody leads, and nothing was done: try again.
+    /// There is no leader. The command had no effect and can be retried.
     #[error("no leader")]
     NoLeader,
-    /// It may take effect or not. Proposing the command again may apply it a second time.
+    /// The command may or may not take effect. Proposing it again may apply it twice.
     #[error("the outcome is unknown: {0}")]
     Unknown(String),
-    /// The encoded command has this many bytes, more than [`ENTRY_MAX`](trow_raft_types::limits::ENTRY_MAX).
+    /// The encoded command, whose size in bytes is given, exceeds [`ENTRY_MAX`](crate::limits::ENTRY_MAX).
     #[error("the entry would have {0} bytes")]
     TooLarge(usize),
-    /// Too much is under way, and nothing was done: try again.
+    /// Too many proposals are in flight. The command had no effect and can be retried.
     #[error("too many proposals in flight")]
     Busy,
-    /// It is above the cluster's level. Nothing was done, and trying again helps only after that has risen.
+    /// The command requires a higher feature level. It had no effect, and can be retried once the level is raised.
     #[error("this requires feature level {needs}, but the cluster is at {agreed}: {}", when(.rise.as_ref()))]
     Level {
-        /// The level that introduced it.
+        /// The required feature level.
         needs: u32,
-        /// The cluster's.
+        /// The cluster's feature level.
         agreed: u32,
-        /// When it will be high enough; none while a member does not support it.
+        /// When the level will be raised far enough, or `None` while a member does not support it.
         rise: Option<LevelRise>,
     },
-    /// The leader does not take the command, or this node is no member: nothing was done.
+    /// The leader rejected the command, or this node is not a member. The command had no effect.
     #[error("rejected: {0}")]
     Refused(String),
 }
@@ -131,36 +131,36 @@ fn when(rise: Option<&LevelRise>) -> String {
 }
 
 impl ProposeError {
-    /// Whether the command certainly had no effect.
+    /// Returns whether the command definitely had no effect.
     pub fn had_no_effect(&self) -> bool {
         !matches!(self, ProposeError::Unknown(_))
     }
 }
 
-/// A node was not added.
+/// An error adding a node to the cluster.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum JoinError {
-    /// Try again: there is no quorum, or it is not certain that the member that has its name is gone.
+    /// There is no quorum, or a member with the same name may still be running. The join can be retried.
     #[error("the cluster cannot admit the node now: {0}")]
     NotNow(#[from] ProposeError),
-    /// It will not be admitted as it is: its id was removed, or a live member has its name.
+    /// The node was rejected, for example because its ID was removed or a live member has its name.
     #[error("rejected: {0}")]
     Refused(Refusal),
-    /// The cluster has no id yet.
+    /// The cluster has no ID yet.
     #[error("the cluster is not bootstrapped yet")]
     NotBootstrapped,
 }
 
-/// A read was not confirmed in the time given.
+/// The reason why a linearizable read was not confirmed in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unconfirmed {
-    /// No quorum confirmed it.
+    /// No quorum confirmed the read.
     #[error("no quorum")]
     NoQuorum {
-        /// Since when this node knows of none; now, if it believed in one until then.
+        /// When this node noticed the loss of the quorum, or the current time if it had not noticed yet.
         since: SystemTime,
     },
-    /// There is a quorum, and this node has not applied yet what it agreed on: another one can answer.
+    /// There is a quorum, but this node has not applied the committed entries yet. Another node can serve the read.
     #[error("this node is still catching up with the cluster")]
     Behind,
 }

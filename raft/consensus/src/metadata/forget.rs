@@ -1,7 +1,7 @@
-//! Drops what a purge has removed from the state from all other places where consensus keeps manifests.
+//! Removes purged manifests from the remaining places where Raft stores them.
 //!
-//! These are the changes in memory that wait for a checkpoint, the state on disk, its exports for other members, and the
-//! log with its tail in memory. Pages that become free are not overwritten.
+//! These are the in-memory overlay, the checkpoint, exported snapshots, and the log with its in-memory
+//! tail. Freed pages are not overwritten.
 
 use std::time::Duration;
 
@@ -12,17 +12,17 @@ use tokio::time::{sleep, timeout};
 use super::cut::cut_log;
 use super::{Metadata, Parts, repair_log};
 
-/// How long the log is kept for members that are a moment behind. Those that need it later are sent the state.
+/// How long the log is retained for slightly lagging members. Slower members receive a snapshot.
 const FOLLOW: Duration = Duration::from_secs(1);
-/// How long one attempt takes at most. A leader does not cut entries that it is just sending.
+/// The timeout for one attempt. A leader does not compact entries that it is sending.
 const PATIENCE: Duration = Duration::from_secs(20);
 const LOOK: Duration = Duration::from_millis(50);
 
 impl Metadata {
-    /// Keeps nothing of the entries up to `index`, which is applied here, but the state that they led to.
+    /// Discards all history up to `index`, keeping only the resulting state. `index` must be applied locally.
     ///
     /// # Errors
-    /// Why something of them may be left. It can be tried again.
+    /// Returns the reason if some data may remain. The call can be retried.
     pub async fn forget_through(&self, index: u64) -> Result<(), String> {
         self.wait_applied_everywhere(index, FOLLOW).await;
         let forgotten = timeout(PATIENCE, self.0.forget_through(index)).await;
@@ -35,7 +35,7 @@ impl Metadata {
 impl Parts {
     async fn forget_through(&self, index: u64) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         while self.raft.metrics().borrow_watched().snapshot.is_none_or(|saved| saved.index < index) {
-            // This makes a checkpoint, unless one that it asked for is under way.
+            // This starts a checkpoint, unless an earlier trigger's checkpoint is still running.
             self.raft.trigger().snapshot().await?;
             sleep(LOOK).await;
         }

@@ -1,9 +1,9 @@
-//! Which requests of other members this node listens to, and what it logs and answers otherwise.
+//! Authorizes and validates peer requests, and logs rejections.
 //!
-//! A sender must be proven by its TLS certificate, speak for itself, not share this node's identity (a copied
-//! data directory) and not have been removed, of which it is told. Votes, entries and snapshots are taken
-//! even from nodes that are not known as members, because a node that was away may have missed who became
-//! one.
+//! A sender must be authenticated by its TLS certificate and act on its own behalf. It must not have this
+//! node's identity, which indicates a copied data directory. A removed node is rejected and told why.
+//! Votes, entries and snapshots are accepted even from unknown nodes, because this node may have missed a
+//! membership change.
 
 use bytes::Bytes;
 use openraft::raft::AppendEntriesRequest;
@@ -21,7 +21,7 @@ use crate::machine::Machine;
 use crate::too_old::too_old_for;
 use crate::types::{TypeConfig, Vote};
 
-/// Checks senders and their requests.
+/// The validator for peer requests and their senders.
 pub(super) struct Gate {
     pub(super) me: NodeId,
     pub(super) tasks: Tasks,
@@ -32,7 +32,7 @@ pub(super) struct Gate {
 }
 
 impl Gate {
-    /// Who sent the request.
+    /// Authorizes the sender of `request` and returns its ID.
     pub(super) fn sender<T>(&self, request: &Request<T>) -> Result<NodeId, Status> {
         if self.tasks.are_stopped() {
             return Err(Status::unavailable("shutting down"));
@@ -41,7 +41,7 @@ impl Gate {
             .extensions()
             .get::<PeerId>()
             .ok_or_else(|| Status::unauthenticated("the connection is not authenticated"))?;
-        // Otherwise consensus would hear of a second leader under its own vote.
+        // Otherwise, Raft would see a second leader with its own vote.
         if peer == self.me {
             if let Some(left_out) = self.complaints.due(peer, About::Identity) {
                 tracing::error!(%peer, left_out, "rejected peer with this node's own identity, one data directory is a copy");
@@ -58,7 +58,7 @@ impl Gate {
         Ok(peer)
     }
 
-    /// Who sent the request, which only members may send.
+    /// Like [`Self::authorize_peer`], but also requires the sender to be a member.
     pub(super) fn member<T>(&self, request: &Request<T>) -> Result<NodeId, Status> {
         let peer = self.sender(request)?;
         if !self.status.is_member(peer) {
@@ -70,7 +70,7 @@ impl Gate {
         Ok(peer)
     }
 
-    /// Checks that a candidate or leader uses its own name, and a term that elections can have reached.
+    /// Checks that the vote is the sender's own and that its term is plausible.
     pub(super) fn vote(&self, peer: NodeId, vote: &Vote) -> Result<(), Status> {
         if vote.leader_id.node_id != peer.0 {
             if let Some(left_out) = self.complaints.due(peer, About::Name) {
@@ -81,12 +81,12 @@ impl Gate {
         incoming::reachable(vote, self.status.term()).map_err(|error| self.forged(peer, &error))
     }
 
-    /// Checks a proposal that is to become an entry. The inner error is the reason for which the leader
-    /// refuses it, the outer one that no working member sends such a proposal.
+    /// Validates a forwarded proposal. The inner error is the leader's reason for rejecting it. The outer error
+    /// means that no correct member would send it.
     pub(super) fn proposal(&self, peer: NodeId, bytes: &Bytes) -> Result<Result<(), String>, Status> {
         let envelope = codec::decode_envelope(bytes.clone());
         let envelope = envelope.map_err(|error| Status::invalid_argument(error.to_string()))?;
-        // Retries are recognised by the proposer and its numbers.
+        // Retries are deduplicated by proposer and sequence number.
         if envelope.node != peer {
             if let Some(left_out) = self.complaints.due(peer, About::Name) {
                 tracing::warn!(%peer, left_out, claimed = %envelope.node, "rejected proposal sent on behalf of another node");
@@ -99,7 +99,7 @@ impl Gate {
         Ok(allowed.and_then(|()| may_come_from_others(&envelope.command)))
     }
 
-    /// The answer to a request that no working member sends.
+    /// Logs a request that no correct member would send, and returns the error response.
     pub(super) fn forged(&self, peer: NodeId, error: &Forged) -> Status {
         if let Some(left_out) = self.complaints.due(peer, About::Forged) {
             tracing::error!(%peer, left_out, cause = %error, "rejected invalid peer request");
@@ -107,12 +107,12 @@ impl Gate {
         Status::invalid_argument(error.to_string())
     }
 
-    /// What to do with entries that this version does not know.
+    /// Handles entries that this version cannot decode.
     ///
-    /// If the leader sends them as the next ones of this node's log, the cluster has moved on to a newer
-    /// version. The process ends then, as it would be sent the same entries for ever. If entries before them
-    /// are missing here too, consensus gets a request without the entries: its answer tells the leader what
-    /// is missing, which then sends that first. In all other cases they are refused.
+    /// If they come from the leader and directly continue this node's log, the cluster has been upgraded. The
+    /// process then exits, because the leader would resend them forever. If earlier entries are missing too,
+    /// the request is passed to Raft without its entries, so that the leader sends the missing ones first.
+    /// Otherwise, the request is rejected.
     pub(super) fn newer(
         &self,
         peer: NodeId,
@@ -125,8 +125,8 @@ impl Gate {
         }
     }
 
-    /// Ends the process if it is the leader that this node follows which sends a state that this version
-    /// cannot read: it would be sent the same for ever.
+    /// Exits the process if a snapshot that this version cannot read comes from the current leader, which would
+    /// resend it forever.
     pub(super) fn end_if_left_behind(
         &self,
         peer: NodeId,
@@ -140,7 +140,7 @@ impl Gate {
     }
 }
 
-/// Refuses what could not be sent on to the other members, or whose rows none would take from a snapshot.
+/// Rejects a proposal that could not be replicated, or whose rows would fail validation in a snapshot.
 fn well_formed(len: usize, envelope: &Envelope) -> Result<(), &'static str> {
     if len > ENTRY_MAX {
         return Err("the proposal exceeds the maximum entry size");
@@ -161,8 +161,8 @@ fn well_formed(len: usize, envelope: &Envelope) -> Result<(), &'static str> {
     }
 }
 
-/// Only the leader raises the feature level, because it knows what it supports itself. A level that no
-/// program supports would end every node for good.
+/// Rejects commands that peers may not propose. Only the leader raises the feature level, because it knows
+/// which levels it supports. A level that no version supports would stop every node permanently.
 fn may_come_from_others(command: &Command) -> Result<(), String> {
     match command {
         Command::SetLevel { .. } => Err("only the leader can raise the feature level".to_owned()),

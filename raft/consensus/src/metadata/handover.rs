@@ -1,4 +1,4 @@
-//! How a leader hands leadership to another voter.
+//! Transfers leadership to another voter.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,9 +11,9 @@ use crate::Raft;
 use crate::machine::Machine;
 use crate::types::LogId;
 
-/// How long a leader waits until a voter has caught up.
+/// How long the leader waits for a voter to catch up.
 const SUCCESSOR: Duration = Duration::from_secs(1);
-/// A successor may be this many entries behind.
+/// The maximum number of entries by which a successor may lag.
 const BEHIND: u64 = 16;
 
 pub(super) struct Handover {
@@ -21,15 +21,15 @@ pub(super) struct Handover {
     pub(super) raft: Raft,
     pub(super) machine: Machine,
     pub(super) silence: Silence,
-    /// A voter that was heard within this time is taken to be up.
+    /// A voter counts as live if the last contact was within this time.
     pub(super) up: Duration,
 }
 
-/// Whether there is somebody to hand leadership to.
+/// The result of choosing a successor.
 enum Successor {
-    /// This node does not lead, or is the only voter.
+    /// This node is not the leader, or is the only voter.
     NotNeeded,
-    /// Nobody has caught up at the moment.
+    /// No voter is caught up at the moment.
     Behind,
     Ready(u64),
 }
@@ -44,7 +44,7 @@ impl Handover {
                 match self.successor() {
                     Successor::NotNeeded => return None,
                     Successor::Ready(target) => return Some(target),
-                    // Under load everybody is a few entries behind at times.
+                    // Under load, all voters occasionally lag by a few entries.
                     Successor::Behind if metrics.changed().await.is_ok() => {}
                     Successor::Behind => return None,
                 }
@@ -72,16 +72,16 @@ impl Handover {
         tokio::time::timeout(Duration::from_secs(3), moved).await.is_ok()
     }
 
-    /// Whether a voter that is not leaving the cluster itself could take over now.
+    /// Returns whether a voter that is not draining could take over leadership now.
     pub(super) fn has_lasting_successor(&self) -> bool {
         let Successor::Ready(next) = self.successor() else { return false };
         let row = self.machine.view().member(NodeId(next)).ok().flatten();
         row.is_some_and(|row| row.state != MemberState::Draining)
     }
 
-    /// The best of the voters that have caught up: rather one that is up, since one that died may have
-    /// everything too; then one that is not leaving, or two that leave would hand leadership to each other
-    /// for ever; then the one furthest ahead.
+    /// Chooses a successor among the caught-up voters. It prefers a live voter, since a dead one may also be
+    /// caught up. Next it prefers one that is not draining, or two draining voters could pass leadership back
+    /// and forth forever. Among the rest, it picks the most advanced.
     fn successor(&self) -> Successor {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

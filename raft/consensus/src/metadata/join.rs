@@ -1,4 +1,4 @@
-//! Asking the leader to take in another node, from any member.
+//! Asks the leader to admit a new node. This can run on any member.
 
 use std::time::Duration;
 
@@ -23,8 +23,8 @@ pub(super) async fn join(metadata: &Metadata, member: Member) -> Result<ClusterI
     }
 }
 
-/// Refuses who certainly must not join, with an error that says why. If this node does not hear the member
-/// that has the newcomer's name, only the leader can tell whether it is gone.
+/// Rejects a node that definitely cannot join, with a specific error. If a member with the same name is
+/// unreachable from this node, the decision is left to the leader.
 async fn refuse_early(metadata: &Metadata, member: &Member) -> Result<(), JoinError> {
     let unknown = |why: &dyn std::fmt::Display| JoinError::NotNow(ProposeError::Unknown(why.to_string()));
     let view = metadata.read(Duration::from_secs(5)).await.map_err(|_| ProposeError::NoLeader)?;

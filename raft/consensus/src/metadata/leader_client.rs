@@ -1,4 +1,4 @@
-//! Reaches whoever leads at the moment, which is this node or another.
+//! Routes proposals and ReadIndex requests to the current leader, which may be this node.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::wire;
 pub(super) struct LeaderClient {
     pub(super) me: NodeId,
     pub(super) status: RaftStatus,
-    /// What this node does when it leads itself.
+    /// The handler used when this node is the leader.
     pub(super) here: Arc<LeaderRole>,
     pub(super) newcomers: Arc<Newcomers>,
     pub(super) machine: Machine,
@@ -29,25 +29,25 @@ pub(super) struct LeaderClient {
     pub(super) annotate: Annotate,
 }
 
-/// What a proposal is for.
+/// The purpose of a proposal.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// To change the state.
+    /// Changes the metadata.
     Change,
-    /// To add the sender's node to the members as well.
+    /// Also adds the joining node to the Raft membership.
     Join,
 }
 
-/// What a leader answered to a read.
+/// The leader's response to a ReadIndex request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReadAnswer {
-    /// Whoever has applied this entry sees everything that was acknowledged.
+    /// The read index. A node that has applied it sees every acknowledged write.
     Confirmed(u64),
     NoQuorum,
 }
 
 impl LeaderClient {
-    /// Gives an envelope to the leader. Gives up when another node takes over, or when `patience` ends.
+    /// Submits an envelope to the leader. Gives up when the leader changes or `patience` completes.
     pub(super) async fn propose(
         &self,
         envelope: Bytes,
@@ -75,7 +75,7 @@ impl LeaderClient {
         use pb::propose_reply::Result as R;
         let mut headers = MetadataMap::new();
         (self.annotate)(&mut headers);
-        // Without a way to the leader nothing is sent.
+        // Without a connection to the leader, nothing is sent.
         let reply = match purpose {
             Purpose::Change => {
                 let Ok(transport) = self.transports.to(leader).await else { return Proposed::Forward };
@@ -102,7 +102,7 @@ impl LeaderClient {
         }
     }
 
-    /// Asks the leader up to which entry a read must see. None without an answer.
+    /// Requests the read index from the leader. Returns `None` if the request fails.
     pub(super) async fn read_index(&self) -> Option<ReadAnswer> {
         let leader = self.status.leader()?;
         if leader == self.me {
@@ -124,7 +124,7 @@ impl LeaderClient {
         }
     }
 
-    /// The member's name, for messages; its id where the name is not known.
+    /// Returns the member's name for use in messages, or its ID if the name is unknown.
     fn name_of(&self, node: NodeId) -> String {
         let members = self.machine.view().members().unwrap_or_default();
         let member = members.into_iter().find(|member| member.id == node);

@@ -1,6 +1,6 @@
-//! What this node does while it leads: it writes entries, changes the membership and confirms reads.
+//! Leader operations: appending entries, changing the membership and confirming reads.
 //!
-//! Its own proposals come here directly, those of other members through the service.
+//! Local proposals arrive directly, and those from other members arrive through the service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,39 +22,38 @@ use crate::types::{Encoded, LogId, Membership, Payload, TypeConfig, Vote};
 
 /// How long the leader waits for an entry to be committed and applied.
 const COMMIT: Duration = Duration::from_secs(10);
-/// How long the leader waits for a quorum to confirm that it leads. By default openraft waits as long as a
-/// lease.
+/// How long the leader waits for a quorum to confirm its leadership. openraft's default is one lease.
 const CONFIRM: Duration = Duration::from_millis(300);
 
-/// What came of giving an envelope to a node.
+/// The result of submitting an envelope to a node.
 #[derive(Debug)]
 pub(super) enum Proposed {
-    /// It is committed and applied: the encoded outcome.
+    /// The entry was committed and applied. Contains the encoded outcome.
     Applied(Bytes),
-    /// The node does not lead, or cannot at the moment. Nothing was done.
+    /// The node is not the leader, or cannot currently act as one. The proposal had no effect.
     Forward,
-    /// It may take effect or not.
+    /// The proposal may or may not take effect.
     Unknown(String),
-    /// Nothing was done, and another attempt would not help.
+    /// The proposal had no effect, and a retry would fail too.
     Refused(String),
-    /// Nothing was done; try later.
+    /// The proposal had no effect and can be retried later.
     Busy,
 }
 
-/// Why a read was not confirmed.
+/// The reason why a read was not confirmed.
 pub(super) enum ReadRefused {
-    /// The node does not lead.
+    /// The node is not the leader.
     Forward,
     NoQuorum(String),
 }
 
 type Written = Result<ClientWriteResponse<TypeConfig>, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>;
 
-/// Everything here is refused by consensus when this node does not lead.
+/// The leader's operations. Raft rejects all of them if this node is not the leader.
 pub(super) struct LeaderRole {
     raft: Raft,
     numbers: Arc<Numbers>,
-    /// Bytes of entries that may be under way at once, from all nodes.
+    /// Limits the total size in bytes of in-flight entries from all nodes.
     room: Semaphore,
 }
 
@@ -63,14 +62,14 @@ impl LeaderRole {
         LeaderRole { raft, numbers, room: Semaphore::new(PROPOSALS_IN_FLIGHT) }
     }
 
-    /// Writes an envelope as an entry.
+    /// Appends an envelope to the log and waits for the outcome.
     pub(super) async fn write(&self, envelope: Bytes) -> Proposed {
         let bytes = envelope.len().min(PROPOSALS_IN_FLIGHT) as u32;
         let Ok(_room) = self.room.try_acquire_many(bytes) else { return Proposed::Busy };
         in_time(self.raft.client_write(Encoded(envelope))).await
     }
 
-    /// Writes a command of this node's own as an entry.
+    /// Appends a system command that originates on this node.
     pub(super) async fn write_own(&self, command: Command) -> Proposed {
         let number = self.numbers.next().await;
         self.write(codec::encode_envelope(&number.envelope(SYSTEM, command, ClientRequest::default()))).await
@@ -81,17 +80,17 @@ impl LeaderRole {
         let change = |membership: &Membership| {
             let mut nodes: BTreeMap<u64, ()> = membership.nodes().map(|(id, ())| (*id, ())).collect();
             nodes.insert(learner.0, ());
-            // It cannot fail: the voters stay as they were, and each of them is among the nodes.
+            // This cannot fail, because the voters are unchanged and all of them are in `nodes`.
             Membership::new(membership.get_joint_config().clone(), nodes)
                 .unwrap_or_else(|_| membership.clone())
         };
         self.write_membership(Some(envelope), change).await
     }
 
-    /// Changes voters and learners in one entry, together with `command` if there is one.
+    /// Changes the voters and learners in a single entry, which also carries `command` if given.
     ///
     /// # Errors
-    /// Why it is not certain that the entry was written.
+    /// Returns the reason if the entry was not written or its outcome is unknown.
     pub(super) async fn change_members(
         &self,
         command: Option<Command>,
@@ -111,7 +110,7 @@ impl LeaderRole {
             change(&mut voters, &mut learners);
             let nodes: BTreeMap<u64, ()> = voters.iter().chain(&learners).map(|node| (node.0, ())).collect();
             let voters = voters.into_iter().map(|node| node.0).collect();
-            // It fails only without voters, and then nothing changes.
+            // This fails only if no voters remain, in which case the membership is left unchanged.
             Membership::new(vec![voters], nodes).unwrap_or_else(|_| membership.clone())
         };
         match self.write_membership(envelope, change).await {
@@ -122,7 +121,8 @@ impl LeaderRole {
         }
     }
 
-    /// Writes the membership that `change` makes of the current one, unless that was changed in the meantime.
+    /// Applies `change` to the current membership and appends the result, unless the membership has changed
+    /// concurrently.
     async fn write_membership(
         &self,
         envelope: Option<Bytes>,
@@ -136,12 +136,13 @@ impl LeaderRole {
         in_time(self.raft.append_membership(membership, payload, unchanged)).await
     }
 
-    /// As [`LeaderRole::confirm_read`], for the reads of `asker`, which had `vote` after they had arrived.
+    /// Like [`LeaderRole::confirm_read`], for reads on `asker`, which had `vote` after those reads arrived.
     ///
-    /// If that is this leader's vote, it is all that the answer to a heartbeat would say. Where the two are a quorum, as of
-    /// three voters, nobody else is asked: no later leader was elected before the reads without one of them.
+    /// If `vote` is this leader's, it proves as much as a heartbeat response. If the two nodes also form a
+    /// quorum, as with three voters, no other node is contacted: a later leader could not have been elected
+    /// before the reads without one of them.
     pub(super) async fn confirm_read_of(&self, asker: NodeId, vote: Vote) -> Result<u64, ReadRefused> {
-        // This is how openraft gives the index without a round. Nothing rests on the lease.
+        // `LeaseRead` only gets the index from openraft without a round trip. Safety does not depend on the lease.
         if self.is_quorum_with(asker, &vote)
             && let Ok(linearizer) = self.raft.get_read_linearizer(ReadPolicy::LeaseRead).await
             && linearizer.read_log_id().log_id().leader_id == vote.leader_id
@@ -152,7 +153,7 @@ impl LeaderRole {
         self.confirm_read().await
     }
 
-    /// Whether `vote` is the one by which this node leads, and it and `other` are a quorum.
+    /// Returns whether `vote` is this node's vote as leader, and this node and `other` form a quorum.
     fn is_quorum_with(&self, other: NodeId, vote: &Vote) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -164,8 +165,8 @@ impl LeaderRole {
             && metrics.membership_config.membership().get_joint_config().iter().all(is_majority)
     }
 
-    /// Confirms with a quorum that this node leads. Whoever has applied the returned index sees everything
-    /// that was acknowledged before.
+    /// Confirms leadership with a quorum and returns the read index. A node that has applied that index sees
+    /// every previously acknowledged write.
     pub(super) async fn confirm_read(&self) -> Result<u64, ReadRefused> {
         let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(CONFIRM);
         match self.raft.get_read_linearizer(option).await {
@@ -182,7 +183,7 @@ async fn in_time(write: impl Future<Output = Written>) -> Proposed {
         Ok(Err(RaftError::APIError(error))) => match error {
             ClientWriteError::ForwardToLeader(_) => Proposed::Forward,
             ClientWriteError::LogEntryDiscarded(_) => Proposed::Unknown("another leader took over".into()),
-            // Another change is under way, or the membership was changed: the caller decides again.
+            // The membership is changing or has changed, so the caller must reevaluate.
             ClientWriteError::ChangeMembershipError(error) => {
                 tracing::debug!(cause = %error, "membership change rejected");
                 Proposed::Busy

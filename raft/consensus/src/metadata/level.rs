@@ -11,9 +11,9 @@ use trow_raft_types::{Command, Outcome, Planted, Variant};
 use super::{Metadata, ProposeError};
 use crate::machine::Machine;
 
-/// Checks that what `level` introduced may be proposed now.
+/// Checks that features introduced at `level` may be proposed.
 pub(super) fn check(machine: &Machine, planted: Planted, level: u32) -> Result<(), ProposeError> {
-    // Every version has the first level, and the command that begins a cluster belongs to it.
+    // Every version supports level 1, which includes the bootstrap command.
     if level <= 1 {
         return Ok(());
     }
@@ -26,9 +26,10 @@ pub(super) fn check(machine: &Machine, planted: Planted, level: u32) -> Result<(
     Err(ProposeError::Level { needs: level, agreed, rise })
 }
 
-/// Takes back the note of when the level rises. A member does that before its row says that it supports a higher
-/// level: if it ran the version before until now, and led, nobody else has done it. False if it has to be tried
-/// again.
+/// Clears the scheduled feature level increase. Returns `false` if the call must be retried.
+///
+/// A member calls this before it advertises a higher level. If it was the leader while it ran the previous
+/// version, no other node has cleared the schedule.
 pub(super) async fn begin_delay_anew(metadata: &Metadata) -> bool {
     let Ok(noted) = Noted::read(&metadata.local()) else { return false };
     if noted.note.is_none() {
@@ -38,8 +39,8 @@ pub(super) async fn begin_delay_anew(metadata: &Metadata) -> bool {
     taken_back.is_ok_and(|applied| applied.outcome == Outcome::Done)
 }
 
-/// Proposes the command of the next level once in each term and level, and logs what came of it. Only for tests, see
-/// [`max_level`](trow_raft_types::command::max_level).
+/// Proposes the next level's command once per term and level, and logs the result. Used only in tests. See
+/// [`max_level`](crate::command::max_level).
 pub(super) async fn probe(metadata: Metadata) {
     let mut tried = None;
     loop {

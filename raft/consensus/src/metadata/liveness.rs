@@ -1,4 +1,4 @@
-//! Which members are alive, as this node sees them.
+//! Tracks the liveness of the members from this node's point of view.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -10,24 +10,24 @@ use trow_raft_types::NodeId;
 use super::Silence;
 use crate::Raft;
 
-/// The members as the leader of `term` sees them.
+/// The liveness of the members, as seen by the leader of `term`.
 pub(crate) struct Liveness {
     pub term: u64,
     pub voters: BTreeSet<NodeId>,
     pub learners: BTreeSet<NodeId>,
-    /// How long each has been silent, on whatever connection it was heard last.
+    /// The time since the last contact with each member, on any connection.
     pub silence: BTreeMap<NodeId, Duration>,
-    /// How many entries each is behind.
+    /// The number of entries by which each member lags.
     pub lag: BTreeMap<NodeId, u64>,
 }
 
-/// Watches the other members.
+/// A liveness monitor for the other members.
 #[derive(Clone)]
 pub(super) struct MemberWatch {
     me: NodeId,
     raft: Raft,
     heard: Silence,
-    /// Since when this process listens.
+    /// When this process started monitoring.
     since: Instant,
 }
 
@@ -36,12 +36,12 @@ impl MemberWatch {
         MemberWatch { me, raft, heard, since: Instant::now() }
     }
 
-    /// How long the peer has been silent, apart from consensus; none if this process never heard it.
+    /// Returns the time since the last contact with `node` outside Raft, or `None` if this process has had none.
     pub(super) fn peer_silence(&self, node: NodeId) -> Option<Duration> {
         (self.heard)(node)
     }
 
-    /// What this node sees while it leads; none otherwise.
+    /// Returns the liveness of the members, or `None` if this node is not the leader.
     pub(super) fn as_leader(&self) -> Option<Liveness> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -70,12 +70,12 @@ impl MemberWatch {
         })
     }
 
-    /// How long `node`, which consensus does not know, has been silent.
+    /// Returns the time since the last contact with a node that is not in the Raft membership.
     pub(super) fn stranger_silence(&self, node: NodeId) -> Duration {
         self.at_most_since_start(self.peer_silence(node))
     }
 
-    /// The shortest of the times. Nobody can have been silent for longer than this process has listened.
+    /// Returns the shortest of `times`, capped at how long this process has been monitoring.
     fn at_most_since_start(&self, times: impl IntoIterator<Item = Duration>) -> Duration {
         times.into_iter().chain([self.since.elapsed()]).min().unwrap_or_default()
     }

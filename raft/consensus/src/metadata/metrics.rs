@@ -1,5 +1,4 @@
-//! What the metrics endpoint shows of the agreed metadata: figures that are read when it asks, and counters
-//! of elections, proposals and reads.
+//! Raft metrics: values sampled at each scrape, and counters of elections, proposals and reads.
 
 use std::time::Duration;
 
@@ -16,26 +15,26 @@ use crate::Raft;
 use crate::log_store::LogStore;
 use crate::machine::Machine;
 
-/// Figures for the metrics endpoint.
+/// A sample of the Raft metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Metrics {
     /// The current term.
     pub term: u64,
-    /// Log index applied here.
+    /// The last locally applied log index.
     pub applied: u64,
-    /// Log index known to be committed here.
+    /// The last log index that this node knows to be committed.
     pub committed: u64,
-    /// Log index up to which the log was cut.
+    /// The index up to which the log has been compacted.
     pub purged: u64,
-    /// Bytes of the log.
+    /// The size of the log in bytes.
     pub log_bytes: u64,
-    /// Snapshots of the state installed since the start of the process.
+    /// The number of snapshots installed since startup.
     pub installed: u64,
-    /// fsyncs of the log since the start of the process.
+    /// The number of log fsyncs since startup.
     pub log_fsyncs: u64,
-    /// Entries applied since the start of the process.
+    /// The number of entries applied since startup.
     pub applied_entries: u64,
-    /// The time that applying them took.
+    /// The total time spent applying those entries.
     pub apply_time: Duration,
 }
 
@@ -58,7 +57,7 @@ impl Metrics {
     }
 }
 
-/// The counters of one node. Clones count together.
+/// A node's election, proposal and read counters. Clones share them.
 #[derive(Clone)]
 pub(super) struct Meter {
     elections: Counter,
@@ -90,7 +89,7 @@ impl Default for Meter {
             reads: Counter::default(),
             rounds: Family::default(),
         };
-        // All series exist from the start, so that a rate sees the first event.
+        // Create all series up front, so that `rate()` sees the first event.
         for outcome in OUTCOMES {
             drop(meter.proposals.get_or_create(&OutcomeLabel { outcome }));
         }
@@ -102,12 +101,12 @@ impl Default for Meter {
 }
 
 impl Meter {
-    /// A leader took office.
+    /// Records the election of a leader.
     pub(super) fn elected(&self) {
         self.elections.inc();
     }
 
-    /// A proposal of this node has its outcome.
+    /// Records the result and latency of a local proposal.
     pub(super) fn proposed(&self, result: &Result<Applied, ProposeError>, took: Duration) {
         let outcome = match result {
             Ok(Applied { outcome: Outcome::Done, .. }) => "done",
@@ -122,14 +121,14 @@ impl Meter {
         self.proposal_seconds.observe(took.as_secs_f64());
     }
 
-    /// A quorum confirmed a round for `reads` reads, or did not.
+    /// Records a ReadIndex round that was shared by `reads` reads.
     pub(super) fn round(&self, confirmed: bool, reads: usize) {
         let result = if confirmed { "confirmed" } else { "failed" };
         self.rounds.get_or_create(&ResultLabel { result }).inc();
         self.reads.inc_by(reads as u64);
     }
 
-    /// Adds the counters to `registry`, which has no prefix of its own.
+    /// Registers the metrics with `registry`, which must not have a prefix.
     pub(super) fn register(&self, registry: &mut Registry) {
         let this = self.clone();
         registry.register("trow_raft_elections", "Leader changes seen by this node", this.elections);

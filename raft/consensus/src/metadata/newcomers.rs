@@ -1,8 +1,8 @@
-//! How the leader takes in a node that joins: its row and its place as a learner come in one entry.
+//! Admits joining nodes on the leader. A single entry adds the member record and the Raft learner.
 //!
-//! A newcomer may bear the name of a member that is gone, which is removed first. A member counts as gone
-//! only if the leader itself has not heard it for a while and cannot reach it now; that others do not hear it
-//! proves nothing.
+//! A new node may reuse the name of a dead member, which is removed first. A member counts as dead only if
+//! the leader itself has had no recent contact with it and cannot reach it now. Failures seen by other
+//! nodes prove nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,9 +19,9 @@ use crate::machine::Machine;
 use crate::network::client;
 use crate::proto::raft as pb;
 
-/// A member that has been silent for this long does not keep its name from a newcomer.
+/// How long a member must be unreachable before a new node can take its name.
 pub(super) const GONE: Duration = Duration::from_secs(5);
-/// How long a member that seems gone has to answer before its name is given away.
+/// The timeout of the final probe before a member's name is reused.
 const PROBE: Duration = Duration::from_secs(1);
 
 pub(super) struct Newcomers {
@@ -34,7 +34,7 @@ pub(super) struct Newcomers {
 }
 
 impl Newcomers {
-    /// Takes in the member in `envelope`, or updates its row if it is a member already.
+    /// Admits the member in `envelope`, or updates its record if it is already a member.
     pub(super) async fn admit(&self, envelope: Bytes) -> Proposed {
         let member = match codec::decode_envelope(envelope.clone()).map(|envelope| envelope.command) {
             Ok(Command::ChangeMember { member }) => member,
@@ -53,7 +53,8 @@ impl Newcomers {
         self.leader.add_learner(envelope, member.id).await
     }
 
-    /// Refuses what apply would refuse. Once in the log, the entry would add the learner all the same.
+    /// Rejects a member that the state machine would reject. Once appended, the entry would add the learner
+    /// regardless of its outcome.
     fn is_admissible(&self, member: &Member) -> Result<(), String> {
         let view = self.machine.view();
         if member.state != MemberState::Joining {
@@ -68,7 +69,7 @@ impl Newcomers {
         Ok(())
     }
 
-    /// Removes the member whose name the newcomer bears, if it is certainly gone.
+    /// Removes the member with the same name as `newcomer`, if it is definitely dead.
     async fn free_name_for(&self, newcomer: &Member) -> Result<(), Proposed> {
         let members = self.machine.view().members().map_err(|error| Proposed::Refused(error.to_string()))?;
         let Some(other) = namesake(&members, newcomer) else { return Ok(()) };
@@ -83,7 +84,7 @@ impl Newcomers {
         }
     }
 
-    /// Whether this leader neither heard `node` for [`GONE`] nor reaches it now.
+    /// Returns whether the leader has had no contact with `node` for [`NAME_REUSE_TIMEOUT`] and cannot reach it.
     async fn is_gone(&self, node: NodeId) -> Result<bool, Proposed> {
         let Some(liveness) = self.members.as_leader() else { return Err(Proposed::Forward) };
         let silence = liveness.silence.get(&node).copied();
@@ -91,7 +92,7 @@ impl Newcomers {
         Ok(node != self.me && silence >= GONE && !self.answers(node).await)
     }
 
-    /// Whether `node` answers a call, even if it refuses it.
+    /// Returns whether `node` responds to a request, even with a rejection.
     async fn answers(&self, node: NodeId) -> bool {
         let call = async {
             let mut client = client(&self.connect, node).await?;
@@ -105,7 +106,7 @@ impl Newcomers {
     }
 }
 
-/// The member that has the newcomer's name under another id.
+/// Returns the member that has the same name as `newcomer` but a different ID.
 pub(super) fn namesake<'a>(members: &'a [Member], newcomer: &Member) -> Option<&'a Member> {
     members.iter().find(|other| other.name == newcomer.name && other.id != newcomer.id)
 }

@@ -1,7 +1,7 @@
-//! Sequence numbers of this node's commands, by which a retried command is recognised.
+//! Allocates the sequence numbers that deduplicate retried commands.
 //!
-//! Every node remembers the outcomes of a proposer's last [`OUTCOMES`] numbers. So that none is forgotten
-//! that may still be retried, no more than that many are in use at a time, counted from the oldest.
+//! Every node retains the outcomes of each proposer's last [`OUTCOMES`] sequence numbers. The numbers in use
+//! never span a larger window, so no outcome is evicted while its command may still be retried.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,7 +12,7 @@ use trow_raft_types::command::ACCESS_LEVEL;
 use trow_raft_types::limits::OUTCOMES;
 use trow_raft_types::{ClientRequest, Command, Envelope, NodeId};
 
-/// Gives out the numbers of one start of this node.
+/// The sequence number allocator for one boot of this node.
 pub(super) struct Numbers {
     node: NodeId,
     boot: u64,
@@ -25,7 +25,7 @@ struct Window {
     in_use: BTreeSet<u64>,
 }
 
-/// A number in use, until it is dropped.
+/// An allocated sequence number, released on drop.
 pub(super) struct Number<'a> {
     numbers: &'a Numbers,
     seq: u64,
@@ -37,7 +37,7 @@ impl Numbers {
         Numbers { node, boot, window, freed: Notify::new() }
     }
 
-    /// The next number. Waits while too many are in use.
+    /// Allocates the next sequence number, waiting while the window is full.
     pub(super) async fn next(&self) -> Number<'_> {
         loop {
             let freed = self.freed.notified();
@@ -65,7 +65,7 @@ impl Numbers {
 }
 
 impl Number<'_> {
-    /// `command` under this number.
+    /// Wraps `command` in an envelope with this sequence number.
     pub(super) fn envelope(&self, actor: &str, command: Command, request: ClientRequest) -> Envelope {
         Envelope {
             node: self.numbers.node,

@@ -1,4 +1,4 @@
-//! Starting a node: log, state, consensus and the tasks around them, in this order.
+//! Node startup: opens the log and the metadata store, then starts Raft and the background tasks.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -34,15 +34,15 @@ use crate::network::{Acknowledged, Network, Transports};
 use crate::prefetch::Prefetcher;
 use crate::{Raft, align};
 
-/// A snapshot transfer is given up after this long without progress.
+/// How long a snapshot transfer may make no progress before it is aborted.
 const SNAPSHOT_IDLE: Duration = Duration::from_secs(60);
 
-/// What a node has on its disk, once log and state fit together.
+/// A node's storage, after the log and the metadata store have been reconciled.
 struct Storage {
     log: LogStore,
     machine: Machine,
     reserve: Arc<Reserve>,
-    /// The number of this start.
+    /// The boot number of this process.
     boot: u64,
 }
 
@@ -189,14 +189,14 @@ pub(super) async fn open(settings: Settings) -> Result<Metadata, OpenError> {
     Ok(metadata)
 }
 
-/// Opens log and state, and gets the state of another member if entries are missing between the two.
+/// Opens the log and the metadata store. Fetches a snapshot from a peer if there is a gap between them.
 async fn open_storage(settings: &Settings) -> Result<Storage, OpenError> {
     let dir = settings.dir.clone();
     let io = |path: PathBuf| move |source| OpenError::Io { path, source };
     std::fs::create_dir_all(&dir).map_err(io(dir.clone()))?;
     let reserve = Arc::new(Reserve::open(&dir.join("reserve")).map_err(io(dir.join("reserve")))?);
     let log = repair_log::open(settings, &reserve)?;
-    // With a low limit, cutting would otherwise leave the log longer than the limit.
+    // With a low limit, the entries retained by compaction would otherwise exceed the limit.
     log.keep_at_most(settings.log_limit / 4);
     let path = dir.join("state");
     let machine = Machine::open(&path, log.flushed(), settings.planted, settings.file_options(&reserve))
@@ -230,21 +230,21 @@ fn config(settings: &Settings) -> Result<Config, OpenError> {
         election_timeout_min: millis(settings.election.start),
         election_timeout_max: longest,
         install_snapshot_timeout: millis(SNAPSHOT_IDLE),
-        // Snapshots are triggered by the bytes of the log, see `upkeep`.
+        // `maintenance` triggers snapshots based on the size of the log.
         snapshot_policy: SnapshotPolicy::Never,
-        // A member is sent the state only when the log does not reach back to it.
+        // Send a snapshot only if the entries that a member needs have been compacted.
         replication_lag_threshold: u64::MAX,
-        // `upkeep` cuts the log by bytes, not by the number of entries.
+        // `maintenance` compacts the log by size, not by entry count.
         max_in_snapshot_log_to_keep: u64::MAX,
         max_payload_entries: 512,
         backoff: "50ms 100ms 200ms ...500ms".into(),
         enable_pre_vote: Some(true),
-        // A leader without a quorum must stay silent for the lease and one election, or it would keep the
-        // others from electing a new one.
+        // A leader without a quorum must stop sending for one lease plus one election timeout. Otherwise, it
+        // would prevent the other nodes from electing a new leader.
         quorum_loss_probe_interval: Some(2 * longest),
         // A restarted leader must be elected again, because its applied state may have been newer.
         enable_leader_restore: Some(false),
-        // `Acknowledged` lets consensus see a shortened log only from a member that abstains.
+        // `AckTracker` reports a reverted log to Raft only if the member is abstaining.
         allow_log_reversion: Some(true),
         ..Config::default()
     };

@@ -1,8 +1,7 @@
-//! Corrects this node's row in the state after a start.
+//! Reconciles this node's member record with its configuration after startup.
 //!
-//! The row was written when the node joined. Since then its version, and so the level that it supports, its
-//! name, zone, addresses or the size of its disk may have changed. A missing row is not added, and the
-//! member's state and generation are left alone.
+//! The node's supported feature level, name, zone, addresses or disk size may have changed since it joined.
+//! This never creates a missing record, and never changes the member's state or generation.
 
 use std::time::Duration;
 
@@ -12,11 +11,11 @@ use trow_raft_types::{Command, Member, NodeId, Outcome};
 
 use super::{Metadata, level};
 
-/// How long a read of the row may take, and the time between attempts.
+/// The timeout for reading the member record.
 const READ: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(500);
 
-/// Tries until the row is right. `wanted` has the configured values; without it only the level is corrected.
+/// Retries until the record matches the configuration in `wanted`. If that is `None`, updates only the level.
 pub(super) async fn correct(metadata: Metadata, wanted: Option<Member>) {
     let mut warned = Warned::default();
     while !is_right(&metadata, wanted.as_ref(), &mut warned).await {
@@ -24,7 +23,7 @@ pub(super) async fn correct(metadata: Metadata, wanted: Option<Member>) {
     }
 }
 
-/// Tries until the row has this weight, and leaves the rest as it is then.
+/// Retries until the record has `weight`, keeping the current values of its other fields.
 pub(super) async fn set_weight(metadata: &Metadata, weight: u32) {
     let mut warned = Warned::default();
     loop {
@@ -38,7 +37,7 @@ pub(super) async fn set_weight(metadata: &Metadata, weight: u32) {
     }
 }
 
-/// Warnings that were logged already, and are not repeated at each attempt.
+/// The warnings already logged, so that retries do not repeat them.
 #[derive(Default)]
 struct Warned {
     name: bool,
@@ -46,7 +45,7 @@ struct Warned {
 }
 
 impl Warned {
-    /// The warning that the node does not get the name that it was configured with.
+    /// Returns a warning the first time that the node cannot use its configured name.
     fn of_name(&mut self, wanted: Option<&Member>, now: &Member) -> Option<String> {
         let wanted = wanted.filter(|wanted| wanted.name != now.name)?;
         let first = !std::mem::replace(&mut self.name, true);
@@ -61,7 +60,7 @@ impl Warned {
 
 async fn is_right(metadata: &Metadata, wanted: Option<&Member>, warned: &mut Warned) -> bool {
     let Ok(view) = metadata.read(READ).await else { return false };
-    // A node that is not a member yet writes its row when it joins.
+    // A node that is not a member yet writes its record when it joins.
     let Ok(Some((before, now))) = rows(&view, metadata.id(), wanted) else {
         return false;
     };
@@ -93,7 +92,7 @@ async fn is_right(metadata: &Metadata, wanted: Option<&Member>, warned: &mut War
     false
 }
 
-/// The row as it is, and as it should be.
+/// Returns the current and the desired member record.
 fn rows(view: &View, id: NodeId, wanted: Option<&Member>) -> Result<Option<(Member, Member)>, StateError> {
     let Some(before) = view.member(id)? else { return Ok(None) };
     let mut now = Member { max_level: max_level(), ..before.clone() };
@@ -111,13 +110,13 @@ fn rows(view: &View, id: NodeId, wanted: Option<&Member>) -> Result<Option<(Memb
     Ok(Some((before, now)))
 }
 
-/// The new weight, if it differs by more than a tenth: each change moves blobs.
+/// Returns the new weight if it differs by more than 10%, otherwise the old one. Every change moves blobs.
 fn weight(before: u32, now: u32) -> u32 {
     let difference = u64::from(before.abs_diff(now));
     if difference * 10 > u64::from(before) { now.max(1) } else { before }
 }
 
-/// The values of a row that a start may change, for the log.
+/// Formats the configurable fields of a member record for logging.
 struct Configured<'a>(&'a Member);
 
 impl std::fmt::Debug for Configured<'_> {

@@ -1,6 +1,7 @@
-//! Proposing a command: bounded in size and number, and retried under the same number.
+//! Proposes commands, with limits on their size and on the number in flight.
 //!
-//! A retry after an unknown outcome keeps its number and is applied once, whoever leads by then.
+//! A retry after an unknown outcome reuses the sequence number, so the command is applied only once, even
+//! if the leader changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,11 +22,11 @@ use super::quorum::QuorumWatch;
 use super::{ProposeError, level};
 use crate::machine::Machine;
 
-/// How long a proposal waits for a leader or for room.
+/// How long a proposal waits for a leader or for capacity.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How long a proposal that may have reached a log is retried before its outcome counts as unknown.
+/// How long a proposal that may have been appended is retried before its outcome is reported as unknown.
 const LIMIT: Duration = Duration::from_secs(15);
-/// How long a committed command may take to be applied here too.
+/// How long to wait for a committed command to be applied locally.
 const HERE: Duration = Duration::from_secs(1);
 
 pub(super) struct Proposer {
@@ -35,7 +36,7 @@ pub(super) struct Proposer {
     machine: Machine,
     planted: Planted,
     meter: Meter,
-    /// Bytes that may still be proposed.
+    /// Limits the total size in bytes of in-flight proposals.
     room: Semaphore,
 }
 
@@ -60,7 +61,7 @@ impl Proposer {
         fixed_tags: TagPatterns,
         purpose: Purpose,
     ) -> BoxFuture<'a, Result<Applied, ProposeError>> {
-        // The future is large, and would be part of that of every request.
+        // Box the large future, which would otherwise be embedded in every request's future.
         Box::pin(async move {
             let began = Instant::now();
             let result = self.try_propose(actor, command, fixed_tags, purpose).await;
@@ -82,7 +83,7 @@ impl Proposer {
         if !request.fixed_tags.0.is_empty() {
             level::check(&self.machine, self.planted, ACCESS_LEVEL)?;
         }
-        // Programs of lower levels refuse an entry that has an origin.
+        // Versions below this feature level reject entries that have an origin.
         let has_level = |_: &Origin| self.machine.view().level().is_ok_and(|level| level >= ACCESS_LEVEL);
         request.origin = Origin::current().filter(has_level).unwrap_or_default();
         let deadline = Instant::now() + PATIENCE;
@@ -101,10 +102,10 @@ impl Proposer {
         Ok(applied)
     }
 
-    /// Tries leaders until one gives an outcome.
+    /// Submits the envelope to the current leader, retrying until it gets an outcome or times out.
     async fn deliver(&self, envelope: Bytes, purpose: Purpose) -> Result<Applied, ProposeError> {
         let start = Instant::now();
-        // Set once an attempt may have reached a log.
+        // Set once an attempt may have been appended to a log.
         let mut unknown: Option<String> = None;
         let mut busy = false;
         loop {
@@ -130,8 +131,8 @@ impl Proposer {
         }
     }
 
-    /// Ends when a proposal that began at `start` has waited long enough: at [`LIMIT`], or already at
-    /// [`PATIENCE`] while there is no quorum.
+    /// Completes when a proposal that began at `start` times out: after [`RETRY_TIMEOUT`], or after
+    /// [`WAIT_TIMEOUT`] if there is no quorum.
     async fn patience(&self, start: Instant) {
         let no_quorum = async {
             tokio::time::sleep_until(start + PATIENCE).await;

@@ -1,10 +1,10 @@
-//! Who leads and whether there is a quorum, as far as this node can tell.
+//! Tracks the leader and the quorum from this node's point of view.
 //!
-//! openraft does not say. A follower goes on naming a leader that died, and follows one that has no quorum any more.
-//! So a leader counts as in office while it speaks to this node and does not answer reads with "no quorum".
+//! openraft does not provide this: a follower keeps reporting a leader that has died or lost its quorum.
+//! Here, a leader counts as active only while it contacts this node and does not fail reads with "no quorum".
 //!
-//! How long the quorum has been gone is measured by the monotonic clock. The measurement starts again when
-//! this process was paused, since it cannot know what happened in the meantime.
+//! The duration of a quorum loss is measured with the monotonic clock. It restarts after a process pause,
+//! because the node cannot know what happened in the meantime.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
@@ -19,15 +19,15 @@ use trow_raft_types::NodeId;
 use super::metrics::Meter;
 use crate::Raft;
 
-/// Who leads, as far as this node knows.
+/// This node's view of the leader and the quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leadership {
-    /// The leader, when one is known to be in office.
+    /// The leader, if one is known to be active.
     pub leader: Option<NodeId>,
     /// The current term.
     pub term: u64,
-    /// Whether this node has reason to believe in a quorum: it leads with a fresh lease, or
-    /// follows a leader that spoke within the lease.
+    /// Whether there appears to be a quorum: this node is the leader with a fresh lease, or has heard from the
+    /// leader within the lease.
     pub quorum: bool,
     /// When `quorum` last changed, by this node's clock.
     pub since: SystemTime,
@@ -35,26 +35,27 @@ pub struct Leadership {
 
 pub(super) struct QuorumWatch {
     now: watch::Sender<Leadership>,
-    /// How often this process was paused.
+    /// The number of process pauses detected.
     pauses: watch::Sender<u64>,
     times: Mutex<Times>,
-    /// A leader that is silent for this long is not in office.
+    /// A leader counts as inactive after this long without contact.
     limit: Duration,
 }
 
 struct Times {
-    /// When the leader last spoke to this node.
+    /// When the leader last contacted this node.
     leader_spoke: Option<Instant>,
-    /// Since when the leader answers reads with "no quorum".
+    /// When the leader began to fail reads with "no quorum".
     leader_alone: Option<Instant>,
-    /// When there was last a quorum again, or none any more.
+    /// When the quorum was last gained or lost.
     changed: Instant,
     /// When [`QuorumWatch::tick`] last ran.
     ticked: Instant,
 }
 
 impl QuorumWatch {
-    /// `limit` is twice the lease, because a busy machine delays a heartbeat more often than a leader dies.
+    /// Creates the watch. `limit` is twice the lease, because heartbeats delayed by load are more common than
+    /// leader failures.
     pub(super) fn new(limit: Duration) -> QuorumWatch {
         let none = Leadership { leader: None, term: 0, quorum: false, since: SystemTime::now() };
         let now = Instant::now();
@@ -62,7 +63,7 @@ impl QuorumWatch {
         QuorumWatch { now: watch::Sender::new(none), pauses: watch::Sender::new(0), times, limit }
     }
 
-    // Nothing panics halfway through a change.
+    // Poisoning can be ignored, because no update panics halfway.
     fn times(&self) -> MutexGuard<'_, Times> {
         self.times.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -75,41 +76,41 @@ impl QuorumWatch {
         self.now.subscribe()
     }
 
-    /// Changes when this process continues after a pause.
+    /// Returns a receiver that is notified when this process resumes after a pause.
     pub(super) fn pauses(&self) -> watch::Receiver<u64> {
         self.pauses.subscribe()
     }
 
-    /// Notes that the leader which this node follows spoke to it.
+    /// Records contact from the current leader.
     pub(super) fn leader_spoke(&self) {
         self.times().leader_spoke = Some(Instant::now());
     }
 
-    /// Notes whether the leader answered the last read with "no quorum".
+    /// Records whether the leader failed the last read with "no quorum".
     pub(super) fn set_leader_alone(&self, alone: bool) {
         let mut times = self.times();
         times.leader_alone = alone.then(|| times.leader_alone.unwrap_or_else(Instant::now));
     }
 
-    /// Whether the leader answered the last read with "no quorum".
+    /// Returns whether the leader failed the last read with "no quorum".
     pub(super) fn is_leader_alone(&self) -> bool {
         self.times().leader_alone.is_some()
     }
 
-    /// Whether the leader that this node follows is in office. A busy one fails to confirm a read now and
-    /// then, so it must have been without a quorum for a while.
+    /// Returns whether the current leader is active. A busy leader occasionally fails to confirm a read, so
+    /// only a sustained loss of its quorum counts.
     fn is_leader_in_office(&self) -> bool {
         let times = self.times();
         times.leader_spoke.is_some_and(|spoke| spoke.elapsed() < self.limit)
             && times.leader_alone.is_none_or(|since| since.elapsed() < self.limit)
     }
 
-    /// Whether this process was paused, and the watch has not noticed yet.
+    /// Returns whether this process has resumed from a pause that [`QuorumWatch::tick`] has not handled yet.
     pub(super) fn was_just_paused(&self) -> bool {
         self.times().ticked.elapsed() >= self.limit
     }
 
-    /// Runs every half heartbeat, so that a long time since the last run means a pause.
+    /// Detects process pauses. Runs every half heartbeat, so a long gap between runs indicates a pause.
     fn tick(&self) {
         let mut times = self.times();
         let now = Instant::now();
@@ -125,7 +126,7 @@ impl QuorumWatch {
         let _ = self.watch().wait_for(|now| now.quorum).await;
     }
 
-    /// Waits until the quorum was gone for longer than an election takes, and is back.
+    /// Waits until the quorum is restored after being lost for longer than an election takes.
     pub(super) async fn found_again(&self) {
         self.gone_for(self.limit).await;
         self.found().await;
@@ -168,7 +169,7 @@ impl QuorumWatch {
     }
 }
 
-/// Keeps `quorum` up to date for the node `me`, and ends the process when consensus stopped by itself.
+/// Keeps `quorum` up to date for node `me`. Terminates the process if Raft stops unexpectedly.
 pub(super) async fn run(quorum: Arc<QuorumWatch>, me: NodeId, raft: Raft, heartbeat: Duration, meter: Meter) {
     let mut metrics = raft.metrics();
     let mut tick = tokio::time::interval(heartbeat / 2);

@@ -1,4 +1,4 @@
-//! What consensus on this node knows at this moment: leader, vote, commits and members.
+//! The current status of the local Raft node: leader, vote, commit index and membership.
 
 use std::collections::BTreeSet;
 
@@ -9,15 +9,15 @@ use crate::Raft;
 use crate::incoming::Newer;
 use crate::types::{LogId, Vote};
 
-/// Reads the status that openraft publishes. Clones share it.
+/// A reader for the status that openraft publishes. Clones share it.
 #[derive(Clone)]
 pub(super) struct RaftStatus(Raft);
 
-/// Where entries of a newer version belong that the leader sends.
+/// The position of unsupported entries from the leader, relative to this node's log.
 pub(super) enum Place {
-    /// They come next in this node's log, which cannot go on without them.
+    /// They directly continue the log, which cannot advance without them.
     Next,
-    /// Entries before them are missing here as well.
+    /// Earlier entries are missing too.
     AfterGap,
 }
 
@@ -26,27 +26,27 @@ impl RaftStatus {
         RaftStatus(raft)
     }
 
-    /// Whom consensus takes for the leader. It may have died since.
+    /// Returns the last known leader, which may have failed since.
     pub(super) fn leader(&self) -> Option<NodeId> {
         self.0.metrics().borrow_watched().current_leader.map(NodeId)
     }
 
-    /// Waits until consensus knows another leader than `leader`.
+    /// Waits until Raft reports a leader other than `leader`.
     pub(super) async fn leader_replaced(&self, leader: NodeId) {
-        // These change with the leader, and not with every entry.
+        // Server metrics change with the leader, not with every entry.
         let mut metrics = self.0.server_metrics();
         loop {
             if metrics.borrow_watched().current_leader.is_some_and(|now| now != leader.0) {
                 return;
             }
             if metrics.changed().await.is_err() {
-                // Consensus ended; the caller's own deadline ends the wait.
+                // Raft has stopped. The caller's own deadline ends the wait.
                 std::future::pending::<()>().await;
             }
         }
     }
 
-    /// The leader that this node follows, with its vote.
+    /// Returns the current leader and its vote.
     pub(super) fn followed(&self) -> Option<(NodeId, Vote)> {
         let metrics = self.0.metrics();
         let metrics = metrics.borrow_watched();
@@ -57,32 +57,32 @@ impl RaftStatus {
         self.0.metrics().borrow_watched().current_term
     }
 
-    /// The vote that this node has given.
+    /// Returns this node's current vote.
     pub(super) fn vote(&self) -> Vote {
         self.0.metrics().borrow_watched().vote
     }
 
-    /// Whether consensus would follow a leader with this vote. It turns down leaders of the past.
+    /// Returns whether Raft would accept a leader with `vote`. It rejects stale leaders.
     pub(super) fn accepts(&self, vote: &Vote) -> bool {
         *vote >= self.vote()
     }
 
-    /// The last entry that is known here to be committed.
+    /// Returns the last entry that this node knows to be committed.
     pub(super) fn last_committed(&self) -> Option<LogId> {
         self.0.metrics().borrow_watched().local_committed
     }
 
-    /// As [`RaftStatus::last_committed`], if consensus [accepts](RaftStatus::accepts) the vote.
+    /// Like [`RaftStatus::last_committed`], but returns `None` unless Raft [accepts](RaftStatus::accepts) `vote`.
     ///
-    /// Both are read at the same moment. Otherwise a leader that is just being replaced could seem to
-    /// contradict what its successor has committed.
+    /// Both values are read atomically. Otherwise, a leader that is being deposed could appear to contradict
+    /// entries committed by its successor.
     pub(super) fn committed_under(&self, vote: &Vote) -> Option<Option<LogId>> {
         let metrics = self.0.metrics();
         let metrics = metrics.borrow_watched();
         (*vote >= metrics.vote).then_some(metrics.local_committed)
     }
 
-    /// Where entries of a newer version belong, if `peer` is the leader that this node follows.
+    /// Returns the position of the unsupported entries, if `peer` is the current leader.
     pub(super) fn place_of(&self, peer: NodeId, newer: &Newer) -> Option<Place> {
         let metrics = self.0.metrics();
         let metrics = metrics.borrow_watched();
@@ -96,17 +96,17 @@ impl RaftStatus {
         }
     }
 
-    /// The voters as of the last membership that is known here; during a change those of both configurations.
+    /// Returns the voters in the latest locally known membership, including both configurations during a change.
     pub(super) fn voters(&self) -> BTreeSet<NodeId> {
         self.0.voter_ids().map(NodeId).collect()
     }
 
-    /// Whether `node` is a voter or learner.
+    /// Returns whether `node` is a voter or a learner.
     pub(super) fn is_member(&self, node: NodeId) -> bool {
         self.0.voter_ids().chain(self.0.learner_ids()).any(|id| id == node.0)
     }
 
-    /// Voters and learners.
+    /// Returns all voters and learners.
     pub(super) fn members(&self) -> BTreeSet<NodeId> {
         self.0.voter_ids().chain(self.0.learner_ids()).map(NodeId).collect()
     }

@@ -1,8 +1,8 @@
-//! Confirmed reads (ReadIndex). Many reads share one round.
+//! Linearizable reads, batched into shared ReadIndex rounds.
 //!
-//! A read joins only a round that starts after it arrived: one that was already sent may miss a write that
-//! was acknowledged in the meantime. One round runs at a time, and reads that come during it share the next.
-//! Reads never rely on a lease, which does not hold in a process that was paused.
+//! A read joins only a round that starts after the read arrived, because a round in flight may miss a write
+//! acknowledged in the meantime. One round runs at a time, and reads that arrive during it share the next.
+//! Reads never rely on a lease, which is unsafe if the process is paused.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -18,19 +18,19 @@ use super::metrics::Meter;
 use super::quorum::QuorumWatch;
 use crate::machine::Machine;
 
-/// A round that takes longer has failed.
+/// The timeout for one round.
 const ROUND: Duration = Duration::from_millis(600);
-/// A leader that has no quorum is asked again this often, even if nobody reads.
+/// How often a leader without a quorum is probed, even if there are no reads.
 const AGAIN: Duration = Duration::from_millis(500);
-/// A quorum that is back confirms a read within this time, unless it is busy.
+/// The time within which a restored quorum confirms a read, unless it is busy.
 const RETURN: Duration = Duration::from_millis(100);
 /// See [`Rounds::gather`].
 const TURNS: usize = 8;
 
-/// Hears the index that a round confirmed, or that it failed.
+/// A channel for a round's read index, or `None` if the round failed.
 type Waiter = oneshot::Sender<Option<u64>>;
 
-/// Confirms reads of this node.
+/// The handle for confirming this node's reads.
 pub(super) struct Reads {
     rounds: mpsc::UnboundedSender<Waiter>,
     machine: Machine,
@@ -38,7 +38,7 @@ pub(super) struct Reads {
     caught_up: Arc<CaughtUp>,
 }
 
-/// Runs the rounds, one after the other.
+/// The task that runs ReadIndex rounds, one at a time.
 pub(super) struct Rounds {
     pub(super) waiters: mpsc::UnboundedReceiver<Waiter>,
     pub(super) leader: Arc<LeaderClient>,
@@ -48,7 +48,7 @@ pub(super) struct Rounds {
 }
 
 impl Reads {
-    /// Also returns the receiver for [`Rounds`].
+    /// Creates the handle and the receiver for [`Rounds`].
     pub(super) fn new(
         machine: Machine,
         quorum: Arc<QuorumWatch>,
@@ -65,7 +65,7 @@ impl Reads {
             if let Ok(Some(index)) = tokio::time::timeout_at(deadline, self.next_round()).await {
                 let left = deadline.saturating_duration_since(Instant::now());
                 let applied = self.machine.applied_within(index, left).await;
-                // A diverged log has other entries under the same indexes.
+                // A diverged log has different entries at the same indexes.
                 return if applied && self.machine.terms().fork().is_none() {
                     Ok(())
                 } else {
@@ -102,7 +102,7 @@ impl Reads {
         }
     }
 
-    /// Joins the next round. None if it fails.
+    /// Joins the next round and returns its read index, or `None` if it fails.
     async fn next_round(&self) -> Option<u64> {
         let (waiter, confirmed) = oneshot::channel();
         self.rounds.send(waiter).ok()?;
@@ -112,9 +112,9 @@ impl Reads {
     fn unconfirmed(&self) -> Unconfirmed {
         let leadership = self.quorum.now();
         match leadership.quorum {
-            // What is applied here may be long out of date.
+            // The local metadata may be very stale.
             true if !self.caught_up.is_caught_up() => Unconfirmed::Behind,
-            // The quorum may have gone so recently that it was not noticed yet.
+            // The quorum may have been lost too recently to be detected.
             true => Unconfirmed::NoQuorum { since: SystemTime::now() },
             false => Unconfirmed::NoQuorum { since: leadership.since },
         }
@@ -148,14 +148,14 @@ impl Rounds {
             is_busy = waiters.len() > 1;
             self.meter.round(index.is_some(), waiters.len());
             for waiter in waiters {
-                // It fails if the reader has stopped waiting.
+                // This fails if the reader has stopped waiting.
                 let _ = waiter.send(index);
             }
         }
     }
 
-    /// Adds the reads that wait. Up to `turns` times, requests that have arrived and are not read yet go first and join too:
-    /// a round costs the cluster much more than a read.
+    /// Collects the queued reads. First yields up to `turns` times, so that requests that have already arrived
+    /// can join too. A round costs the cluster much more than a read.
     async fn gather(&mut self, waiters: &mut Vec<Waiter>, turns: usize) {
         for _ in 0..turns {
             let before = self.waiters.len();

@@ -1,6 +1,6 @@
-//! Opens the log, and rebuilds a corrupt one if the operator has asked for that.
+//! Opens the log, and rebuilds a corrupt one if the operator requested a repair.
 //!
-//! Always holds: the corrupt files are kept, and neither the state nor any blob is changed.
+//! A repair keeps the corrupt files, and changes neither the metadata store nor any blob.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -18,7 +18,7 @@ use crate::snapshot::position;
 
 const LOG: &str = "log.redb";
 const WAL: &str = "log.wal";
-/// Has a numbered directory with the files of each log that was replaced.
+/// The directory that has a numbered subdirectory with the files of each replaced log.
 const CORRUPT_LOGS: &str = "corrupt-logs";
 
 /// Opens the log in `settings.dir`.
@@ -43,7 +43,7 @@ pub(super) fn delete_corrupt_logs(dir: &Path) -> io::Result<()> {
 
 fn open_unchanged(settings: &Settings, reserve: &Arc<Reserve>) -> Result<LogStore, OpenError> {
     let path = settings.dir.join(LOG);
-    // The state is made after the log, so a state without a log means that the log was lost.
+    // The metadata store is created after the log, so a store without a log means that the log was lost.
     let exists = fs::metadata(&path).is_ok_and(|found| found.len() > 0);
     if !exists && Machine::exists(&settings.dir.join("state")) {
         return Err(OpenError::LogLost { path });
@@ -82,14 +82,14 @@ fn repair(settings: &Settings, reserve: &Arc<Reserve>) -> Result<(), OpenError> 
     Ok(())
 }
 
-/// Keeps the log's files in a new directory, and returns that.
+/// Preserves the log files in a new directory and returns its path.
 fn keep_files(dir: &Path) -> io::Result<PathBuf> {
     let all = dir.join(CORRUPT_LOGS);
     fs::create_dir_all(&all)?;
     let mut numbered = (1_u32..).map(|number| all.join(number.to_string()));
     let kept = numbered.find(|candidate| !candidate.exists()).ok_or(ErrorKind::AlreadyExists)?;
     fs::create_dir(&kept)?;
-    // The database is replaced by a rename, so a link keeps it. The write-ahead file is overwritten in place.
+    // The database is replaced by a rename, so a hard link preserves it. The WAL is overwritten in place.
     if dir.join(LOG).exists() && fs::hard_link(dir.join(LOG), kept.join(LOG)).is_err() {
         fs::copy(dir.join(LOG), kept.join(LOG))?;
     }
@@ -100,7 +100,7 @@ fn keep_files(dir: &Path) -> io::Result<PathBuf> {
     Ok(kept)
 }
 
-/// Runs `read` on the thread whose panics do not end the process. redb panics on some corrupt pages.
+/// Runs `read` on a thread whose panics do not terminate the process. redb panics on some corrupt pages.
 fn without_panic<T: Send>(read: impl FnOnce() -> Result<T, LogError> + Send) -> Result<T, LogError> {
     std::thread::scope(|scope| {
         let thread =

@@ -1,4 +1,4 @@
-//! What the scrub needs of the state: to check it, to compare it, and to fetch it anew. When to do so is not decided here.
+//! Operations for the scrub: verifying, comparing and replacing the metadata store. The caller schedules them.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -11,20 +11,20 @@ use super::Metadata;
 use super::snapshot::recover::{self, Room};
 use crate::background;
 
-/// The name of the thread that checks the state. The database panics on some damaged pages; on this thread that is a
-/// finding, and need not end the process.
+/// The name of the thread that verifies the metadata store. The database panics on some corrupt pages. On
+/// this thread, a panic is reported as corruption and need not terminate the process.
 pub const CHECKING_THREAD: &str = "check-state";
-/// The reading pauses after so many bytes.
+/// The number of bytes read between pauses.
 const PORTION: usize = 64 << 10;
-/// With fewer bytes free, besides the reserve, it does not pause.
+/// Throttling stops when free space, excluding the reserve, falls below this many bytes.
 const ROOM: u64 = 256 << 20;
 
 impl Metadata {
-    /// Reads all rows, checks manifests by their digests, and computes the state hash anew. Returns what is wrong, if
-    /// anything is.
+    /// Reads all rows, verifies manifest digests and recomputes the state hash. Returns a description of the
+    /// corruption, if any.
     ///
-    /// `pace` is given the number of bytes that were read, and is waited for. But not while the disk is short of room:
-    /// during the reading the state's file cannot reuse its pages, and grows with each checkpoint.
+    /// `pace` throttles the scan and receives the number of bytes read. It is skipped while disk space is low,
+    /// because the state file cannot reuse pages during the scan and grows with each checkpoint.
     pub async fn state_damage<F: Future<Output = ()>>(&self, pace: impl Fn(usize) -> F) -> Option<String> {
         let (view, machine) = (self.local(), self.0.machine.clone());
         let (read, mut portions) = mpsc::channel(1);
@@ -32,7 +32,7 @@ impl Metadata {
             let mut bytes = 0;
             let mut note = |more| {
                 bytes += more;
-                // It fails when nobody waits for the result any more.
+                // The send fails if the caller has stopped waiting for the result.
                 if bytes >= PORTION && read.blocking_send((bytes, machine.has_room(ROOM))).is_ok() {
                     bytes = 0;
                 }
@@ -50,31 +50,33 @@ impl Metadata {
         }
         match checked.await {
             Ok(damage) => damage,
-            // The runtime ends, which says nothing about the state.
+            // The runtime is shutting down, which does not indicate corruption.
             Err(_) => std::future::pending().await,
         }
     }
 
-    /// How often a member has refused the state that this node sent it. A damaged row is one of the reasons.
+    /// Returns how many of this node's snapshots peers have rejected. A corrupt row is one possible cause.
     pub fn refusals_of_state(&self) -> u64 {
         self.0.machine.meter().refusals.get()
     }
 
-    /// The state hashes at recent log indexes, for `from` and later. The index that is applied now is among them.
+    /// Returns the state hashes at recent log indexes from `from` onwards, including the current applied index.
     pub fn state_hashes(&self, from: u64) -> BTreeMap<u64, u64> {
         self.0.machine.hashes(from)
     }
 
-    /// Replaces the state by that of `node`, brought up to the same entry. `installs` is what [`Metadata::installed`]
-    /// counted before the state was found wrong: no later one is replaced.
+    /// Replaces the metadata store with a snapshot from `node`, replayed up to the local applied index.
+    ///
+    /// `installs` is the value of [`Metadata::snapshot_installs`] from before the corruption was detected. A
+    /// store installed since then is not replaced.
     ///
     /// # Errors
-    /// Why the state is still the same.
+    /// Returns the reason if the store was not replaced.
     pub async fn fetch_state(&self, node: NodeId, installs: u64) -> Result<(), String> {
         let (machine, log) = (self.0.machine.clone(), self.0.log.clone());
         let applied = self.local().applied().map_err(|error| error.to_string())?;
         let (_, file) = recover::fetch(&self.0.settings, &machine, applied, node, Room::SpareTheLog).await?;
-        // In a task, which goes on to its end if the caller goes away.
+        // Spawn a task, so that the replacement completes even if the caller is cancelled.
         let replaced = tokio::spawn(async move {
             let replaced = machine.replace(&file.path, &log, installs).await;
             drop(file);

@@ -1,7 +1,6 @@
-//! The gRPC service for the other members.
+//! The Raft gRPC service for peers.
 //!
-//! The [gate](super::gate) checks who sends a request, and that consensus hears only what has the form of the
-//! protocol.
+//! The [validator](super::validator) authorizes senders and ensures that only well-formed requests reach Raft.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +31,7 @@ use crate::proto::raft::raft_server::{Raft, RaftServer};
 use crate::types::TypeConfig;
 use crate::wire;
 
-/// The service of one node.
+/// A node's Raft service.
 #[derive(Clone)]
 pub struct Service {
     pub(super) abstention: Arc<Abstention>,
@@ -53,12 +52,12 @@ fn internal(error: impl std::fmt::Display) -> Status {
 }
 
 impl Service {
-    /// As a tonic service, with the message limits of the protocol.
+    /// Wraps the service in a tonic server with the protocol's message size limits.
     pub(super) fn server(self) -> RaftServer<Service> {
         RaftServer::new(self).max_decoding_message_size(RPC_MAX).max_encoding_message_size(RPC_MAX)
     }
 
-    /// Answers a call that came on a direct connection, as if it had come over gRPC.
+    /// Handles a call from a direct connection as if it had arrived over gRPC.
     pub async fn answer(&self, from: PeerId, call: Call) -> Result<Reply, Status> {
         fn sent<T>(from: PeerId, message: T) -> Request<T> {
             let mut request = Request::new(message);
@@ -82,7 +81,7 @@ impl Service {
         Ok(rpc)
     }
 
-    /// The response to a Pre-Vote, which also serves to deny a vote without changing anything.
+    /// Returns the response to a Pre-Vote. Also used to deny a vote without side effects.
     async fn pre_vote_reply(
         &self,
         rpc: VoteRequest<TypeConfig>,
@@ -99,7 +98,7 @@ impl Service {
         }
     }
 
-    /// The leader's id for a node that should ask it instead; 0 if it is not known.
+    /// Returns the leader's ID for redirecting a peer, or 0 if it is unknown.
     fn leader_id(&self) -> u64 {
         self.status.leader().map_or(0, |leader| leader.0)
     }
@@ -134,7 +133,7 @@ impl Raft for Service {
                 let ids = prev.into_iter().chain(rpc.entries.iter().map(|entry| entry.log_id));
                 if let Some(fork) = committed.and_then(|committed| Fork::find(committed, ids)) {
                     self.machine.terms().note_fork(fork);
-                    // After a conflict the leader sends earlier entries, which show where the fork is.
+                    // After a conflict, the leader sends earlier entries, which locate the fork.
                     return match prev > committed {
                         true => Ok(Response::new(append_reply_to(&AppendEntriesResponse::Conflict))),
                         false => Err(Status::invalid_argument(fork::REJECTED)),
@@ -148,7 +147,7 @@ impl Raft for Service {
         if !matches!(reply, AppendEntriesResponse::HigherVote(_)) {
             self.quorum.leader_spoke();
         }
-        // Consensus did not see the entries that were left out.
+        // Raft did not see the omitted entries.
         if !complete && matches!(reply, AppendEntriesResponse::Success) {
             reply = AppendEntriesResponse::PartialSuccess(prev);
         }
@@ -238,7 +237,7 @@ impl Raft for Service {
         let peer = self.gate.member(&request)?;
         let confirmed = match wire::vote_from(request.into_inner().vote) {
             Ok(vote) => self.leader.confirm_read_of(peer, vote).await,
-            // Earlier versions send none.
+            // Older versions do not send a vote.
             Err(_) => self.leader.confirm_read().await,
         };
         let result = match confirmed {
@@ -255,7 +254,7 @@ impl Raft for Service {
     ) -> Result<Response<pb::WaitAppliedReply>, Status> {
         self.gate.member(&request)?;
         let request = request.into_inner();
-        // Bounded, whatever the peer asks for.
+        // Cap the timeout that the peer requested.
         let limit = Duration::from_millis(request.timeout_ms.min(10_000));
         self.machine.applied_within(request.index, limit).await;
         let applied = self.machine.terms().fork().map_or(*self.machine.applied().borrow(), |fork| fork.after);

@@ -1,6 +1,6 @@
-//! What a [`Metadata`](super::Metadata) is opened with.
+//! Settings for opening a [`Metadata`](super::Metadata).
 //!
-//! The functions connect it to the process around it, which knows addresses, TLS and discovery.
+//! The callbacks connect it to the rest of the process, which handles addresses, TLS and discovery.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -16,74 +16,73 @@ use trow_raft_types::{Member, NodeId, Planted};
 
 use crate::network::{Connect, ConnectError, Direct};
 
-/// Adds to a call what the peer should know about its cause, such as a request's id. Runs in the task that
-/// proposes.
+/// A callback that adds context, such as the request ID, to a call's headers. Runs in the proposing task.
 pub type Annotate = Arc<dyn Fn(&mut MetadataMap) + Send + Sync>;
 
-/// How long a peer has been silent; `None` when this process never heard of it.
+/// A callback that returns the time since the last contact with a peer, or `None` if this process has had none.
 pub type Silence = Arc<dyn Fn(NodeId) -> Option<Duration> + Send + Sync>;
 
-/// Finds out which members can be asked, given those that are known. Runs before consensus does.
+/// A callback that discovers the peers to query, given the known members. Runs before Raft starts.
 pub type Find = Arc<dyn Fn(Vec<Member>) -> BoxFuture<'static, Vec<NodeId>> + Send + Sync>;
 
-/// Who sent a request, as the listener established it from the TLS handshake. The listener
-/// inserts it into the request's extensions; a request without one is refused.
+/// The sender of a request, authenticated by the TLS handshake. The listener inserts it into the request's
+/// extensions. Requests without it are rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerId(pub NodeId);
 
-/// What a [`Metadata`](super::Metadata) is opened with.
+/// Settings for opening a [`Metadata`](super::Metadata).
 #[derive(Clone)]
 pub struct Settings {
-    /// This node.
+    /// This node's ID.
     pub id: NodeId,
-    /// Name, zone, weight and addresses that this node's row should have. Without it they stay as they are.
+    /// The desired name, zone, weight and addresses of this node's member record. `None` leaves them unchanged.
     pub row: Option<Member>,
-    /// The directory of log, state, reserve and start counter; made when missing. It belongs to
-    /// this process alone: the caller holds the data directory's lock.
+    /// The directory for the log, metadata store, disk reserve and boot counter, created if missing. The caller
+    /// must hold the data directory's lock, so that no other process uses it.
     pub dir: PathBuf,
-    /// How often a leader speaks when it has nothing to say.
+    /// The leader's heartbeat interval.
     pub heartbeat: Duration,
-    /// A follower stands for election after the lease (the upper bound) and a random time in this range.
+    /// The election timeout. A follower campaigns after the lease (the upper bound) plus a random time in this range.
     pub election: Range<Duration>,
-    /// How long a member may be silent before it loses its partitions.
+    /// How long a member may be unreachable before its partitions are reassigned.
     pub grace: Duration,
-    /// How long after the last upgrade the feature level rises, in state time.
+    /// The delay between the last node's upgrade and raising the feature level, in cluster time.
     pub level_delay: Duration,
-    /// How often the leader advances state time, which costs an fsync on every node. Whatever is measured in
-    /// state time may be late by this much.
+    /// The interval at which the leader advances cluster time. Each tick costs an fsync on every node.
+    /// Deadlines in cluster time may be late by up to this interval.
     pub tick: Duration,
-    /// The log is cut when it has this many bytes. The newest 12 MiB stay, or a quarter of a smaller limit. A
-    /// member that needs what was cut is sent the state.
+    /// The log size in bytes that triggers compaction. Compaction retains the newest 12 MiB, or a quarter of
+    /// the limit if that is less. A member that needs compacted entries receives a snapshot.
     pub log_limit: u64,
     /// The size of the metadata store's page cache in bytes.
     pub cache_size: usize,
-    /// Whether a corrupt or missing log is rebuilt. Otherwise the node does not start with one.
+    /// Whether to rebuild a corrupt or missing log. Otherwise, such a log prevents startup.
     pub repair_log: bool,
-    /// The wrong rule in force, in a test build.
+    /// The planted bug that is enabled, in a test build.
     pub planted: Planted,
-    /// How to reach a peer.
+    /// Connects to a peer over gRPC.
     pub connect: Connect,
-    /// How to reach it faster, with the calls that clients wait for.
+    /// Provides faster direct connections for latency-critical calls.
     pub direct: Direct,
-    /// How long a peer has been silent.
+    /// Returns the time since the last contact with a peer.
     pub silence: Silence,
-    /// What is added to a proposal that is forwarded to the leader.
+    /// Adds headers to proposals that are forwarded to the leader.
     pub annotate: Annotate,
-    /// How to find the others when this node needs their state to start.
+    /// Discovers peers when this node needs a snapshot to start.
     pub find: Find,
-    /// Who is told what applied entries changed.
+    /// The journal that receives the changes made by applied entries.
     pub journal: Option<Arc<dyn Journal>>,
 }
 
 impl Settings {
-    /// [`Settings::tick`], unless something shorter is measured in it.
+    /// The default for [`Settings::tick`], unless shorter durations are measured in cluster time.
     pub const TICK: Duration = Duration::from_secs(60);
-    /// [`Settings::log_limit`], unless a test wants another.
+    /// The default for [`Settings::log_limit`]. Only tests use other values.
     pub const LOG_LIMIT: u64 = 256 << 20;
     /// The default for [`Settings::cache_size`].
     pub const CACHE_SIZE: usize = 32 << 20;
 
-    /// A node that has no peers, with the default timers: a single-node registry, or a test.
+    /// Returns settings with no peers and the default timeouts, for a single-node registry or a test.
     pub fn alone(id: NodeId, dir: impl Into<PathBuf>) -> Self {
         Settings {
             id,

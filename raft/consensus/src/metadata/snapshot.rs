@@ -1,8 +1,8 @@
-//! How a node gets the state of another member when the log does not reach back to what it has.
+//! Snapshot transfer, for nodes that need entries which have been compacted.
 //!
-//! Usually the leader notices and sends its state: [`receive`] makes a new state file of the rows, and
-//! [`install`] puts it in the place of the old one. A node that cannot even start without it asks the other
-//! members ([`recover`]), which [`send`] it.
+//! Usually the leader sends a snapshot: [`receive`] writes its rows to a new state file, and [`install`]
+//! replaces the old file with it. A node that cannot start without a snapshot requests one ([`recover`])
+//! from its peers, which [`send`] it.
 
 mod install;
 mod new_file;

@@ -1,4 +1,4 @@
-//! What backup, restore and recovery need of the metadata. When to do them is not decided here.
+//! Metadata operations for backup, restore and recovery. The caller decides when to run them.
 
 use std::io::{self, Read};
 use std::path::Path;
@@ -15,22 +15,23 @@ use super::{Metadata, Unconfirmed, View};
 use crate::log_tail;
 use crate::successor::{Draft, SuccessorError};
 
-/// A copy of a survivor's state with its whole log applied, from which a recovery makes the new cluster's first state.
+/// A copy of a survivor's metadata with its entire log applied. Recovery turns it into the new cluster's
+/// initial state.
 pub struct RecoveryDraft {
     me: NodeId,
     draft: Draft,
 }
 
 impl RecoveryDraft {
-    /// What the copy has. The view must be dropped before [`RecoveryDraft::finish`].
+    /// Returns a view of the copy. The view must be dropped before [`RecoveryDraft::finish`].
     ///
     /// # Errors
-    /// The copy cannot be read.
+    /// Fails if the copy cannot be read.
     pub fn view(&self) -> Result<View, StateError> {
         self.draft.view()
     }
 
-    /// Completes the directory, so that this node can begin a new cluster with it.
+    /// Completes the directory, so that this node can start a new cluster from it.
     ///
     /// # Errors
     /// See [`SuccessorError`].
@@ -41,15 +42,15 @@ impl RecoveryDraft {
 }
 
 impl Metadata {
-    /// Where this node's log ends.
+    /// Returns the position of the last entry in this node's log.
     pub async fn log_end(&self) -> LogEnd {
         log_tail::position(self.0.log.clone().get_log_state().await.ok().and_then(|state| state.last_log_id))
     }
 
-    /// The members as of the end of the log, which without a quorum may be ahead of the state.
+    /// Returns the members as of the end of the log. Without a quorum, the log may be ahead of the applied state.
     ///
     /// # Errors
-    /// The state or the log cannot be read.
+    /// Fails if the metadata store or the log cannot be read.
     pub async fn members_in_log(&self) -> Result<Vec<Member>, StateError> {
         let view = self.local();
         let (applied, mut members) = (view.applied()?, view.members()?);
@@ -57,25 +58,25 @@ impl Metadata {
         Ok(members)
     }
 
-    /// What this node has of `cluster`, its own. Also works after [`Metadata::shutdown`].
+    /// Returns this node's history in its own cluster, `cluster`. Also works after [`Metadata::shutdown`].
     pub async fn history(&self, cluster: ClusterId) -> History {
         let end = self.log_end().await;
-        // What cannot be read counts as a change that only this node has.
+        // If the log cannot be read, assume that it has a change which only this node has.
         let last_change = log_tail::last_change(&self.0.log).await.unwrap_or(end);
         History { cluster, ancestors: self.local().ancestors().unwrap_or_default(), end, last_change }
     }
 
-    /// The state for a backup, with everything that was acknowledged before this call.
+    /// Returns a view for a backup, which includes every write acknowledged before this call.
     ///
     /// # Errors
-    /// It was not confirmed within `wait`.
+    /// Fails if the read is not confirmed within `wait`.
     pub async fn read_for_backup(&self, wait: Duration) -> Result<View, Unconfirmed> {
         let view = self.read(wait).await?;
         let is_wrong = self.0.settings.planted.is(Variant::H13BackupMissesWrites);
         Ok(if is_wrong { self.0.machine.saved_view() } else { view })
     }
 
-    /// Begins to write to `dir` what this node needs in place of its own directory after a recovery.
+    /// Starts preparing `dir` as the replacement for this node's Raft directory after a recovery.
     ///
     /// # Errors
     /// See [`SuccessorError`].
@@ -83,8 +84,8 @@ impl Metadata {
         Ok(RecoveryDraft { me: self.id(), draft: Draft::of_survivor(dir, self.local(), &self.0.log).await? })
     }
 
-    /// Writes such a directory for a new cluster of all members, with the `rows` of a backup. This cluster must have all
-    /// of its blobs but `may_lack`, which count as lost then.
+    /// Prepares `dir` as the Raft directory of a new cluster with the current members and the `rows` of a backup.
+    /// Up to `may_lack` of the backup's blobs may be missing from this cluster, and are recorded as lost.
     ///
     /// # Errors
     /// See [`SuccessorError`].

@@ -1,8 +1,8 @@
-//! The background tasks of a node, which end when it stops.
+//! Background tasks that are cancelled when the node stops.
 
 use tokio::sync::watch;
 
-/// Starts tasks and stops them all. Clones share them.
+/// A group of tasks that are stopped together. Clones share the group.
 #[derive(Clone)]
 pub(super) struct Tasks {
     stopped: watch::Sender<bool>,
@@ -13,7 +13,7 @@ impl Tasks {
         Tasks { stopped: watch::Sender::new(false) }
     }
 
-    /// Runs `task` until it ends or the node stops.
+    /// Runs `task` until it completes or the node stops.
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let mut stopped = self.stopped.subscribe();
         tokio::spawn(async move {
@@ -29,7 +29,7 @@ impl Tasks {
         self.stopped.send_replace(true);
     }
 
-    /// Whether the node is stopping.
+    /// Returns whether the node is stopping.
     pub(super) fn are_stopped(&self) -> bool {
         *self.stopped.borrow()
     }

@@ -1,4 +1,5 @@
-//! Upkeep of log and state on every node: checkpoints, cutting the log, its write-ahead file, and the disk reserve.
+//! Periodic storage maintenance on every node: checkpoints, log compaction, enabling the WAL and refilling
+//! the disk reserve.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,12 +17,12 @@ use crate::log_store::LogStore;
 use crate::machine::Machine;
 use crate::types::TypeConfig;
 
-/// A checkpoint is made when this many bytes of changes are in memory, or after this time. A larger limit
-/// would write less in total, because changed rows that share a page of the file are written together.
+/// The size of in-memory changes that triggers a checkpoint before [`CHECKPOINT_INTERVAL`] has elapsed.
+/// A larger limit would write less in total, because changed rows on the same page are written together.
 const CHECKPOINT_BYTES: usize = 8 << 20;
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(10);
-/// While a member is being sent the state, the log may grow to twice its limit, or by this much if that is
-/// more: the member finds there what follows the state.
+/// While a snapshot is being sent, the log may grow to twice its limit, or by this many bytes if that is
+/// more. The receiver needs the entries that follow the snapshot.
 const GRACE: u64 = 32 << 20;
 const REFILL_EVERY: Duration = Duration::from_secs(30);
 
@@ -30,7 +31,7 @@ pub(super) struct Upkeep {
     pub(super) log: LogStore,
     pub(super) machine: Machine,
     pub(super) reserve: Arc<Reserve>,
-    /// The log is cut when it has this many bytes.
+    /// The log size in bytes that triggers compaction.
     pub(super) log_limit: u64,
 }
 
@@ -49,7 +50,7 @@ impl Upkeep {
                 (saved, saved_at) = (applied, Instant::now());
             }
             if self.log.bytes() >= self.log_limit && self.cut_log().await.is_err() {
-                // Consensus has ended.
+                // Raft has stopped.
                 return;
             }
             if refilled_at.elapsed() >= REFILL_EVERY {
@@ -60,7 +61,8 @@ impl Upkeep {
         }
     }
 
-    /// Lets the log use its write-ahead file, once the state on disk has the level that earlier versions refuse.
+    /// Enables the write-ahead log once the checkpoint has a feature level that older versions reject. Returns
+    /// whether it was enabled.
     async fn begin_wal(&self) -> bool {
         let has_level = |view: View| view.level().is_ok_and(|level| level >= WAL_LEVEL);
         let may = has_level(self.machine.saved_view())
@@ -71,13 +73,13 @@ impl Upkeep {
         may
     }
 
-    /// Cuts the log up to what the state on disk has, but keeps the newest entries for members that were away
-    /// for a moment.
+    /// Compacts the log up to the checkpoint, but retains the newest entries for members that were briefly
+    /// unreachable.
     async fn cut_log(&self) -> Result<(), Fatal<TypeConfig>> {
         let Some(keep_from) = self.log.newest_from() else { return Ok(()) };
         let saved = self.raft.metrics().borrow_watched().snapshot.map_or(0, |id| id.index);
         if saved + 1 < keep_from {
-            // "Building" a snapshot means a checkpoint here. What it saved is cut the next time.
+            // Building a snapshot writes a checkpoint. The next run compacts the entries that it covers.
             self.raft.trigger().snapshot().await?;
         }
         let may_wait = self.log.bytes() < self.log_limit.saturating_add(self.log_limit.max(GRACE));

@@ -1,12 +1,12 @@
-//! Remembers what each peer acknowledged, to notice a log that has lost entries.
+//! Tracks the entries that each peer has acknowledged, to detect log reversion.
 //!
-//! Consensus relies on logs that never lose what they acknowledged. A peer whose log did runs on an old copy
-//! of its data directory, and has forgotten votes as well. It must not be caught up as if nothing had happened.
-//! The exception is a peer that has detected the loss itself and abstains from elections.
+//! Raft assumes that a log never loses acknowledged entries. A peer that has lost some is running on an old
+//! copy of its data directory and has also lost votes, so it must not be caught up silently. The exception
+//! is a peer that has detected the loss itself and abstains from elections.
 //!
-//! A peer is accused only if it denies what it acknowledged under the same vote before the request was sent.
-//! So neither a late answer counts against it, nor entries that another leader cut off. A new leader starts
-//! without any memory, and brings the peer up to date.
+//! A loss is reported only if the peer lacks an entry that it acknowledged under the same vote before the
+//! request was sent. Delayed responses and truncation by another leader therefore do not count. A new
+//! leader starts with no records, and brings the peer up to date.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,7 +17,7 @@ use trow_raft_types::NodeId;
 
 use crate::types::{LogId, TypeConfig, Vote};
 
-/// The time between two log lines about the same peer.
+/// The minimum interval between two log lines about the same peer.
 const COMPLAINT: Duration = Duration::from_secs(10);
 
 /// A peer lost entries that it had acknowledged.
@@ -35,25 +35,25 @@ pub(super) struct LostEntries {
 pub(crate) struct Acknowledged(Arc<Mutex<BTreeMap<NodeId, Progress>>>);
 
 struct Progress {
-    /// The vote under which it acknowledged them.
+    /// The vote under which the peer acknowledged the entries.
     vote: Vote,
     upto: Option<LogId>,
-    /// When its loss was last logged.
+    /// When a loss was last logged for the peer.
     logged: Option<Instant>,
 }
 
 impl Acknowledged {
-    /// What `peer` has acknowledged under `vote`. To be read before a request is sent.
+    /// Returns the last entry that `peer` acknowledged under `vote`. Call this before sending a request.
     pub(super) fn upto(&self, peer: NodeId, vote: &Vote) -> Option<LogId> {
         let peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         peers.get(&peer).filter(|progress| progress.vote == *vote).and_then(|progress| progress.upto)
     }
 
-    /// Notes what the answer to `sent` acknowledges. `before` is what [`Acknowledged::upto`] gave before the
-    /// request.
+    /// Records the entries acknowledged by the response to `sent`. `before` is the result of
+    /// [`AckTracker::last_acked`] from before the request.
     ///
     /// # Errors
-    /// The peer denies an entry that it had acknowledged.
+    /// Fails if the peer lacks an entry that it had acknowledged.
     pub(super) fn judge(
         &self,
         peer: NodeId,
@@ -82,7 +82,7 @@ impl Acknowledged {
         Ok(())
     }
 
-    /// Forgets what `peer` has acknowledged, so that it is sent those entries again.
+    /// Forgets the acknowledgements of `peer`, so that the entries can be resent.
     pub(super) fn forget(&self, peer: NodeId) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&peer);
     }

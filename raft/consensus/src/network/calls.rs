@@ -1,7 +1,7 @@
-//! The calls that clients wait for: Append, Propose and ReadIndex.
+//! Selects the transport for the latency-critical calls: Append, Propose and ReadIndex.
 //!
-//! They take a direct connection if one is free, which costs much less than gRPC. Otherwise they go over gRPC, which
-//! every version speaks. No call is sent both ways, and a failure means the same on both.
+//! They use an idle direct connection if there is one, which is much cheaper than gRPC. Otherwise they use
+//! gRPC, which every version supports. No call is sent over both, and errors mean the same on either.
 
 use std::sync::Arc;
 
@@ -17,28 +17,28 @@ use crate::proto::raft::direct_call::Call;
 use crate::proto::raft::direct_reply::Reply;
 use crate::proto::raft::raft_client::RaftClient;
 
-/// Gives an open connection to a peer that is proven to be that peer, if one is free. It never waits.
+/// A callback that returns an idle, authenticated connection to a peer, if there is one. It never blocks.
 pub type Direct = Arc<dyn Fn(NodeId) -> Option<DirectConnection> + Send + Sync>;
 
-/// Makes one call, with these headers.
+/// A direct connection, which makes a single call with the given headers.
 pub type DirectConnection =
     Box<dyn FnOnce(Call, MetadataMap) -> BoxFuture<'static, Result<Reply, Status>> + Send>;
 
-/// The ways to the other members.
+/// The transports available for reaching peers.
 #[derive(Clone)]
 pub(crate) struct Transports {
     pub connect: Connect,
     pub direct: Direct,
 }
 
-/// The way that one call takes.
+/// The transport selected for one call.
 pub(crate) enum Transport {
     Direct(DirectConnection),
     Grpc(RaftClient<Channel>),
 }
 
 impl Transports {
-    /// Chooses the way to `node`. Nothing is sent yet.
+    /// Selects the transport for a call to `node`, without sending anything.
     pub(crate) async fn to(&self, node: NodeId) -> Result<Transport, Status> {
         match (self.direct)(node) {
             Some(connection) => Ok(Transport::Direct(connection)),
@@ -47,7 +47,7 @@ impl Transports {
     }
 }
 
-// The futures of gRPC are large, so they are boxed.
+// The gRPC futures are boxed because they are large.
 impl Transport {
     pub(crate) async fn append(self, request: pb::AppendRequest) -> Result<pb::AppendReply, Status> {
         match self {

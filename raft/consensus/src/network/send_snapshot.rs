@@ -1,6 +1,6 @@
-//! Sending a snapshot to a member: it is exported to a file first ([`Export`]), then streamed.
+//! Sends a snapshot to a member by exporting it to a file ([`Export`]) and streaming that file.
 //!
-//! The time limit is on lack of progress and not on the whole transfer, so that a large state also arrives
+//! The timeout applies to a lack of progress, not to the whole transfer, so a large snapshot also succeeds
 //! over a slow link.
 
 use std::io;
@@ -26,17 +26,17 @@ use crate::proto::raft::raft_client::RaftClient;
 use crate::snapshot::SnapshotData;
 use crate::types::Vote;
 
-/// A member that does not answer in this time is not up.
+/// The timeout for checking that a member is reachable.
 const ANSWER: Duration = Duration::from_secs(2);
-/// A member that has the state asks for the log that follows within this time.
+/// How long the log is retained after a transfer, so that the member can resume replication.
 const FOLLOW: Duration = Duration::from_secs(3);
-/// The next attempt waits this long after the connection broke.
+/// The delay before a retry after a broken connection.
 const BROKEN: Duration = Duration::from_secs(1);
-/// After a refusal the next attempt waits at least and at most this long. It sends everything again.
+/// The minimum and maximum backoff after a rejection. Each attempt resends the whole snapshot.
 const BACK_OFF: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
 
 impl Peer {
-    /// As `send_snapshot`, but returns an error only after a while. openraft would try again at once.
+    /// Like `send_snapshot`, but backs off before it returns an error, because openraft would retry immediately.
     pub(super) async fn send_snapshot_and_back_off(
         &mut self,
         vote: Vote,
@@ -46,7 +46,7 @@ impl Peer {
         let sent = self.send_snapshot(vote, snapshot, idle).await;
         match &sent {
             Ok(_) => self.failed = 0,
-            // openraft itself backs off from a member that cannot be reached.
+            // openraft has its own backoff for unreachable members.
             Err(StreamingError::Unreachable(_)) => {}
             Err(error) => {
                 let pause = BACK_OFF.0.saturating_mul(1 << self.failed.min(10)).min(BACK_OFF.1);
@@ -67,7 +67,7 @@ impl Peer {
     ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
         let client =
             client(&self.transports.connect, self.target).await.map_err(|status| rpc_error(&status))?;
-        // Otherwise the state would be exported again and again for a member that is down.
+        // Probe first, to avoid repeated exports for a member that is down.
         self.answers(client.clone()).await?;
         let SnapshotData::Rows(export) = snapshot.snapshot else {
             return Err(NetworkError::from_string("a received snapshot cannot be forwarded").into());
@@ -77,7 +77,7 @@ impl Peer {
         let bytes = rows.len;
         tracing::info!(to = %self.target, index, bytes, exported_ms = began.elapsed().as_millis() as u64, "peer is behind the compacted log, sending snapshot");
         let reply = self.stream(client, vote, (&export, rows), idle).await;
-        // So that the next member, or this one again, need not wait for another export.
+        // Keep the export, so that another member or a retry can reuse it.
         export.linger(if reply.is_ok() { FOLLOW } else { Duration::ZERO });
         if let Err(StreamingError::Unreachable(_)) = &reply {
             tracing::info!(to = %self.target, index, "snapshot transfer interrupted");
@@ -92,12 +92,12 @@ impl Peer {
         Ok(reply)
     }
 
-    /// Checks that the member is up. That there is a channel does not prove it.
+    /// Checks that the member is reachable. An existing channel does not prove that.
     async fn answers(&self, mut client: RaftClient<Channel>) -> Result<(), Unreachable<C>> {
         let nothing = pb::WaitAppliedRequest { index: 0, timeout_ms: 0 };
         match tokio::time::timeout(ANSWER, client.wait_applied(nothing)).await {
             Ok(Ok(_)) => Ok(()),
-            // It is up. After a long absence it may not know this node as a member.
+            // The member is reachable. After a long outage, it may not know that this node is a member.
             Ok(Err(status)) if status.code() == Code::PermissionDenied => Ok(()),
             Ok(Err(status)) => Err(Unreachable::from_string(status.message())),
             Err(_) => Err(Unreachable::from_string("the peer is unreachable")),
@@ -113,7 +113,7 @@ impl Peer {
     ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
         let timed_out = || StreamingError::from(self.timed_out(RPCTypes::InstallSnapshot, idle));
         let (parts, stream) = mpsc::channel(4);
-        // Dropping the set aborts the call, so that no transfer goes on when this one is given up.
+        // Dropping the set aborts the call, so the transfer stops if this future is cancelled.
         let mut call = JoinSet::new();
         call.spawn(async move { client.snapshot(ReceiverStream::new(stream)).await });
 
@@ -125,7 +125,7 @@ impl Peer {
         drop(parts);
         let reply = match tokio::time::timeout(idle, call.join_next()).await {
             Ok(Some(Ok(Ok(reply)))) => reply.into_inner(),
-            // No answer of its own: it may have been killed, and be back soon.
+            // The peer sent no response. It may have been killed and may restart soon.
             Ok(Some(Ok(Err(status)))) if matches!(status.code(), Code::Unknown | Code::Cancelled) => {
                 return Err(Unreachable::from_string(status.message()).into());
             }

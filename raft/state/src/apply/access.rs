@@ -1,4 +1,4 @@
-//! Robots, voiding tokens, and how far receivers of events are.
+//! Commands for robot accounts, token revocation and the delivery progress of event sinks.
 
 use trow_raft_types::limits::{RECEIVERS_MAX, ROBOTS_MAX};
 use trow_raft_types::{Refusal, Robot};
@@ -9,7 +9,7 @@ use crate::row::RobotRow;
 use crate::rows::Rows;
 use crate::writer::Writer;
 
-/// `PutRobot`.
+/// Applies `PutRobot`.
 pub(super) fn put_robot(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -32,7 +32,7 @@ pub(super) fn put_robot(
     Ok(Ok(cx.index))
 }
 
-/// `RemoveRobot`.
+/// Applies `RemoveRobot`.
 pub(super) fn remove_robot(writer: &mut Writer<'_>, cx: &Context<'_>, name: &str) -> Effect {
     if !writer.remove(Table::Robot, name.as_bytes())? {
         return Ok(Err(Refusal::NotFound));
@@ -42,14 +42,14 @@ pub(super) fn remove_robot(writer: &mut Writer<'_>, cx: &Context<'_>, name: &str
     Ok(Ok(cx.index))
 }
 
-/// `LogOut`.
+/// Applies `LogOut`.
 pub(super) fn log_out(writer: &mut Writer<'_>, cx: &Context<'_>) -> Effect {
     let count = writer.number(Table::Meta, meta::LOG_OUTS)?;
     writer.set_number(Table::Meta, meta::LOG_OUTS, count.saturating_add(1))?;
     Ok(Ok(cx.index))
 }
 
-/// `SetDelivered`.
+/// Applies `SetDelivered`.
 pub(super) fn set_delivered(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,

@@ -1,6 +1,7 @@
-//! Backups that are running, and a restore that is.
+//! Commands that track running backups and restores.
 //!
-//! No blob is reclaimed while a backup holds. A hold ends by itself, so a backup that was killed keeps nothing for long.
+//! No blob is garbage collected while a backup hold is active. Holds expire, so a killed backup does not
+//! block collection for long.
 
 use trow_raft_types::command::RestoreStep;
 use trow_raft_types::limits::{BACKUP_HOLD, BACKUPS_MAX};
@@ -13,7 +14,7 @@ use crate::key::{self, Table, meta};
 use crate::rows::Rows;
 use crate::writer::Writer;
 
-/// `HoldForBackup`.
+/// Applies `HoldForBackup`.
 pub(super) fn hold(writer: &mut Writer<'_>, cx: &Context<'_>, backup: BackupId, renew: bool) -> Effect {
     let lasting = writer.backups()?;
     if renew && !lasting.contains(&backup) {
@@ -31,7 +32,7 @@ pub(super) fn hold(writer: &mut Writer<'_>, cx: &Context<'_>, backup: BackupId, 
     Ok(Ok(cx.index))
 }
 
-/// `EndBackup`.
+/// Applies `EndBackup`.
 pub(super) fn end(writer: &mut Writer<'_>, cx: &Context<'_>, backup: BackupId) -> Effect {
     if !writer.backups()?.contains(&backup) {
         return Ok(Err(Refusal::NotFound));
@@ -40,13 +41,13 @@ pub(super) fn end(writer: &mut Writer<'_>, cx: &Context<'_>, backup: BackupId) -
     Ok(Ok(cx.index))
 }
 
-/// `RecordBackup`.
+/// Applies `RecordBackup`.
 pub(super) fn record(writer: &mut Writer<'_>, cx: &Context<'_>) -> Effect {
     writer.set_number(Table::Meta, meta::BACKED_UP_AT, cx.now)?;
     Ok(Ok(cx.index))
 }
 
-/// `SetRestoring`.
+/// Applies `SetRestoring`.
 pub(super) fn set_restoring(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -69,7 +70,7 @@ pub(super) fn set_restoring(
     Ok(Ok(cx.index))
 }
 
-/// Whether a restore is running that would undo the command after it was acknowledged.
+/// Returns whether a running restore would overwrite the command's effect after it was acknowledged.
 pub(super) fn must_wait_for_restore(writer: &Writer<'_>, command: &Command) -> Result<bool, StateError> {
     let would_be_lost = match command {
         Command::CommitBlob { repo, .. } | Command::MountBlob { to: repo, .. } => {

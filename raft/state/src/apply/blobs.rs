@@ -1,4 +1,4 @@
-//! Blobs: committed, settled on their owners, lost.
+//! Commands that commit blobs, settle them on their owners and mark them as lost.
 
 use trow_raft_types::{Digest, Evidence, Refusal, RepoName, Variant};
 
@@ -8,7 +8,7 @@ use crate::row::BlobRow;
 use crate::rows::Rows;
 use crate::writer::Writer;
 
-/// `CommitBlob`: if W members hold the blob, it exists from now on and is linked in `repo`.
+/// Applies `CommitBlob`: records the blob and links it in `repo`, if W members store it.
 pub(super) fn commit(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -33,8 +33,8 @@ pub(super) fn commit(
     Ok(Ok(cx.index))
 }
 
-/// `SettleBlobs`: a blob that W owners hold needs no away holders. If fewer do, they are noted all the same.
-/// Refused if it has no effect.
+/// Applies `SettleBlobs`: clears a blob's away replicas if W owners store it, and otherwise records the
+/// confirmed replicas. Rejected if it has no effect.
 pub(super) fn settle(writer: &mut Writer<'_>, cx: &Context<'_>, blobs: &[(Digest, Vec<Evidence>)]) -> Effect {
     let mut needed = 0;
     let mut counted = blobs.is_empty();
@@ -50,12 +50,12 @@ pub(super) fn settle(writer: &mut Writer<'_>, cx: &Context<'_>, blobs: &[(Digest
     Ok(if counted { Ok(cx.index) } else { Err(Refusal::StaleEvidence { needed }) })
 }
 
-/// From this feature level on, a blob is not lost if its partition got a new owner since the members were
-/// asked.
+/// The feature level from which a blob is not marked as lost if its partition gained an owner after the
+/// members were queried.
 const MOVED: u32 = 4;
 
-/// `SetLost`: no member had the blobs when it was asked, and there was no evidence of them since. If there is
-/// a new owner since then, it was not asked, and the blob does not count as lost.
+/// Applies `SetLost`: marks blobs that no member had when queried, unless there is newer evidence. A blob
+/// whose partition has since gained an owner is skipped, because that owner was not queried.
 pub(super) fn set_lost(writer: &mut Writer<'_>, cx: &Context<'_>, digests: &[Digest], seen: u64) -> Effect {
     for digest in digests {
         let Some(mut row) = writer.blob(digest)? else { continue };

@@ -1,9 +1,9 @@
-//! Cached manifests of upstream registries' repositories.
+//! Commands for manifests in the pull-through cache.
 //!
-//! Such a repository has manifests, tags and edges, but no links, because each node caches blobs for itself.
-//! Each cached manifest has the time when it was last requested. The size of all of them with their tags is
-//! counted and limited. Whether a tag is still that of the upstream was checked by the node that proposed the
-//! command.
+//! A cached repository has manifests, tags and edges, but no links, because each node caches blobs
+//! independently. Each cached manifest records when it was last requested. The total size of cached
+//! manifests and their tags is tracked and limited. The proposer is responsible for checking that a tag
+//! still matches the upstream registry.
 
 use trow_raft_types::command::NewManifest;
 use trow_raft_types::limits::{CACHED_MAX, CACHED_TAGS_MAX, RECLAIMED_TAGS};
@@ -18,14 +18,14 @@ use crate::{StateError, row};
 /// The feature level that introduced the cache.
 const LEVEL: u64 = 2;
 
-/// Whether nothing may be pushed to the repository, because it is an upstream's. What was pushed to such a
-/// name before there was a cache can still be read.
+/// Returns whether the repository rejects pushes because it belongs to the pull-through cache. Content
+/// pushed under such a name before the cache was introduced remains readable.
 pub(super) fn is_closed(writer: &Writer<'_>, repo: &RepoName) -> Result<bool, StateError> {
     Ok(repo.is_cached() && writer.number(Table::Meta, meta::LEVEL)? >= LEVEL)
 }
 
-/// `PutCached`: two nodes may have fetched the same. So if nothing changes, the command succeeds whatever
-/// revision of the tag was seen, and the index of the earlier entry is returned.
+/// Applies `PutCached`. Two nodes may fetch the same manifest, so a command that changes nothing succeeds
+/// regardless of the tag revision it saw, and returns the index of the earlier entry.
 pub(super) fn put(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -46,7 +46,7 @@ pub(super) fn put(
     let weight = |writer: &Writer<'_>| -> Result<u64, StateError> {
         Ok(writer.manifest(repo, digest)?.map_or(0, |row| row.weight()))
     };
-    // One that was pushed here before there was a cache may have tags, which count from now on.
+    // A manifest pushed before the cache was introduced may already have tags, which count from now on.
     let tags = tags_of(writer, repo, digest)?;
     let is_known = writer.has(Table::Cached, &at)?;
     let before = if is_known { weight(writer)? } else { 0 };
@@ -65,7 +65,7 @@ pub(super) fn put(
     Ok(Ok(moved.unwrap_or(stored)))
 }
 
-/// `TagCached`: as `put`, for a manifest that is cached already.
+/// Applies `TagCached`. Like `put`, but for a manifest that is already cached.
 pub(super) fn put_tag(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -89,7 +89,7 @@ pub(super) fn put_tag(
     Ok(Ok(point(writer, cx, repo, tag, digest)?))
 }
 
-/// Checks that the tag was not moved since it was seen, except to `digest`.
+/// Checks that the tag is still at revision `seen` or already points to `digest`.
 fn is_as_seen(
     writer: &Writer<'_>,
     repo: &RepoName,
@@ -102,8 +102,7 @@ fn is_as_seen(
     Ok(if is_so { Ok(()) } else { Err(Refusal::ConditionFailed { current }) })
 }
 
-/// Checks that there is room for a manifest that takes `new` bytes (0 if it is counted already), and for its
-/// new tag.
+/// Checks that the cache limits allow a manifest of `new` bytes (0 if already counted) and its new tag.
 fn has_room(
     writer: &Writer<'_>,
     repo: &RepoName,
@@ -118,7 +117,7 @@ fn has_room(
             return Ok(Err(Refusal::TooMany { limit: CACHED_TAGS_MAX }));
         }
         let is_counted = match now {
-            // It is part of `new`, or was counted before.
+            // The tag is included in `new` or was already counted.
             Some(now) => now == *digest || writer.is_cached(repo, &now)?,
             None => false,
         };
@@ -128,7 +127,7 @@ fn has_room(
     Ok(if is_over { Err(Refusal::TooMany { limit: CACHED_MAX }) } else { Ok(()) })
 }
 
-/// Points the tag to a cached manifest, and counts it.
+/// Points the tag to a cached manifest and accounts for the tag's size.
 fn point(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -147,17 +146,17 @@ fn point(
     Ok(index)
 }
 
-/// How many tags point to the manifest.
+/// Returns the number of tags that point to the manifest.
 fn tags_of(writer: &Writer<'_>, repo: &RepoName, digest: &Digest) -> Result<u64, StateError> {
     writer.count_prefix(Table::TagOf, &key::repo_digest(repo, digest))
 }
 
-/// Notes that a manifest was requested now.
+/// Sets the manifest's last request time to now.
 fn asked_for(writer: &mut Writer<'_>, cx: &Context<'_>, at: &[u8]) -> Result<(), StateError> {
     writer.set_number(Table::Cached, at, cx.time)
 }
 
-/// `DropCached`: some of them may be gone already.
+/// Applies `DropCached`, ignoring manifests that are already removed.
 pub(super) fn drop_all(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -173,7 +172,7 @@ pub(super) fn drop_all(
     Ok(Ok(cx.index))
 }
 
-/// `WantCached`: manifests that are gone by now are not made again.
+/// Applies `WantCached`, without recreating manifests that have since been removed.
 pub(super) fn want(writer: &mut Writer<'_>, cx: &Context<'_>, manifests: &[(RepoName, Digest)]) -> Effect {
     for (repo, digest) in manifests {
         let at = key::repo_digest(repo, digest);
@@ -184,8 +183,8 @@ pub(super) fn want(writer: &mut Writer<'_>, cx: &Context<'_>, manifests: &[(Repo
     Ok(Ok(cx.index))
 }
 
-/// `ReclaimCached`: checks each manifest again, because it may have been requested since the leader made the
-/// list. Stops early after very many tags; the leader proposes the rest again.
+/// Applies `ReclaimCached`. Rechecks each manifest, because it may have been requested since the leader
+/// built the list. Stops after `RECLAIMED_TAGS` tags; the leader then proposes the rest again.
 pub(super) fn reclaim(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -200,7 +199,7 @@ pub(super) fn reclaim(
         let at = key::repo_digest(repo, digest);
         let is_old =
             writer.has(Table::Cached, &at)? && writer.number(Table::Cached, &at)? < before.min(cx.time);
-        // A child is removed only after its parents, so that an index that is in use keeps its images.
+        // A child is removed only after its parents, so an index in use keeps its images.
         if is_old && !writer.has_prefix(Table::Child, &at)? && !pins::keeps(writer, repo, digest)? {
             tags += tags_of(writer, repo, digest)?;
             manifests::remove(writer, cx, repo, digest)?;

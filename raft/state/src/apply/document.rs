@@ -1,4 +1,6 @@
-//! Documents of which only the current revision is kept. They are not read here: the node that proposed one has checked it.
+//! Stores configuration documents, keeping only the current revision of each.
+//!
+//! Documents are not parsed here. The proposer has validated them.
 
 use trow_raft_types::Refusal;
 use trow_raft_types::limits::POLICY_MAX;
@@ -8,14 +10,14 @@ use crate::key::{self, Table, meta};
 use crate::rows::Rows;
 use crate::writer::Writer;
 
-/// The table of a document, and the single value that has its revision.
+/// A document's table, and the `Meta` key that stores its revision.
 pub(super) struct Location(Table, &'static [u8]);
 
 pub(super) const RETENTION: Location = Location(Table::Retention, meta::RETENTION);
 pub(super) const ACCESS: Location = Location(Table::Access, meta::ACCESS);
 pub(super) const ROLES: Location = Location(Table::Roles, meta::ROLES);
 
-/// The new revision is the entry's index. Setting the current document again changes nothing.
+/// Stores a document with the entry's index as its revision. Does nothing if the content is unchanged.
 pub(super) fn set(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,

@@ -1,8 +1,8 @@
-//! Which members hold a blob, according to their evidence.
+//! Determines from evidence which members store a blob.
 //!
-//! A blob exists only if W members have verified and fsynced it in the current generation of their store. A
-//! fence raises the generation and so makes earlier evidence void. The evidence of a member that leaves does
-//! not count for new blobs, but it does show that a lost blob is still there.
+//! A blob is committed only if W members have verified and fsynced it in their current generation. A fence
+//! increments the generation, which invalidates earlier evidence. Evidence from a leaving member does not
+//! count for new blobs, but does prove that a blob marked as lost still exists.
 
 use std::collections::BTreeSet;
 
@@ -14,17 +14,17 @@ use crate::row::BlobRow;
 use crate::rows::Rows;
 use crate::writer::Writer;
 
-/// The holders of one blob.
+/// The members with a confirmed replica of one blob.
 pub(super) struct Holders {
     pub(super) owners: BTreeSet<NodeId>,
     pub(super) others: BTreeSet<NodeId>,
-    /// Holders that leave, on which no new blob may depend.
+    /// Leaving members, on which no new blob may depend.
     leaving: BTreeSet<NodeId>,
-    /// W.
+    /// The write quorum W.
     pub(super) needed: usize,
 }
 
-/// The distinct members whose evidence is valid now.
+/// Returns the distinct members whose evidence is currently valid.
 pub(super) fn holders(
     writer: &Writer<'_>,
     cx: &Context<'_>,
@@ -57,14 +57,14 @@ pub(super) fn holders(
 }
 
 impl Holders {
-    /// How many count toward W.
+    /// Returns the number of replicas that count towards W.
     pub(super) fn count(&self) -> usize {
         self.owners.len() + self.others.len()
     }
 
-    /// Notes the holders in `row`. Returns whether that has any effect.
+    /// Records the replicas in `row`. Returns whether the row was updated.
     pub(super) fn note(&self, cx: &Context<'_>, row: &mut BlobRow) -> bool {
-        // A lost blob was found on a member that leaves. It must stay until the owners have the blob.
+        // A leaving member that has a lost blob must remain until the owners have copied it.
         let found = row.lost.then_some(&self.leaving).into_iter().flatten();
         if self.count() == 0 && found.clone().next().is_none() {
             return false;

@@ -1,6 +1,7 @@
-//! Refuses a command that would move or remove a tag that its entry says must stay.
+//! Rejects commands that would move or delete a tag that their entry declares immutable.
 //!
-//! The proposer cannot check that itself: of two clients that push the same new tag at once, both would find it absent.
+//! The proposer cannot enforce this: two clients pushing the same new tag concurrently would both find it
+//! absent.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,7 @@ use crate::key::{self, Table};
 use crate::rows::Rows;
 use crate::writer::Writer;
 
-/// The refusal for the first of the `fixed` tags that `command` would change.
+/// Returns a rejection for the first tag matching `fixed` that `command` would change.
 pub(super) fn refusal(
     writer: &Writer<'_>,
     fixed: &TagPatterns,
@@ -20,10 +21,11 @@ pub(super) fn refusal(
     if fixed.0.is_empty() {
         return Ok(None);
     }
-    // Each tag with the manifest that it would point to afterwards.
+    // Each affected tag, with the manifest that it would point to afterwards.
     let (repo, changes): (&RepoName, Vec<(Tag, Option<Digest>)>) = match command {
         Command::PutManifest { repo, manifest, tags, .. } => {
-            // Bytes that do not state their media type can be pushed again with another, which their tags would then serve.
+            // A manifest without an embedded media type can be pushed again with a different one, which would
+            // change what its tags serve.
             let old =
                 writer.manifest(repo, &manifest.digest)?.filter(|old| old.media_type != manifest.media_type);
             let mut changes = removed_with(writer, repo, old.map(|_| manifest.digest).as_slice())?;
@@ -46,7 +48,7 @@ pub(super) fn refusal(
     Ok(None)
 }
 
-/// The tags of the manifests, and of the indexes that could not be pulled without them.
+/// Returns the tags of `manifests` and of the indexes that could not be pulled without them.
 fn removed_with(
     writer: &Writer<'_>,
     repo: &RepoName,

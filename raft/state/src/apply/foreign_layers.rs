@@ -1,7 +1,7 @@
-//! `AddForeignLayers`: the migration that references the foreign layers of manifests stored without them.
+//! `AddForeignLayers`: the migration that adds missing references from manifests to their foreign layers.
 //!
-//! Apply never parses a manifest, so the leader reads them and proposes the references. The position of its scan is
-//! part of the state, and the next leader continues from there. Every step is idempotent.
+//! The state machine never parses manifests, so the leader reads them and proposes the references. The scan
+//! position is replicated, so a new leader resumes from it. Every step is idempotent.
 
 use trow_raft_types::command::{DATA_SAFETY_LEVEL, ForeignLayers, ScanProgress};
 use trow_raft_types::{Digest, RepoName};
@@ -44,7 +44,8 @@ pub(super) fn add(
     Ok(Ok(cx.index))
 }
 
-/// Queues the manifest at `at` if its entry was proposed before the feature level rose, and committed afterwards.
+/// Queues the manifest at `at` for migration if its entry was proposed before the feature level was raised
+/// and committed afterwards.
 pub(super) fn note_unstated(writer: &mut Writer<'_>, cx: &Context<'_>, at: &[u8]) -> Result<(), StateError> {
     if cx.level >= DATA_SAFETY_LEVEL {
         writer.mark(Table::Migration, &migration::key(migration::LATE, at))?;
@@ -85,10 +86,11 @@ fn add_to_deleted(
     writer.put_row(Table::Deleted, at, &row)
 }
 
-/// Whether the layer had lost all of its links and was about to be collected when the migration reached it.
+/// Returns whether the layer had no links and was awaiting collection when the migration reached it.
 ///
-/// The state does not record which repositories linked it, so each one whose manifests list it gets it back. A layer
-/// that other repositories still link is not rescued: listing a digest must not grant access to their blobs.
+/// The store does not record which repositories linked it, so it is relinked in every repository whose
+/// manifests list it. A layer that other repositories still link is not rescued: listing a digest must not
+/// grant access to their blobs.
 fn is_rescued(writer: &mut Writer<'_>, repo: &RepoName, layer: &Digest) -> Result<bool, StateError> {
     if repo.is_cached() || writer.has(Table::Meta, meta::LAYERS_MIGRATED)? {
         return Ok(false);

@@ -1,7 +1,8 @@
-//! Links: the repositories from which a blob may be pulled.
+//! Links, which record the repositories from which a blob may be pulled.
 //!
-//! A link that no manifest of its repository uses is removed after a grace period of state time. The period
-//! begins when the link is made, asked for, or loses its last use. Such links are indexed by that time.
+//! A link that no manifest in its repository references is removed after a grace period in cluster time. The
+//! period starts when the link is created, is requested or loses its last reference. Unreferenced links are
+//! indexed by that time.
 
 use trow_raft_types::{Digest, Refusal, RepoName};
 
@@ -12,7 +13,7 @@ use crate::row::{LinkRow, Row as _};
 use crate::rows::Rows;
 use crate::writer::Writer;
 
-/// Links the blob, which must have a row, or restarts the grace period of its link.
+/// Links the blob, which must have a row, or restarts the grace period of an existing link.
 pub(super) fn link(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -23,7 +24,7 @@ pub(super) fn link(
         return Ok(());
     }
     let row = LinkRow { linked_at: cx.time, wanted_at: cx.time };
-    // Without a link there is no row for the other direction either.
+    // The link did not exist, so neither does its reverse index row.
     writer.put_new(Table::Link, &key::repo_digest(repo, digest), &row.encode())?;
     writer.mark_new(Table::LinkedIn, &key::digest_repo(digest, repo))?;
     index(writer, cx, repo, digest, &row, &[])?;
@@ -35,7 +36,7 @@ pub(super) fn link(
     Ok(())
 }
 
-/// Removes the link. If it was the blob's last one, the blob's own grace period counts from state time `since`.
+/// Removes the link. If it was the blob's last, the blob's grace period starts at cluster time `since`.
 pub(super) fn unlink(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -55,7 +56,7 @@ pub(super) fn unlink(
     Ok(())
 }
 
-/// Restarts the grace period of a link. Returns whether there is such a link.
+/// Restarts a link's grace period. Returns whether the link exists.
 pub(super) fn want_one(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -65,7 +66,7 @@ pub(super) fn want_one(
     restart_grace(writer, cx, repo, digest, &[])
 }
 
-/// Begins the grace period of a link that has lost its last use.
+/// Starts the grace period of a link that has lost its last reference.
 pub(super) fn release(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -94,7 +95,8 @@ fn restart_grace(
     Ok(true)
 }
 
-/// Adds the link to the index if it is unused. Even a new link may be in use, by a sparse manifest.
+/// Adds the link to the unused-link index unless it is referenced. Even a new link may be referenced, by a
+/// sparse manifest.
 pub(super) fn index(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -110,7 +112,7 @@ pub(super) fn index(
     Ok(())
 }
 
-/// Takes the link out of the index of unused ones.
+/// Removes the link from the unused-link index.
 pub(super) fn unindex(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -125,13 +127,13 @@ pub(super) fn unindex(
     Ok(())
 }
 
-/// Whether the blob may be pulled, mounted and named by manifests from `repo`.
+/// Returns whether the blob can be pulled, mounted and referenced by manifests in `repo`.
 pub(super) fn is_usable(writer: &Writer<'_>, repo: &RepoName, digest: &Digest) -> Result<bool, StateError> {
     let linked = writer.has(Table::Link, &key::repo_digest(repo, digest))?;
     Ok(linked && writer.blob(digest)?.is_some_and(|blob| !blob.lost))
 }
 
-/// `MountBlob`.
+/// Applies `MountBlob`.
 pub(super) fn mount(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -146,7 +148,7 @@ pub(super) fn mount(
     Ok(Ok(cx.index))
 }
 
-/// `WantLinks`: links that are gone by now are not made again.
+/// Applies `WantLinks`, without recreating links that have since been removed.
 pub(super) fn want(writer: &mut Writer<'_>, cx: &Context<'_>, links: &[(RepoName, Digest)]) -> Effect {
     let mut found = links.is_empty();
     for (repo, digest) in links {
@@ -157,7 +159,7 @@ pub(super) fn want(writer: &mut Writer<'_>, cx: &Context<'_>, links: &[(RepoName
     Ok(if found { Ok(cx.index) } else { Err(Refusal::NotFound) })
 }
 
-/// `DeleteLink`.
+/// Applies `DeleteLink`.
 pub(super) fn delete(writer: &mut Writer<'_>, cx: &Context<'_>, repo: &RepoName, digest: &Digest) -> Effect {
     let at = key::repo_digest(repo, digest);
     if !writer.has(Table::Link, &at)? {

@@ -1,9 +1,9 @@
-//! Manifests, and the edges from them to blobs and children.
+//! Commands for manifests and their edges to blobs and child manifests.
 //!
-//! Each edge is a row of its own. There are no reference counters, which could drift. All blobs of a manifest
-//! are linked in its repository and all its children are there, unless it was put as sparse, belongs to an
-//! upstream registry, or a child was deleted later. Foreign layers have an edge whether or not they are linked, so
-//! that one which is pushed after its manifest is in use from the start.
+//! Each edge is a separate row, because reference counts could drift. A manifest's blobs are linked in its
+//! repository and its children exist, unless it is sparse, is cached from an upstream registry, or a child
+//! was deleted later. A foreign layer has an edge even if it is not linked, so a layer pushed after its
+//! manifest is referenced immediately.
 
 use trow_raft_types::command::{NewManifest, TagCondition};
 use trow_raft_types::{Digest, PushOrder, Reference, Refusal, RepoName, Tag};
@@ -16,10 +16,10 @@ use crate::row::{self, ManifestRow, Row as _};
 use crate::rows::Rows;
 use crate::writer::Writer;
 
-/// Most digests in one refusal. Outcomes are remembered, so they must be small.
+/// The maximum number of digests in a rejection. Outcomes are stored, so they must be small.
 const NAMED: usize = 100;
 
-/// A `PutManifest`.
+/// The arguments of `PutManifest`.
 pub(super) struct Put<'c> {
     pub(super) repo: &'c RepoName,
     pub(super) manifest: &'c NewManifest,
@@ -28,8 +28,7 @@ pub(super) struct Put<'c> {
     pub(super) sparse: bool,
 }
 
-/// Stores the manifest and points the tags to it. If nothing changes, the index of the earlier entry is
-/// returned.
+/// Stores the manifest and points the tags to it. Returns the earlier entry's index if nothing changes.
 pub(super) fn put(writer: &mut Writer<'_>, cx: &Context<'_>, put: &Put<'_>) -> Effect {
     if let Some(refusal) = refuse(writer, put)? {
         return Ok(Err(refusal));
@@ -75,8 +74,8 @@ fn refuse(writer: &Writer<'_>, put: &Put<'_>) -> Result<Option<Refusal>, StateEr
     Ok((!digests.is_empty()).then_some(Refusal::ManifestsUnknown { digests }))
 }
 
-/// Writes the manifest with its edges. Returns the index of the entry that last changed it. `order` applies
-/// unless the manifest is already there.
+/// Writes the manifest and its edges. Returns the index of the entry that last changed it. `order` is
+/// ignored if the manifest already exists.
 pub(super) fn store(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -85,12 +84,11 @@ pub(super) fn store(
     order: Option<PushOrder>,
 ) -> Result<u64, StateError> {
     let (at, body) = (key::repo_digest(repo, &new.digest), key::digest(&new.digest));
-    // If no repository has the bytes, this one does not have the manifest. So a new manifest costs only one
-    // read.
+    // If no repository has the body, this one cannot have the manifest. A new manifest thus costs one read.
     let is_known = writer.has_prefix(Table::BodyIn, &body)?;
     let old = if is_known { writer.manifest(repo, &new.digest)? } else { None };
     match old {
-        // Whoever pushes it again still needs it.
+        // Pushing the manifest again cancels its pending expiry.
         Some(_) => drop(writer.remove(Table::Due, &key::pin(repo, &Reference::Digest(new.digest)))?),
         None => drop(undo::forget_manifest(writer, repo, &new.digest)?),
     }
@@ -119,7 +117,7 @@ pub(super) fn store(
         if row == *old {
             return Ok(old.index);
         }
-        // The bytes are the same. So the media type differs, or another version read something else in them.
+        // The body is unchanged, so either the media type differs or another version parsed it differently.
         (row.index, row.order) = (cx.index, cx.ordered(old.push_order()));
         remove_edges(writer, cx, repo, &new.digest, old)?;
         writer.put_row(Table::Manifest, &at, &row)?;
@@ -131,7 +129,7 @@ pub(super) fn store(
         writer.mark_new(Table::BodyIn, &key::digest_repo(&new.digest, repo))?;
     }
     writer.notes.image(repo, None, &new.digest);
-    // These rows are new: the manifest was not there, or its edges were just removed.
+    // These rows are new: either the manifest did not exist or its edges were just removed.
     for blob in row.referenced_blobs() {
         writer.mark_new(Table::Use, &key::edge(repo, blob, &new.digest))?;
         links::unindex(writer, cx, repo, blob)?;
@@ -145,7 +143,7 @@ pub(super) fn store(
     Ok(row.index)
 }
 
-/// Removes the edges of a manifest. The grace period begins for links that lose their last use.
+/// Removes a manifest's edges and starts the grace period of links that lose their last reference.
 fn remove_edges(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -168,12 +166,12 @@ fn remove_edges(
     Ok(())
 }
 
-/// `DeleteManifest`: also removes the tags that point to it, and its bytes if no other repository has it.
+/// Applies `DeleteManifest`. Also removes its tags, and its body if no other repository has it.
 pub(super) fn delete(writer: &mut Writer<'_>, cx: &Context<'_>, repo: &RepoName, digest: &Digest) -> Effect {
     Ok(if remove(writer, cx, repo, digest)? { Ok(cx.index) } else { Err(Refusal::NotFound) })
 }
 
-/// `DeleteMany`.
+/// Applies `DeleteMany`.
 pub(super) fn delete_many(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -185,13 +183,13 @@ pub(super) fn delete_many(
         remove(writer, cx, repo, digest)?;
     }
     for digest in links {
-        // One that is gone already, or in use again, is left as it is.
+        // Links that are already removed or referenced again are skipped.
         let _ = links::delete(writer, cx, repo, digest)?;
     }
     Ok(Ok(cx.index))
 }
 
-/// Removes the manifest, its edges and its tags. Returns whether it was there.
+/// Removes the manifest, its edges and its tags. Returns whether it existed.
 pub(super) fn remove(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,

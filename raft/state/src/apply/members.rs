@@ -1,4 +1,4 @@
-//! Members, the generations of their stores, and the few numbers that belong to the cluster.
+//! Commands for members, their generations and cluster-wide settings.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::row::encode_member;
 use crate::rows::Rows;
 use crate::writer::Writer;
 
-/// From this feature level on, owners must report again when an away holder of their blobs is removed.
+/// The feature level from which removing a member with away replicas makes the owners report readiness again.
 const HELD_AWAY: u32 = 4;
 
 fn write(writer: &mut Writer<'_>, member: &Member) -> Result<(), StateError> {
@@ -24,12 +24,12 @@ fn note(writer: &mut Writer<'_>, member: &Member, action: MemberAction) {
     writer.notes.other(Change::Member(member.id, member.name.clone(), action));
 }
 
-/// Fails for a level above that of this build, which does not know what commands mean there.
+/// Fails if `level` is above this build's maximum, because it cannot interpret commands at that level.
 fn supported(level: u32) -> Result<(), StateError> {
     if level > max_level() { Err(StateError::Level { level }) } else { Ok(()) }
 }
 
-/// `Bootstrap`: takes effect once. With the same id again it changes nothing.
+/// Applies `Bootstrap`, which takes effect once. Repeating it with the same cluster ID is a no-op.
 pub(super) fn bootstrap(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -61,7 +61,7 @@ pub(super) fn bootstrap(
     Ok(Ok(cx.index))
 }
 
-/// `ChangeMember`: a new member is joining. A known one keeps its state and generation.
+/// Applies `ChangeMember`. A new member starts as joining; an existing one keeps its state and generation.
 pub(super) fn change(writer: &mut Writer<'_>, cx: &Context<'_>, member: &Member) -> Effect {
     if writer.has(Table::Removed, &key::node(member.id))? {
         return Ok(Err(Refusal::Removed));
@@ -87,7 +87,7 @@ pub(super) fn change(writer: &mut Writer<'_>, cx: &Context<'_>, member: &Member)
     Ok(Ok(cx.index))
 }
 
-/// `SetMemberState`.
+/// Applies `SetMemberState`.
 pub(super) fn set_state(writer: &mut Writer<'_>, cx: &Context<'_>, node: NodeId, to: MemberState) -> Effect {
     use MemberState::{Active, Draining, Joining, Retired};
     let Some(member) = writer.member(node)? else {
@@ -109,7 +109,7 @@ pub(super) fn set_state(writer: &mut Writer<'_>, cx: &Context<'_>, node: NodeId,
     Ok(Ok(cx.index))
 }
 
-/// `RemoveMember`: the member owns nothing any more, and is no source and no away holder.
+/// Applies `RemoveMember`, which also drops the member as an owner, source and away replica.
 pub(super) fn remove(writer: &mut Writer<'_>, cx: &Context<'_>, node: NodeId) -> Effect {
     if writer.has(Table::Removed, &key::node(node))? {
         return Ok(Ok(cx.index));
@@ -140,8 +140,8 @@ pub(super) fn remove(writer: &mut Writer<'_>, cx: &Context<'_>, node: NodeId) ->
     Ok(Ok(cx.index))
 }
 
-/// `EndDrain`: refused while any blob may depend on the member. The leader checked that too, but a blob may
-/// have been committed since.
+/// Applies `EndDrain`, which is rejected while any blob may depend on the member. The leader checks this
+/// too, but a blob may have been committed since.
 pub(super) fn end_drain(writer: &mut Writer<'_>, cx: &Context<'_>, node: NodeId) -> Effect {
     let leaves = |member: Member| member.state == MemberState::Draining;
     if writer.member(node)?.is_some_and(|member| !leaves(member)) {
@@ -153,7 +153,7 @@ pub(super) fn end_drain(writer: &mut Writer<'_>, cx: &Context<'_>, node: NodeId)
     remove(writer, cx, node)
 }
 
-/// Whether the state counts on the node for any blobs.
+/// Returns whether the node is an owner or source of any partition, or has an away replica.
 fn is_holder(writer: &Writer<'_>, node: NodeId) -> Result<bool, StateError> {
     for id in PartitionId::all() {
         let row = writer.partition(id)?;
@@ -164,7 +164,7 @@ fn is_holder(writer: &Writer<'_>, node: NodeId) -> Result<bool, StateError> {
     writer.has_prefix(Table::Away, &key::node(node))
 }
 
-/// `FenceStore`: generations only grow, so that a late fence cannot make old evidence valid again.
+/// Applies `FenceStore`. Generations only increase, so a delayed fence cannot revalidate old evidence.
 pub(super) fn fence(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -181,10 +181,11 @@ pub(super) fn fence(
     Ok(Ok(cx.index))
 }
 
-/// `SetLevel`: every member must support the level, also those that are down, or they could not come back.
+/// Applies `SetLevel`. Every member must support the level, including those that are down, or they could not
+/// rejoin.
 ///
-/// If all members claim a level that this build does not support, the process ends. So the leader takes this
-/// command from no other node, and proposes only levels that it supports itself.
+/// If all members claim a level that this build does not support, the process exits. The leader therefore
+/// accepts this command from no other node, and proposes only levels that it supports.
 pub(super) fn set_level(writer: &mut Writer<'_>, cx: &Context<'_>, level: u32) -> Effect {
     if u64::from(level) < writer.number(Table::Meta, meta::LEVEL)? {
         return Ok(Err(Refusal::Invalid));
@@ -197,7 +198,7 @@ pub(super) fn set_level(writer: &mut Writer<'_>, cx: &Context<'_>, level: u32) -
     Ok(Ok(cx.index))
 }
 
-/// `SetRf`.
+/// Applies `SetRf`.
 pub(super) fn set_rf(writer: &mut Writer<'_>, cx: &Context<'_>, rf: u32) -> Effect {
     if rf == 0 {
         return Ok(Err(Refusal::Invalid));

@@ -1,8 +1,8 @@
-//! Owners and sources of partitions.
+//! Commands for partition owners and sources.
 //!
-//! Owners that lose a partition become its sources, and stay so until every owner has reported, for the last
-//! change, that it has all blobs. A change makes this report necessary again even for owners that stay: one
-//! that was down while a blob was committed elsewhere does not have it.
+//! An owner that loses a partition becomes a source until every owner has reported readiness for the latest
+//! assignment. After a reassignment, even the remaining owners must report again: an owner that was down
+//! while a blob was committed elsewhere does not have that blob.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::key::{self, Table, meta};
 use crate::rows::Rows;
 use crate::writer::Writer;
 
-/// `SetPartitions`.
+/// Applies `SetPartitions`.
 pub(super) fn set(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -47,7 +47,7 @@ pub(super) fn set(
     Ok(Ok(cx.index))
 }
 
-/// The partition with new owners.
+/// Returns the partition reassigned to `owners`.
 fn change(old: Partition, owners: &[NodeId], cx: &Context<'_>) -> Partition {
     let same = old.owners.len() == owners.len() && owners.iter().all(|owner| old.owned_by(*owner));
     if same {
@@ -59,8 +59,8 @@ fn change(old: Partition, owners: &[NodeId], cx: &Context<'_>) -> Partition {
     };
     let new = owners.iter();
     let new = new.map(|node| kept(*node).unwrap_or(Owner { node: *node, added_at: cx.index, ready: false }));
-    // Also former owners that were never ready: such a one may be the only holder of a blob that was
-    // committed meanwhile.
+    // Includes former owners that were never ready, because one may have the only replica of a blob committed
+    // in the meantime.
     let sources: BTreeSet<NodeId> =
         old.sources.iter().copied().chain(old.owners.iter().map(|owner| owner.node)).collect();
     Partition {
@@ -69,7 +69,7 @@ fn change(old: Partition, owners: &[NodeId], cx: &Context<'_>) -> Partition {
     }
 }
 
-/// `PartitionReady`: counts only for the change that it names. Refused if it has no effect.
+/// Applies `PartitionReady`, which counts only for the assignment that it names. Rejected if it matches none.
 pub(super) fn ready(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -101,8 +101,8 @@ pub(super) fn ready(
     Ok(if counted { Ok(cx.index) } else { Err(Refusal::StaleBase) })
 }
 
-/// Takes a removed member out of every partition. If it was an owner, the other owners must report again that
-/// they have all blobs: the removed one may have had what they lack.
+/// Drops a removed member from every partition. If it was an owner, the other owners must report readiness
+/// again, because it may have had blobs that they lack.
 pub(super) fn drop_member(writer: &mut Writer<'_>, cx: &Context<'_>, node: NodeId) -> Result<(), StateError> {
     for id in PartitionId::all() {
         let mut row = writer.partition(id)?;
@@ -120,8 +120,8 @@ pub(super) fn drop_member(writer: &mut Writer<'_>, cx: &Context<'_>, node: NodeI
     Ok(())
 }
 
-/// Makes the owners of `partitions` report again that they have all blobs, because a member is gone from
-/// which they may not have fetched everything.
+/// Requires the owners of `partitions` to report readiness again, because they may not have fetched all blobs
+/// from a departed member.
 pub(super) fn verify_again(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,

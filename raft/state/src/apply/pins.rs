@@ -1,4 +1,4 @@
-//! Pins: references whose images stay cached. A pin need not lead to anything yet.
+//! Pins, which keep an image in the pull-through cache. A pinned reference need not resolve yet.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::key::{self, Table, meta};
 use crate::rows::Rows;
 use crate::writer::Writer;
 
-/// `SetPins`: a pin that is in both lists is there afterwards.
+/// Applies `SetPins`. A pin in both lists is added.
 pub(super) fn set(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -58,7 +58,7 @@ pub(super) fn set(
     Ok(Ok(cx.index))
 }
 
-/// Whether the manifest is pinned, by its digest or by a tag that points to it.
+/// Returns whether the manifest is pinned, by digest or by a tag that points to it.
 pub(super) fn keeps(writer: &Writer<'_>, repo: &RepoName, digest: &Digest) -> Result<bool, StateError> {
     if writer.has(Table::Pin, &key::pin(repo, &Reference::Digest(*digest)))? {
         return Ok(true);

@@ -1,8 +1,8 @@
-//! The admission policy, and verdicts: which of its keys signed a manifest.
+//! Commands for the admission policy and for signature verification results (verdicts).
 //!
-//! All verdicts belong to the current policy, because a new one may use the same names for other keys. Keys
-//! are only added to a verdict, because a signature stays valid. The document is not read here: the node that
-//! proposed it has checked it.
+//! A verdict lists the policy's keys that signed a manifest. It is valid only for the current policy, because
+//! a new one may reuse key names for different keys. Keys are only ever added to a verdict, because a
+//! signature stays valid. The policy is not parsed here; the proposer has validated it.
 
 use std::collections::BTreeSet;
 
@@ -16,8 +16,8 @@ use crate::row::VerdictRow;
 use crate::rows::Rows;
 use crate::writer::Writer;
 
-/// `SetPolicy`: the new revision is the entry's index. Setting the current document again changes nothing,
-/// and keeps revision and verdicts.
+/// Applies `SetPolicy`, with the entry's index as the new revision. Setting an unchanged policy is a no-op
+/// that keeps the revision and the verdicts.
 pub(super) fn set(writer: &mut Writer<'_>, cx: &Context<'_>, base: Option<u64>, document: &[u8]) -> Effect {
     if document.len() > POLICY_MAX {
         return Ok(Err(Refusal::Invalid));
@@ -44,7 +44,7 @@ pub(super) fn set(writer: &mut Writer<'_>, cx: &Context<'_>, base: Option<u64>, 
     Ok(Ok(cx.index))
 }
 
-/// `PutVerdict`: if all keys are known already, the index of the earlier entry is returned.
+/// Applies `PutVerdict`. Returns the earlier entry's index if all keys are already recorded.
 pub(super) fn put_verdict(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -79,7 +79,7 @@ pub(super) fn put_verdict(
     Ok(Ok(cx.index))
 }
 
-/// Counts one more verdict. If there are too many, the oldest is removed instead.
+/// Reserves capacity for one more verdict, evicting the oldest if the limit is reached.
 fn make_room(writer: &mut Writer<'_>) -> Result<(), StateError> {
     let count = writer.number(Table::Meta, meta::VERDICTS)?;
     if count < VERDICTS_MAX {

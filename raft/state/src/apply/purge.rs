@@ -1,4 +1,5 @@
-//! `Purge`: removes manifests and blobs at once and for good, and notes which members have yet to drop the files.
+//! `Purge`: removes manifests and blobs immediately and permanently, and tracks which members have yet to
+//! delete the files.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +29,7 @@ pub(super) fn purge(
         }
         undo::forget_manifest(writer, repo, digest)?;
     }
-    // Running backups have all this too. They begin again when they find their hold gone.
+    // Running backups also contain the purged content. They restart when they find their hold cancelled.
     writer.remove_prefix(Table::Backup, &[])?;
     let members = writer.members()?;
     for blob in blobs {
@@ -44,7 +45,7 @@ pub(super) fn purge(
     Ok(Ok(cx.index))
 }
 
-/// `PurgeDone`.
+/// Applies `PurgeDone`.
 pub(super) fn done(writer: &mut Writer<'_>, cx: &Context<'_>, node: NodeId, index: u64) -> Effect {
     writer.remove_prefix(Table::Purged, &key::numbered(node.0, &key::index(index)))?;
     Ok(Ok(cx.index))

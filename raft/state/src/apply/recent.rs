@@ -1,9 +1,9 @@
-//! Makes sure that a retried command is applied only once.
+//! Deduplicates retried commands, so that each is applied at most once.
 //!
-//! The outcomes of a proposer's last [`OUTCOMES`] sequence numbers are remembered. It never has more than
-//! that many in use, counted from the oldest. So a number below this window was answered already. It is
-//! refused: its outcome may be forgotten, and to apply it again could bring back what a later command
-//! replaced. When the proposer is restarted, a new window begins, and the old one counts no more.
+//! The store keeps the outcomes of each proposer's last [`OUTCOMES`] sequence numbers. A proposer never has
+//! more than that many in flight, counted from its oldest, so a number below this window already had a
+//! response. It is rejected: its outcome may have been discarded, and reapplying it could revert a later
+//! command. When the proposer restarts, a new window replaces the old one.
 
 use bytes::Bytes;
 use trow_raft_types::codec::{decode_applied, encode_applied};
@@ -16,15 +16,15 @@ use crate::rows::Rows;
 use crate::writer::Writer;
 use crate::{StateError, proto};
 
-/// Whether a command was seen before.
+/// The result of checking a command for duplication.
 pub(super) enum Seen {
-    /// No: apply it.
+    /// The command is new and must be applied.
     New,
-    /// Yes, with this outcome.
+    /// The command was already applied, with this outcome.
     Before(Applied),
-    /// Perhaps; it is too old to tell.
+    /// The command is too old to determine whether it was applied.
     Forgotten,
-    /// Its proposer was removed, and the outcomes with it.
+    /// The proposer was removed, along with its outcomes.
     Removed,
 }
 
@@ -48,7 +48,7 @@ fn proposer(writer: &Writer<'_>, node: NodeId) -> Result<Option<Proposer>, State
     writer.row(Table::Proposer, &key::node(node))
 }
 
-/// The latest start of `node` that proposed anything.
+/// Returns the latest boot number under which `node` proposed a command.
 pub(crate) fn boot_of(rows: &impl Rows, node: NodeId) -> Result<Option<u64>, StateError> {
     let row: Option<Proposer> = rows.row(Table::Proposer, &key::node(node))?;
     Ok(row.map(|row| row.boot))
@@ -92,8 +92,7 @@ pub(super) fn remember(
     let oldest = |highest: u64| highest.saturating_sub(OUTCOMES - 1);
     match &before {
         Some(before) if before.boot != boot => forget(writer, node)?,
-        // Only what has just left the window. Reading everything below it would pass over all removed rows
-        // again.
+        // Remove only the rows that just left the window. Scanning from the start would revisit every tombstone.
         Some(before) => {
             let window = oldest(before.highest)..oldest(highest);
             remove_all(
@@ -108,7 +107,7 @@ pub(super) fn remember(
     writer.put(Table::Recent, &key::recent(node, boot, seq), &encode_applied(applied))
 }
 
-/// Forgets all outcomes of `node`.
+/// Discards all outcomes of `node`.
 pub(super) fn forget(writer: &mut Writer<'_>, node: NodeId) -> Result<(), StateError> {
     let from = key::node(node);
     remove_all(writer, &from, key::after_prefix(&from).as_deref())

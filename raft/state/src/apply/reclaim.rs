@@ -1,4 +1,4 @@
-//! `Reclaim`: removes links and blobs that nobody used for a grace period.
+//! Garbage collection of links and blobs that have been unreferenced for the grace period.
 
 use trow_raft_types::{Digest, RepoName, Variant};
 
@@ -7,10 +7,10 @@ use crate::key::{self, Table, meta};
 use crate::rows::Rows;
 use crate::writer::Writer;
 
-/// Removes what is still unused and was last wanted before state time `before`. It is checked again, because
-/// there may have been a push since the leader made the list.
+/// Applies `Reclaim`: removes links and blobs that are still unreferenced and were last requested before
+/// cluster time `before`. Each is rechecked, because a push may have occurred since the leader built the list.
 ///
-/// Only rows go. The files are removed later, when a node finds that the state does not know them.
+/// Only rows are removed. Each node deletes the files later, when it finds them missing from the metadata.
 pub(super) fn reclaim(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -18,7 +18,7 @@ pub(super) fn reclaim(
     blobs: &[Digest],
     before: u64,
 ) -> Effect {
-    // The blobs of a restore are unused until its end, which may take longer than their grace.
+    // A restore's blobs are unreferenced until it completes, which may take longer than their grace period.
     if writer.has(Table::Meta, meta::RESTORING)? {
         return Ok(Ok(cx.index));
     }
@@ -29,7 +29,7 @@ pub(super) fn reclaim(
         let Some(row) = writer.link(repo, digest)? else { continue };
         let used = writer.has_prefix(Table::Use, &key::repo_digest(repo, digest))?;
         if (!used && row.linked_at.max(row.wanted_at) < before) || is_blind {
-            // The blob has had its grace with the link. Lower levels give it another one.
+            // The link's grace period also counts for the blob. Lower feature levels start a second one.
             let since = if cx.reclaims() { row.wanted_at } else { cx.time };
             links::unlink(writer, cx, repo, digest, since)?;
         }
@@ -45,7 +45,7 @@ pub(super) fn reclaim(
     Ok(Ok(cx.index))
 }
 
-/// `IndexUnused`. Each is checked again, and may be in the index already.
+/// Applies `IndexUnused`. Each link and blob is rechecked, and may already be indexed.
 pub(super) fn index(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -69,6 +69,6 @@ pub(super) fn index(
         return Ok(Ok(cx.index));
     }
     writer.set_number(Table::Meta, meta::INDEXED_AT, cx.time)?;
-    // Nobody noted pulls at the lower levels.
+    // Pulls were not recorded at lower feature levels.
     retention::note_pulls(writer, cx, &[], true)
 }

@@ -1,4 +1,4 @@
-//! Makes the [`Record`] of an entry from its command, and from what was noted while the rows were written.
+//! Builds an entry's [`Record`] from its command and the changes collected while it was applied.
 
 use std::collections::BTreeSet;
 
@@ -10,10 +10,10 @@ use crate::journal::{Change, Document, Image, ImageAction, Record, RobotAction};
 use crate::rows::Rows as _;
 use crate::writer::Writer;
 
-/// What was noted while one entry was applied.
+/// The changes collected while applying one entry.
 #[derive(Default)]
 pub(crate) struct Notes {
-    /// Tags and manifests that came or went. The command says which.
+    /// Tags and manifests that were added or removed. The command determines which.
     images: Vec<Image>,
     others: Vec<Change>,
 }
@@ -28,7 +28,8 @@ impl Notes {
     }
 }
 
-/// Takes the notes of the entry at `index`. `effect` is the index of the entry that had the effect of its command.
+/// Drains the collected changes into a record for the entry at `index`. `effect` is the index at which its
+/// command took effect.
 pub(super) fn take(
     writer: &mut Writer<'_>,
     index: u64,
@@ -46,7 +47,7 @@ pub(super) fn take(
     Ok(Some(Record { index, now: envelope.now, actor, node: writer.member(envelope.node)?, origin, changes }))
 }
 
-/// One change for each tag, and one for each manifest that no tag stands for.
+/// Returns one change per tag, and one per manifest that none of those tags covers.
 fn of_images(images: Vec<Image>, envelope: &Envelope) -> Vec<Change> {
     let action = match envelope.command {
         Command::PutManifest { .. } => ImageAction::Pushed,
@@ -57,7 +58,7 @@ fn of_images(images: Vec<Image>, envelope: &Envelope) -> Vec<Change> {
         }
         Command::DeleteDue { .. } => ImageAction::Expired,
         Command::Purge { .. } => ImageAction::Purged,
-        // The cache fills and empties by itself.
+        // Automatic cache fills and evictions are not recorded.
         _ => return Vec::new(),
     };
     let key = |image: &Image| (image.repo.clone(), image.digest);
@@ -70,7 +71,7 @@ fn of_images(images: Vec<Image>, envelope: &Envelope) -> Vec<Change> {
     images.filter_map(change).collect()
 }
 
-/// The change of a command that says it all by itself.
+/// Returns the change for a command that fully describes its own effect.
 fn of_command(command: &Command) -> Option<Change> {
     Some(match command {
         Command::SetAccess { .. } => Change::Document(Document::Access),

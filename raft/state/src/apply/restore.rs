@@ -1,4 +1,4 @@
-//! `Restore`: puts deleted manifests and former tags back.
+//! `Restore`: restores deleted manifests and previous tag targets.
 
 use trow_raft_types::command::NewManifest;
 use trow_raft_types::{Digest, Reference, Refusal, RepoName, Tag};
@@ -10,7 +10,7 @@ use crate::row::{DeletedManifest, FormerTag, Row as _};
 use crate::rows::Rows;
 use crate::writer::Writer;
 
-/// Manifests that are there already are left as they are.
+/// Applies `Restore`, leaving manifests that already exist unchanged.
 pub(super) fn restore(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -35,7 +35,7 @@ pub(super) fn restore(
         put_back(writer, cx, repo, digest)?;
     }
     for (tag, digest, _) in tags {
-        // An old tag that comes back must not take the place of a newer one in the rules of retention.
+        // A restored tag must not displace a newer one when retention rules are evaluated.
         let last = writer
             .collect(Table::FormerTag, &key::former_tags(repo, tag), |_, row| FormerTag::decode(row))?
             .pop();
@@ -45,7 +45,7 @@ pub(super) fn restore(
         tags::set(writer, &Context { now, ..*cx }, repo, tag, digest, order)?;
         writer.remove(Table::Due, &key::pin(repo, &Reference::Digest(*digest)))?;
     }
-    // Their pulls were forgotten with them.
+    // The manifests' pull times were discarded when they were deleted.
     retention::note_pulls(writer, cx, manifests, false)
 }
 
@@ -58,7 +58,7 @@ fn put_back(
     let deleted = writer.row(Table::Deleted, &key::repo_digest(repo, digest))?;
     let Some(DeletedManifest { manifest, body, descriptor, .. }) = deleted else { return Ok(()) };
     for blob in &manifest.blobs {
-        // A sparse manifest may name blobs that never came.
+        // A sparse manifest may reference blobs that were never pushed.
         if writer.blob(blob)?.is_some() {
             links::link(writer, cx, repo, blob)?;
         }

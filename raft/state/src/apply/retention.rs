@@ -1,6 +1,7 @@
-//! The rules of retention, what they go by, and the deletions that they lead to.
+//! Commands that record the inputs of the retention policy and carry out its deletions.
 //!
-//! The leader reads the rules and makes a plan. Apply only checks that nothing happened since which saves an image.
+//! The leader evaluates the policy and plans the deletions. The state machine only checks that no image has
+//! become protected since.
 
 use trow_raft_types::command::{DATA_SAFETY_LEVEL, Running};
 use trow_raft_types::{Digest, Reference, Refusal, RepoName};
@@ -16,7 +17,7 @@ fn now(cx: &Context<'_>) -> Moment {
     Moment { index: cx.index, time: cx.time }
 }
 
-/// `NotePulls`.
+/// Applies `NotePulls`.
 pub(super) fn note_pulls(writer: &mut Writer<'_>, cx: &Context<'_>, digests: &[Digest], all: bool) -> Effect {
     for at in digests.iter().map(key::digest) {
         if writer.has_prefix(Table::BodyIn, &at)? {
@@ -29,7 +30,7 @@ pub(super) fn note_pulls(writer: &mut Writer<'_>, cx: &Context<'_>, digests: &[D
     Ok(Ok(cx.index))
 }
 
-/// `SetRunning`.
+/// Applies `SetRunning`.
 pub(super) fn set_running(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -39,7 +40,7 @@ pub(super) fn set_running(
 ) -> Effect {
     for one in remove {
         let at = key::running(&one.digest, &one.via);
-        // It may run again by now.
+        // The image may be running again by now.
         if writer.row::<Running>(Table::Running, &at)?.as_ref() == Some(one) {
             writer.remove(Table::Running, &at)?;
         }
@@ -53,7 +54,7 @@ pub(super) fn set_running(
     Ok(Ok(cx.index))
 }
 
-/// `SetDue`.
+/// Applies `SetDue`.
 pub(super) fn set_due(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -72,7 +73,7 @@ pub(super) fn set_due(
     Ok(Ok(cx.index))
 }
 
-/// `DeleteDue`.
+/// Applies `DeleteDue`.
 pub(super) fn delete_due(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -109,14 +110,14 @@ fn resolve(
     })
 }
 
-/// Whether the manifest runs, or may have been pulled after the log index `planned`.
+/// Returns whether the manifest is running, or may have been pulled after log index `planned`.
 fn is_saved(writer: &Writer<'_>, digest: &Digest, planned: u64) -> Result<bool, StateError> {
     let at = key::digest(digest);
     let pulls: [Option<Moment>; 2] = [writer.row(Table::Pulled, &at)?, writer.row(Table::Pulled, &[])?];
     Ok(pulls.iter().flatten().any(|pull| pull.index > planned) || writer.has_prefix(Table::Running, &at)?)
 }
 
-/// Whether a tag, an index or a subject leads to the manifest.
+/// Returns whether the manifest is tagged, is the child of an index, or has a subject that exists.
 fn is_referred_to(
     writer: &Writer<'_>,
     cx: &Context<'_>,
@@ -125,7 +126,7 @@ fn is_referred_to(
 ) -> Result<bool, StateError> {
     let at = key::repo_digest(repo, digest);
     let has_subject = match writer.manifest(repo, digest)?.and_then(|row| row.subject) {
-        // Signatures may be stored in another repository than their image.
+        // A signature may be stored in a different repository from its image.
         Some(subject) if cx.level >= DATA_SAFETY_LEVEL => {
             writer.has_prefix(Table::BodyIn, &key::digest(&subject))?
         }

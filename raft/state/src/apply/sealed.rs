@@ -1,6 +1,6 @@
-//! Secrets that only the nodes can decrypt. Here they are only stored.
+//! Stores encrypted secrets. Only the nodes can decrypt them, and the state machine treats them as opaque.
 //!
-//! If two nodes store a secret of the same name at once, the second one is refused.
+//! If two nodes concurrently store a secret with the same name, the second write is rejected.
 
 use bytes::Bytes;
 use trow_raft_types::Refusal;
@@ -12,7 +12,7 @@ use crate::row::SealedRow;
 use crate::rows::Rows;
 use crate::writer::Writer;
 
-/// `PutSealed`.
+/// Applies `PutSealed`.
 pub(super) fn put(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,

@@ -1,7 +1,7 @@
-//! Makes the first state of a new cluster out of an old one's: a survivor's, or a backup's.
+//! Derives a new cluster's initial metadata from that of a surviving node or a backup.
 //!
-//! These are the only changes that no log entry makes. They are made to a copy that no node uses yet. Log indexes and state
-//! time go on from where they were, since rows refer to both.
+//! These are the only changes made without a log entry, and they apply to a copy that no node uses yet. Log
+//! indexes and cluster time continue from their previous values, because rows refer to both.
 
 use std::collections::BTreeSet;
 
@@ -17,17 +17,17 @@ use crate::rows::Rows;
 use crate::writer::Writer;
 use crate::{StateError, View};
 
-/// How the new cluster begins.
+/// The parameters for bootstrapping the new cluster.
 pub struct Beginning {
     /// The new cluster's ID.
     pub cluster: ClusterId,
-    /// Its only voter.
+    /// The new cluster's only voter.
     pub founder: NodeId,
-    /// The cluster whose nodes it takes over.
+    /// The cluster whose nodes the new cluster takes over.
     pub replaces: Ancestor,
-    /// The founder's clock in milliseconds since 1970.
+    /// The founder's wall clock time, in Unix milliseconds.
     pub at: u64,
-    /// Its first position in the log, and that position and the membership as consensus encodes them.
+    /// The first log index. `log_id` and `membership` are its log ID and membership, as encoded by consensus.
     pub index: u64,
     /// The encoded ID of the first log entry.
     pub log_id: Bytes,
@@ -35,10 +35,10 @@ pub struct Beginning {
     pub membership: Bytes,
 }
 
-/// What a recovery gives up.
+/// The nodes and blobs that a recovery declares lost.
 #[derive(Clone, Debug, Default)]
 pub struct Losses {
-    /// The nodes that are declared lost. They can only join again under new ids.
+    /// The nodes declared lost. They can rejoin only with new IDs.
     pub nodes: BTreeSet<NodeId>,
     /// The blobs that no survivor has.
     pub blobs: Vec<Digest>,
@@ -66,7 +66,8 @@ pub(crate) fn recover(
     begin(writer, beginning)
 }
 
-/// Gives the rows of a backup the nodes of `nodes`, the cluster that has been given its blobs, all but the `lost` ones.
+/// Combines a backup's rows with the members of `nodes`, the cluster that has received all of the backup's
+/// blobs except `lost`.
 pub(crate) fn restore(
     writer: &mut Writer<'_>,
     beginning: &Beginning,
@@ -93,7 +94,7 @@ pub(crate) fn restore(
             .rows()
             .scan_prefix(table, prefix, &mut |key, value| writer.put(table, key, value).map(|()| true))?;
     }
-    // The directory may have had the file of a blob that was lost when the backup was made.
+    // The backup directory may have contained a blob that was marked as lost when the backup was taken.
     for partition in PartitionId::all() {
         for (digest, here) in nodes.blobs_in(partition, None, usize::MAX)? {
             if let Some(row) =
@@ -121,7 +122,7 @@ fn mark_lost(writer: &mut Writer<'_>, blobs: &[Digest]) -> Result<(), StateError
     Ok(())
 }
 
-/// Leaves what a backup has: nothing about nodes, no secrets, and no blobs that only wait to be reclaimed.
+/// Reduces the rows to those of a backup, by removing node state, secrets and blobs awaiting collection.
 pub(crate) fn without_nodes(writer: &mut Writer<'_>) -> Result<(), StateError> {
     for digest in held_away(writer)? {
         if let Some(row) = writer.blob(&digest)? {
@@ -165,18 +166,18 @@ fn begin(writer: &mut Writer<'_>, beginning: &Beginning) -> Result<(), StateErro
     ] {
         writer.set_number(Table::Meta, &meta::of_cluster(prefix, replaced.0), number)?;
     }
-    // It may have been joining or leaving.
+    // The founder may have been joining or leaving.
     if let Some(founder) = writer.member(beginning.founder)? {
         let founder = Member { state: MemberState::Active, ..founder };
         writer.put(Table::Member, &key::node(founder.id), &encode_member(&founder))?;
     }
-    // All nodes begin with empty logs, and number their proposals anew.
+    // All nodes start with empty logs and restart their proposal numbering.
     for table in [Table::Proposer, Table::Recent, Table::Backup] {
         writer.remove_prefix(table, &[])?;
     }
-    // Files may have come and gone by entries that this state lacks.
+    // Entries missing from this metadata may have added or deleted blob files.
     partitions::verify_again(writer, &cx, PartitionId::all().collect())?;
-    // And so may pulls and Pods. Retention must not take the gap for a time in which nothing was used.
+    // Those entries may also have recorded pulls and Pods. Retention must not treat the gap as a period of disuse.
     if cx.reclaims() {
         let _ = retention::note_pulls(writer, &cx, &[], true)?;
         writer.remove(Table::Meta, meta::RUNNING_AT)?;

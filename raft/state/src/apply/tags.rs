@@ -1,4 +1,4 @@
-//! Tags with their history, and conditional changes.
+//! Commands for tags, including tag history and conditional updates.
 
 use trow_raft_types::command::TagCondition;
 use trow_raft_types::limits::TAG_HISTORY;
@@ -11,7 +11,7 @@ use crate::row::{self, Row as _, TagMove, TagRow};
 use crate::rows::Rows;
 use crate::writer::Writer;
 
-/// Whether the tag is as the condition says.
+/// Checks that the tag satisfies `condition`.
 pub(super) fn meets(
     writer: &Writer<'_>,
     repo: &RepoName,
@@ -26,8 +26,7 @@ pub(super) fn meets(
     Ok(if met { Ok(()) } else { Err(Refusal::ConditionFailed { current }) })
 }
 
-/// Points the tag to `digest`. Returns the index of the entry that moved it there, which may be an earlier
-/// one.
+/// Points the tag to `digest`. Returns the index of the entry that moved it there, which may be an earlier one.
 pub(super) fn set(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -40,7 +39,7 @@ pub(super) fn set(
     let old = writer.tag(repo, tag)?;
     let is_new = old.is_none();
     if let Some(mut old) = old {
-        // Whoever pushes it again still needs it.
+        // Pushing the tag again cancels its pending expiry.
         writer.remove(Table::Due, &key::pin(repo, &Reference::Tag(tag.clone())))?;
         if old.digest == *digest {
             return Ok(old.revision);
@@ -59,12 +58,12 @@ pub(super) fn set(
         writer.put_row(Table::Tag, &key::tag(repo, tag), &row)?;
     }
     writer.notes.image(repo, Some(tag), digest);
-    // This row is new, because the tag did not point there.
+    // This row is new, because the tag did not point to this digest.
     writer.mark_new(Table::TagOf, &key::tag_of(repo, digest, tag))?;
     Ok(cx.index)
 }
 
-/// `DeleteTag`.
+/// Applies `DeleteTag`.
 pub(super) fn delete(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -86,7 +85,7 @@ pub(super) fn delete(
     Ok(Ok(cx.index))
 }
 
-/// Removes the tag. Returns where it pointed, if it was there.
+/// Removes the tag. Returns the digest that it pointed to, if it existed.
 pub(super) fn remove(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,

@@ -1,7 +1,7 @@
-//! Keeps what is deleted or moved, so that it can be put back, and gives it up later.
+//! Retains deleted manifests and previous tag targets so that they can be restored, and expires them later.
 //!
-//! A deleted manifest has an edge to each of its blobs, and no blob with such an edge is reclaimed. Nothing is kept of
-//! other registries, which have it themselves.
+//! A deleted manifest has an edge to each of its blobs, which prevents their garbage collection. Cached
+//! content is not retained, because the upstream registry has it.
 
 use trow_raft_types::limits::STEP;
 use trow_raft_types::{Digest, Reference, RepoName, Tag};
@@ -13,7 +13,7 @@ use crate::row::{DeletedManifest, Ending, FormerTag, ManifestRow, TagRow};
 use crate::rows::Rows;
 use crate::writer::Writer;
 
-/// Keeps a manifest that is about to be removed.
+/// Retains a manifest that is about to be removed.
 pub(super) fn keep_manifest(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -40,7 +40,7 @@ pub(super) fn keep_manifest(
     writer.put_row(Table::Deleted, &key::repo_digest(repo, digest), &deleted)
 }
 
-/// Keeps where a tag was.
+/// Retains a tag's previous target.
 pub(super) fn keep_tag(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -54,7 +54,7 @@ pub(super) fn keep_tag(
     writer.put_row(Table::FormerTag, &key::former_tag(repo, name, cx.index), &former)
 }
 
-/// Begins the time for which something is kept. None if it is not kept.
+/// Starts the undo period for a manifest or tag. Returns `None` if it is not retained.
 fn begin(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -68,7 +68,7 @@ fn begin(
     Ok(Some(Ending { index: cx.index, time: cx.time, at: cx.now, by: cx.actor.to_owned() }))
 }
 
-/// Removes all rows of a deleted manifest, if there is one. Returns its blobs.
+/// Removes all rows of a deleted manifest, if it exists, and returns its blobs.
 pub(super) fn forget_manifest(
     writer: &mut Writer<'_>,
     repo: &RepoName,
@@ -85,7 +85,7 @@ pub(super) fn forget_manifest(
     Ok(deleted.manifest.referenced_blobs().copied().collect())
 }
 
-/// Gives up a deleted manifest, and the links that were there for it alone.
+/// Discards a deleted manifest and the links that existed only for it.
 fn give_up_manifest(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -103,7 +103,7 @@ fn give_up_manifest(
     Ok(())
 }
 
-/// `GiveUpUndo`.
+/// Applies `GiveUpUndo`.
 pub(super) fn give_up(writer: &mut Writer<'_>, cx: &Context<'_>, through: u64) -> Effect {
     let mut oldest = Vec::new();
     writer.scan(Table::Undo, &[], Some(&key::index(through.saturating_add(1))), &mut |key, _| {

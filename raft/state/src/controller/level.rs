@@ -1,21 +1,21 @@
-//! The feature level: it rises when every member has supported a higher one for long enough.
+//! Raises the feature level once every member has supported a higher one for long enough.
 
 use trow_raft_types::Command;
 
 use super::{Observed, Step};
 use crate::level_rise::{NOTED_FROM, Note, supported};
 
-/// Raises the feature level if every member supports a higher one, also those that are silent, and the delay
-/// since the last upgrade is over. Notes when that delay began, or that it has to begin anew.
+/// Raises the feature level if every member, including unreachable ones, supports a higher one and the
+/// rollback window has ended. Otherwise starts, updates or clears the window as needed.
 pub(super) fn raise(seen: &Observed<'_>) -> Option<Step> {
-    // While a cluster is founded, its voters get their rows one by one.
+    // During bootstrap, the voters' member rows are added one at a time.
     if !seen.voters.iter().all(|voter| seen.members.iter().any(|member| member.id == *voter)) {
         return None;
     }
     let level = supported(seen.members).min(seen.supported);
     let note = seen.noted.note.as_ref();
     if level <= seen.level {
-        // A member went back to the version before, or one that runs it joined.
+        // A member was downgraded, or a node with the older version joined.
         return note.and_then(|_| Step::state(seen.noted.replace(None)));
     }
     let rise = Step::state(Command::SetLevel { level });
@@ -24,7 +24,7 @@ pub(super) fn raise(seen: &Observed<'_>) -> Option<Step> {
         _ if delay == 0 => return rise,
         Some(note) if note.delay == 0 || seen.time >= note.since.saturating_add(delay) => return rise,
         Some(note) if note.delay == delay => return None,
-        // Another leader had another setting.
+        // A previous leader was configured with a different delay.
         Some(note) => note.since,
         None => seen.time,
     };

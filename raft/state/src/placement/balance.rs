@@ -1,21 +1,21 @@
-//! Moves partitions from members that own too many to members that own too few.
+//! Rebalances partitions from overloaded to underloaded members.
 //!
-//! Nothing moves while all members are within 8% of their quota. A member that is not is brought within 2%,
-//! so that the next small change moves nothing.
+//! Nothing moves while all members are within 8% of their quota. A member outside that range is brought within
+//! 2%, so that the next small change does not trigger another rebalance.
 
 use super::board::{Board, Node, score};
 
-/// Below this a member gets more partitions.
+/// Returns the load below which a member receives more partitions.
 fn lowest(node: &Node) -> u64 {
     (node.quota * 92).div_ceil(100_000).min(node.quota / 1000)
 }
 
-/// A member that gets more partitions gets them up to this number.
+/// Returns the load up to which an underloaded member is filled.
 fn enough(node: &Node) -> u64 {
     (node.quota * 98 / 100_000).max(lowest(node))
 }
 
-/// Above this a member loses partitions.
+/// Returns the load above which a member loses partitions.
 fn highest(node: &Node) -> u64 {
     (node.quota * 108 / 100_000).max(node.quota.div_ceil(1000))
 }
@@ -24,7 +24,7 @@ fn highest(node: &Node) -> u64 {
 pub(super) fn balance(board: &mut Board) {
     for node in 0..board.nodes.len() {
         if board.nodes[node].live && board.nodes[node].load < lowest(&board.nodes[node]) {
-            // First from members above their own quota, then from any that is fuller.
+            // Take first from members above their quota, then from any member with a higher relative load.
             raise(board, node, true);
             raise(board, node, false);
         }
@@ -36,7 +36,7 @@ pub(super) fn balance(board: &mut Board) {
     }
 }
 
-/// Gives `node` the partitions that prefer it most, until it has enough.
+/// Assigns `node` the partitions for which it scores highest, until it reaches its target load.
 fn raise(board: &mut Board, node: usize, only_surplus: bool) {
     let mut order: Vec<usize> = (0..board.partitions.len()).collect();
     order.sort_by_key(|at| std::cmp::Reverse(score(board.nodes[node].id, *at)));
@@ -59,7 +59,7 @@ fn raise(board: &mut Board, node: usize, only_surplus: bool) {
     }
 }
 
-/// Takes from `node` the partitions that prefer it least, until it is no longer above its quota.
+/// Reassigns the partitions for which `node` scores lowest, until it is at most 2% above its quota.
 fn lower(board: &mut Board, node: usize) {
     let mut order: Vec<usize> =
         (0..board.partitions.len()).filter(|at| board.partitions[*at].owners.contains(&node)).collect();
@@ -81,14 +81,14 @@ fn lower(board: &mut Board, node: usize) {
     }
 }
 
-/// Whether the owners would still be in two zones.
+/// Returns whether replacing `out` with `into` preserves the partition's zone spread.
 fn may_swap(board: &Board, at: usize, out: usize, into: usize) -> bool {
     let stay = board.partitions[at].owners.iter().copied().filter(|owner| *owner != out);
     board.is_spread(&stay.chain([into]).collect::<Vec<_>>()) || !board.is_spread(&board.partitions[at].owners)
 }
 
-/// Whether `giver` is fuller than `taker`, and would not end up with clearly less, each relative to its
-/// quota.
+/// Returns whether `giver` has a higher load than `taker`, relative to their quotas, and would not have a
+/// clearly lower one after the move.
 fn still_fuller(board: &Board, giver: usize, taker: usize) -> bool {
     let (giver, taker) = (&board.nodes[giver], &board.nodes[taker]);
     u128::from(giver.load) * u128::from(taker.quota) > u128::from(taker.load) * u128::from(giver.quota)

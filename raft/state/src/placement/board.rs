@@ -1,4 +1,4 @@
-//! A plan under construction: who owns what, and how much that is compared with each quota.
+//! The working state of a placement plan: each partition's owners, and each member's load and quota.
 
 use std::collections::BTreeSet;
 
@@ -7,30 +7,30 @@ use trow_raft_types::{Member, NodeId, Partition, PartitionId};
 /// A member that may own partitions.
 pub(super) struct Node {
     pub(super) id: NodeId,
-    /// The number of its zone.
+    /// The index of its zone.
     pub(super) zone: usize,
     pub(super) live: bool,
-    /// In thousandths of a partition.
+    /// Its quota, in thousandths of a partition.
     pub(super) quota: u64,
     /// Number of partitions that it owns in this plan.
     pub(super) load: u64,
 }
 
 impl Node {
-    /// New partitions go to members below this: 2% above the quota.
+    /// Returns the load below which the node is preferred for new partitions: 2% above its quota.
     pub(super) fn fill_below(&self) -> u64 {
         (self.quota * 102 / 100_000).max(self.quota.div_ceil(1000))
     }
 }
 
-/// One partition in the plan. Nodes are given as indexes into [`Board::nodes`].
+/// One partition in the plan. Nodes are indexes into [`Planner::nodes`].
 #[derive(Default)]
 pub(super) struct PlannedPartition {
-    /// At most `copies` of them.
+    /// The planned owners, at most `replicas` of them.
     pub(super) owners: Vec<usize>,
-    /// Owners that should go. They stay until one of `owners` is live and ready.
+    /// Outgoing owners, which are kept until one of `owners` is live and ready.
     pub(super) leaving: Vec<usize>,
-    /// Owners from before the plan that are live and ready.
+    /// Existing owners that are live and ready.
     pub(super) ready: Vec<usize>,
 }
 
@@ -38,13 +38,13 @@ pub(super) struct Board {
     pub(super) nodes: Vec<Node>,
     pub(super) partitions: Vec<PlannedPartition>,
     pub(super) copies: usize,
-    /// Whether owners should be in two zones.
+    /// Whether each partition's owners should span two zones.
     pub(super) zoned: bool,
 }
 
-/// How much a partition prefers a node; the same on every machine and in every version.
+/// Returns the rendezvous hash of a node and a partition. It is stable across machines and versions.
 pub(super) fn score(node: NodeId, partition: usize) -> u64 {
-    // The finaliser of splitmix64, twice: ids are hashes already, partitions are small numbers.
+    // Apply the splitmix64 finalizer twice: IDs are already hashes, but partitions are small numbers.
     let mix = |mut x: u64| {
         x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -73,7 +73,7 @@ impl Board {
         let partitions = current.iter().map(|row| {
             let mut partition = PlannedPartition::default();
             for owner in &row.owners {
-                // Owners that may own nothing any more are left out.
+                // Skip owners that are no longer eligible.
                 let Ok(node) = nodes.binary_search_by_key(&owner.node, |node| node.id) else { continue };
                 partition.owners.push(node);
                 if owner.ready && nodes[node].live {
@@ -88,7 +88,7 @@ impl Board {
         board
     }
 
-    /// Counts the loads. If a partition has more owners than `copies`, the most loaded ones leave.
+    /// Computes the loads. If a partition has more than `replicas` owners, unassigns the most loaded ones.
     fn count(&mut self) {
         for node in self.partitions.iter().flat_map(|partition| &partition.owners) {
             self.nodes[*node].load += 1;
@@ -111,7 +111,7 @@ impl Board {
         among.iter().copied().max_by(|a, b| self.fuller(*a, *b).then(a.cmp(b)))
     }
 
-    /// Takes a partition from an owner.
+    /// Removes `node` from a partition's owners.
     pub(super) fn vacate(&mut self, at: usize, node: usize) {
         let partition = &mut self.partitions[at];
         partition.owners.retain(|owner| *owner != node);
@@ -119,7 +119,7 @@ impl Board {
         self.nodes[node].load -= 1;
     }
 
-    /// Gives a partition to a node that does not have it.
+    /// Assigns a partition to a node that does not own it yet.
     pub(super) fn occupy(&mut self, at: usize, node: usize) {
         let partition = &mut self.partitions[at];
         partition.leaving.retain(|leaving| *leaving != node);
@@ -127,13 +127,13 @@ impl Board {
         self.nodes[node].load += 1;
     }
 
-    /// Whether `owners` are in two zones, if they should be.
+    /// Returns whether `owners` span two zones, or need not.
     pub(super) fn is_spread(&self, owners: &[usize]) -> bool {
         let zone = |node: &usize| self.nodes[*node].zone;
         !self.zoned || owners.iter().any(|owner| zone(owner) != zone(&owners[0]))
     }
 
-    /// Gives every partition its number of owners.
+    /// Assigns owners to every partition that has too few.
     pub(super) fn fill(&mut self) {
         for at in 0..self.partitions.len() {
             while self.partitions[at].owners.len() < self.copies {
@@ -143,8 +143,8 @@ impl Board {
         }
     }
 
-    /// The best new owner. In this order it prefers a live node, one in a second zone (for the last owner),
-    /// and one below its quota. Then the score decides.
+    /// Returns the best new owner. In order of priority, it prefers a live node, a node in a second zone (for
+    /// the last owner), and a node below its quota. The score breaks ties.
     fn candidate(&self, at: usize) -> Option<usize> {
         let owners = &self.partitions[at].owners;
         let last = owners.len() + 1 == self.copies;
@@ -166,7 +166,7 @@ impl Board {
         })
     }
 
-    /// Replaces one owner of each partition that is in a single zone by a live node of another zone.
+    /// Replaces one owner of each single-zone partition with a live node from another zone.
     pub(super) fn spread(&mut self) {
         for at in 0..self.partitions.len() {
             let owners = &self.partitions[at].owners;
@@ -183,7 +183,7 @@ impl Board {
         }
     }
 
-    /// The partitions whose owners differ from `current`.
+    /// Returns the partitions whose owners differ from `current`.
     pub(super) fn changes(mut self, current: &[Partition]) -> Vec<(PartitionId, Vec<NodeId>)> {
         let mut changes = Vec::new();
         for (at, id) in PartitionId::all().take(current.len()).enumerate() {

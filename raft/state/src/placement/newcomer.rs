@@ -1,9 +1,9 @@
-//! Whether a member that joined is complete, so that the next machine may be replaced.
+//! Determines whether a new member is ready, so that the next host may be replaced.
 //!
-//! It is complete when it has all blobs of its own partitions, and every other partition has as many complete
-//! owners as a write needs copies. After the loss of one more member there is still a copy of everything.
+//! A member is ready when it has all blobs of its own partitions, and every other partition has a write quorum
+//! of ready owners. Every blob then survives the loss of one more member.
 //!
-//! A member that owns nothing yet is not complete, unless the planner gives it nothing.
+//! A member that owns no partitions is not ready, unless the planner would assign it none.
 
 use std::collections::BTreeSet;
 
@@ -12,10 +12,10 @@ use trow_raft_types::{Member, NodeId, Partition, PartitionId, Planted, Variant};
 
 use super::plan;
 
-/// A member that joined, and the state to judge it by.
+/// A new member, and the metadata needed to evaluate its readiness.
 #[derive(Clone, Copy, Debug)]
 pub struct Newcomer<'a> {
-    /// Which.
+    /// The new member's ID.
     pub id: NodeId,
     /// All members.
     pub members: &'a [Member],
@@ -23,33 +23,33 @@ pub struct Newcomer<'a> {
     pub partitions: &'a [Partition],
     /// The replication factor.
     pub rf: u32,
-    /// The wrong rule in force, in a test build.
+    /// The enabled planted bug, in a test build.
     pub planted: Planted,
 }
 
-/// What a newcomer waits for.
+/// The reason why a new member is not ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waits {
-    /// It waits to become a full member, and to get partitions from the leader.
+    /// It is not a full member yet, or the leader has not assigned it partitions.
     Share,
-    /// For blobs of its own partitions.
+    /// It lacks blobs of its own partitions.
     Own {
-        /// Partitions that are not complete here.
+        /// The number of its partitions that are incomplete.
         lacking: usize,
-        /// Partitions that it owns.
+        /// The number of partitions that it owns.
         of: usize,
     },
-    /// For other partitions, which have fewer complete owners than a write needs copies. The members that
-    /// took them over from the replaced machine are still copying them.
+    /// Other partitions have fewer ready owners than the write quorum. The members that took them over from the
+    /// replaced host are still copying them.
     Others {
-        /// How many.
+        /// The number of such partitions.
         lacking: usize,
     },
 }
 
 impl Newcomer<'_> {
-    /// What it waits for, or none if it is complete. Partitions that are `excused` are ignored, because no
-    /// node has the blobs that they lack.
+    /// Returns the reason why the member is not ready, or `None` if it is. Its `excused` partitions are ignored,
+    /// because no node has their missing blobs.
     pub fn waits(&self, excused: impl Fn(PartitionId, &Partition) -> bool) -> Option<Waits> {
         let owners = self.members.iter().filter(|member| member.state.may_own());
         let may_own: BTreeSet<NodeId> = owners.map(|member| member.id).collect();
@@ -76,7 +76,7 @@ impl Newcomer<'_> {
         (lacking > 0).then_some(Waits::Others { lacking })
     }
 
-    /// Whether the planner would give it partitions.
+    /// Returns whether the planner would assign it any partitions.
     fn is_to_be_given_some(&self) -> bool {
         let everybody = self.members.iter().map(|member| member.id).collect();
         let plan = plan(self.members, self.partitions, self.rf, &everybody);

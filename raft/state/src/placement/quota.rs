@@ -1,11 +1,11 @@
-//! How many partitions each member should own, in thousandths.
+//! Computes each member's quota, in thousandths of a partition.
 
 use std::collections::BTreeMap;
 
 use trow_raft_types::Member;
 
-/// Quotas in proportion to weight, within two limits: a member can own each partition only once, and each
-/// partition needs an owner outside the largest zone.
+/// Returns quotas in proportion to weight, subject to two constraints: a member can own each partition only
+/// once, and each partition needs an owner outside the largest zone.
 pub(super) fn quotas(members: &[&Member], copies: usize, partitions: usize) -> Vec<u64> {
     let all = partitions as u64 * 1000;
     let total = all * copies as u64;
@@ -27,7 +27,8 @@ pub(super) fn quotas(members: &[&Member], copies: usize, partitions: usize) -> V
     quotas
 }
 
-/// Divides `amount` among `who` by weight. What is more than `all`, which one member can own, goes to the others.
+/// Divides `amount` among `who` by weight. Each share is capped at `all`, the most that one member can own,
+/// and the excess is redistributed to the others.
 fn distribute(members: &[&Member], who: &[usize], amount: u64, all: u64, quotas: &mut [u64]) {
     let mut open = who.to_vec();
     let mut left = amount;

@@ -1,4 +1,4 @@
-//! The rows by which retention decides.
+//! Rows that the retention policy is evaluated against.
 
 use prost::Message as _;
 use trow_raft_types::codec::{decode, encode};
@@ -8,12 +8,12 @@ use trow_raft_types::proto as entry;
 use super::Row;
 use crate::proto;
 
-/// When something happened.
+/// The log index and cluster time of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Moment {
     /// The log index.
     pub index: u64,
-    /// State time in milliseconds.
+    /// Cluster time in milliseconds.
     pub time: u64,
 }
 

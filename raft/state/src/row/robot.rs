@@ -1,4 +1,4 @@
-//! The row of a robot.
+//! The row type for robot accounts.
 
 use prost::Message as _;
 use trow_raft_types::codec::{decode, encode};
@@ -7,12 +7,12 @@ use trow_raft_types::{Robot, proto as entry};
 use super::Row;
 use crate::key;
 
-/// A robot as it is stored.
+/// A stored robot account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RobotRow {
     /// The log index of the entry that last changed it.
     pub revision: u64,
-    /// The robot.
+    /// The robot account.
     pub robot: Robot,
 }
 

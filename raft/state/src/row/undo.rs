@@ -1,4 +1,4 @@
-//! The rows of what was deleted or moved, and can be put back.
+//! Rows for deleted manifests and previous tag targets, which can be restored.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -6,40 +6,40 @@ use prost::Message as _;
 use super::{ManifestRow, Row, TagRow};
 use crate::proto;
 
-/// When and by whom something was deleted or moved.
+/// The time and actor of a deletion or tag move.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ending {
     /// The log index.
     pub index: u64,
-    /// State time in milliseconds.
+    /// Cluster time in milliseconds.
     pub time: u64,
-    /// The proposer's clock in milliseconds since 1970; for display.
+    /// The proposer's wall clock time in Unix milliseconds, for display.
     pub at: u64,
-    /// Who did it.
+    /// The actor that made the change.
     pub by: String,
 }
 
 /// A deleted manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeletedManifest {
-    /// Its deletion.
+    /// The time and actor of the deletion.
     pub ending: Ending,
-    /// The row that it had.
+    /// The manifest's row before the deletion.
     pub manifest: ManifestRow,
-    /// Its exact bytes.
+    /// The manifest's exact bytes.
     pub body: Bytes,
-    /// How it was listed among the referrers of its subject.
+    /// The manifest's descriptor in its subject's referrers list.
     pub descriptor: Option<Bytes>,
 }
 
-/// Where a tag was before it was moved or deleted.
+/// A tag's target before it was moved or deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FormerTag {
-    /// The move or the deletion.
+    /// The time and actor of the move or deletion.
     pub ending: Ending,
-    /// The row that it had; with its history only if it was deleted.
+    /// The tag's previous row. Includes the history only if the tag was deleted.
     pub tag: TagRow,
-    /// False if it was moved.
+    /// Whether the tag was deleted rather than moved.
     pub was_deleted: bool,
 }
 

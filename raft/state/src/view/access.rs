@@ -1,4 +1,4 @@
-//! Reads the access document, the Roles of Kubernetes, robots, and how far receivers of events are.
+//! Queries for the access policy, Kubernetes Roles, robot accounts and the delivery progress of event sinks.
 
 use super::View;
 use crate::StateError;
@@ -6,21 +6,21 @@ use crate::key::{self, Table, meta};
 use crate::row::{PolicyRow, RobotRow, Row as _};
 use crate::rows::Rows as _;
 
-/// Says cheaply whether anything changed that decides who may do what.
+/// Revisions and counters for cheaply detecting changes that affect authorization.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AccessVersions {
-    /// The revision of the access document; 0 if there is none.
+    /// The revision of the access policy, or 0 if there is none.
     pub document: u64,
-    /// The revision of the Roles; 0 if there never were any.
+    /// The revision of the Kubernetes Roles, or 0 if they were never set.
     pub roles: u64,
-    /// How many robots there are.
+    /// The number of robot accounts.
     pub robots: u64,
-    /// How often all tokens were voided.
+    /// The number of times all tokens were revoked.
     pub log_outs: u64,
 }
 
 impl View {
-    /// See [`AccessVersions`].
+    /// Returns the current [`AccessVersions`].
     pub fn access_versions(&self) -> Result<AccessVersions, StateError> {
         let number = |key| self.rows.number(Table::Meta, key);
         Ok(AccessVersions {
@@ -31,33 +31,33 @@ impl View {
         })
     }
 
-    /// The access document, if one was ever set.
+    /// Returns the access policy, if one was ever set.
     pub fn access(&self) -> Result<Option<PolicyRow>, StateError> {
         self.document(Table::Access, meta::ACCESS)
     }
 
-    /// The rules that the Roles of Kubernetes amount to, if they were ever set.
+    /// Returns the access rules derived from Kubernetes Roles, if they were ever set.
     pub fn roles(&self) -> Result<Option<PolicyRow>, StateError> {
         self.document(Table::Roles, meta::ROLES)
     }
 
-    /// The robot of this name.
+    /// Returns the robot account with this name.
     pub fn robot(&self, name: &str) -> Result<Option<RobotRow>, StateError> {
         self.rows.row(Table::Robot, name.as_bytes())
     }
 
-    /// All robots, by name.
+    /// Returns all robot accounts, ordered by name.
     pub fn robots(&self) -> Result<Vec<(String, RobotRow)>, StateError> {
         self.rows.collect(Table::Robot, &[], |name, row| text(name).zip(RobotRow::decode(row)))
     }
 
-    /// The receivers of events by name, each with the log index up to which it has been sent everything.
+    /// Returns each event sink's name and the log index up to which all events were delivered, ordered by name.
     pub fn delivered(&self) -> Result<Vec<(String, u64)>, StateError> {
         self.rows
             .collect(Table::Delivered, &[], |name, index| Some((text(name)?, key::split_number(index)?.0)))
     }
 
-    /// The document in `table`, whose revision is the single value `revision`.
+    /// Returns the document in `table` whose revision is stored under the `Meta` key `revision`.
     pub(super) fn document(&self, table: Table, revision: &[u8]) -> Result<Option<PolicyRow>, StateError> {
         let revision = self.rows.number(Table::Meta, revision)?;
         if revision == 0 {

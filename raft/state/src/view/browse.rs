@@ -1,4 +1,4 @@
-//! Reads for people who look through the registry.
+//! Queries for browsing and searching the registry.
 
 use trow_raft_types::{Digest, RepoName};
 
@@ -8,21 +8,21 @@ use crate::key::{self, Table};
 use crate::rows::Rows as _;
 use crate::versions::Stamp;
 
-/// Is called with a digest and the name of a repository that has it, and returns whether to go on.
+/// A callback that receives a digest and a repository that contains it, and returns whether to continue.
 pub type SeePlace<'s> = &'s mut dyn FnMut(Digest, &str) -> Result<bool, StateError>;
 
 impl View {
-    /// A stamp that later tells whether all tags and manifests of the repository are still as they are here.
+    /// Returns a stamp for detecting later changes to any tag or manifest in the repository.
     pub fn stamp_of_repo(&self, repo: &RepoName) -> Result<Stamp, StateError> {
         Ok(Stamp::of_repo(&self.versions, self.applied()?, repo.as_str()))
     }
 
-    /// Calls `see` with each link of a blob whose digest begins with these bytes, ordered by digest.
+    /// Calls `see` for each link of a blob whose digest starts with `bytes`, in digest order.
     pub fn links_beginning(&self, bytes: &[u8], see: SeePlace<'_>) -> Result<(), StateError> {
         self.places(Table::LinkedIn, bytes, see)
     }
 
-    /// The same for manifests.
+    /// Calls `see` for each repository of a manifest whose digest starts with `bytes`, in digest order.
     pub fn manifests_beginning(&self, bytes: &[u8], see: SeePlace<'_>) -> Result<(), StateError> {
         self.places(Table::BodyIn, bytes, see)
     }

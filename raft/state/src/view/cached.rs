@@ -1,4 +1,4 @@
-//! Reads the repositories of upstream registries, and pins.
+//! Queries for the pull-through cache and its pins.
 
 use std::collections::BTreeSet;
 
@@ -13,16 +13,16 @@ use crate::{StateError, row};
 /// A cached manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cached {
-    /// The upstream's repository.
+    /// The cached repository.
     pub repo: RepoName,
-    /// The manifest.
+    /// The manifest's digest.
     pub digest: Digest,
-    /// When it was last stored or requested: state time in milliseconds.
+    /// The cluster time in milliseconds at which the manifest was last stored or requested.
     pub asked_for: u64,
 }
 
 impl View {
-    /// A manifest of the repository that lists the blob, if one does.
+    /// Returns any manifest in the repository that references the blob.
     pub fn lists(&self, repo: &RepoName, blob: &Digest) -> Result<Option<Digest>, StateError> {
         let prefix = key::repo_digest(repo, blob);
         let mut found = None;
@@ -34,22 +34,22 @@ impl View {
         Ok(found)
     }
 
-    /// The manifests of the repository that have this one as a child.
+    /// Returns the manifests in the repository that list this one as a child.
     pub fn parents(&self, repo: &RepoName, digest: &Digest) -> Result<Vec<Digest>, StateError> {
         let parents = self.rows.suffixes(Table::Child, &key::repo_digest(repo, digest))?;
         let parent = |key: Vec<u8>| key::split_digest(&key).map(|(digest, _)| digest);
         parents.into_iter().map(|key| parent(key).ok_or_else(|| unreadable(Table::Child))).collect()
     }
 
-    /// The tags that point to the manifest, in byte order.
+    /// Returns the tags that point to the manifest, in byte order.
     pub fn tags_of(&self, repo: &RepoName, digest: &Digest) -> Result<Vec<Tag>, StateError> {
         let names = self.rows.suffixes(Table::TagOf, &key::repo_digest(repo, digest))?;
         let tag = |name: Vec<u8>| String::from_utf8(name).ok()?.parse().ok();
         names.into_iter().map(|name| tag(name).ok_or_else(|| unreadable(Table::TagOf))).collect()
     }
 
-    /// At most `limit` cached manifests of repositories whose name begins with `prefix`, after
-    /// `after`, in order.
+    /// Returns up to `limit` cached manifests after `after`, in key order, from repositories whose name starts
+    /// with `prefix`.
     pub fn cached(
         &self,
         prefix: &str,
@@ -75,7 +75,7 @@ impl View {
         Ok(found)
     }
 
-    /// When the cached manifest was last stored or requested, in state time.
+    /// Returns the cluster time at which the cached manifest was last stored or requested.
     pub fn asked_for(&self, repo: &RepoName, digest: &Digest) -> Result<Option<u64>, StateError> {
         let at = key::repo_digest(repo, digest);
         if !self.rows.has(Table::Cached, &at)? {
@@ -84,24 +84,24 @@ impl View {
         self.rows.number(Table::Cached, &at).map(Some)
     }
 
-    /// How many tags point to the manifest.
+    /// Returns the number of tags that point to the manifest.
     pub fn tag_count(&self, repo: &RepoName, digest: &Digest) -> Result<u64, StateError> {
         self.rows.count_prefix(Table::TagOf, &key::repo_digest(repo, digest))
     }
 
-    /// About how many bytes of the state the cached manifest takes with its tags. None if there is no such
-    /// manifest.
+    /// Returns the estimated size in bytes of a cached manifest and its tags, or `None` if it does not exist.
     pub fn cached_weight(&self, repo: &RepoName, digest: &Digest) -> Result<Option<u64>, StateError> {
         let Some(row) = self.manifest(repo, digest)? else { return Ok(None) };
         Ok(Some(row.weight() + row::TAG * self.tag_count(repo, digest)?))
     }
 
-    /// About how many bytes all cached manifests take with their tags: at most [`trow_raft_types::limits::CACHED_MAX`].
+    /// Returns the estimated size in bytes of all cached manifests and their tags, which is at most
+    /// [`crate::limits::CACHED_MAX`].
     pub fn cached_bytes(&self) -> Result<u64, StateError> {
         self.rows.number(Table::Meta, meta::CACHED_BYTES)
     }
 
-    /// At most `limit` repositories of upstream registries after `after`, in byte order.
+    /// Returns up to `limit` cached repositories after `after`, in byte order.
     pub fn cached_repos(&self, after: Option<&str>, limit: usize) -> Result<Vec<RepoName>, StateError> {
         let to = key::after_prefix(CACHED.as_bytes());
         let mut from = after.map_or_else(|| CACHED.as_bytes().to_vec(), past);
@@ -114,7 +114,7 @@ impl View {
         Ok(found)
     }
 
-    /// All pins, by repository.
+    /// Returns all pins, ordered by repository.
     pub fn pins(&self) -> Result<Vec<(RepoName, Reference)>, StateError> {
         let mut pins = Vec::new();
         self.rows.scan(Table::Pin, &[], None, &mut |key, _| {
@@ -124,17 +124,17 @@ impl View {
         Ok(pins)
     }
 
-    /// How many pins there are.
+    /// Returns the number of pins.
     pub fn pin_count(&self) -> Result<u64, StateError> {
         self.rows.number(Table::Meta, meta::PINS)
     }
 
-    /// Whether there is a pin of exactly this reference.
+    /// Returns whether this exact reference is pinned.
     pub fn is_pinned(&self, repo: &RepoName, reference: &Reference) -> Result<bool, StateError> {
         self.rows.has(Table::Pin, &key::pin(repo, reference))
     }
 
-    /// The manifests to which pins lead now, with their children as far as those are cached.
+    /// Returns the manifests that pins currently resolve to, including their cached children.
     pub fn pinned(&self) -> Result<BTreeSet<(RepoName, Digest)>, StateError> {
         let mut pinned = BTreeSet::new();
         for (repo, reference) in self.pins()? {

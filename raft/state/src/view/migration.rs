@@ -1,4 +1,4 @@
-//! Reads the manifests that may lack references to their foreign layers.
+//! Queries for the migration of manifests that may lack references to their foreign layers.
 
 use bytes::Bytes;
 use trow_raft_types::{Digest, RepoName};
@@ -10,17 +10,18 @@ use crate::row::ManifestRow;
 use crate::rows::Rows as _;
 
 impl View {
-    /// Whether every manifest references its foreign layers. Until then, a blob that looks unused may be in use.
+    /// Returns whether every manifest references its foreign layers. Until then, a blob that appears unreferenced
+    /// may be in use.
     pub fn are_layers_migrated(&self) -> Result<bool, StateError> {
         Ok(self.is_layer_scan_complete()? && !self.rows.has_prefix(Table::Migration, &[migration::LATE])?)
     }
 
-    /// Whether the migration has read all manifests that were stored below feature level 10.
+    /// Returns whether the migration has scanned all manifests stored below feature level 10.
     pub fn is_layer_scan_complete(&self) -> Result<bool, StateError> {
         self.rows.has(Table::Meta, meta::LAYERS_MIGRATED)
     }
 
-    /// The last manifest that an incomplete scan has read.
+    /// Returns the last manifest read by an incomplete scan.
     pub fn layer_scan_cursor(&self) -> Result<Option<(RepoName, Digest)>, StateError> {
         Ok(self
             .rows
@@ -28,13 +29,13 @@ impl View {
             .pop())
     }
 
-    /// The manifests that were stored without their foreign layers while the feature level was rising.
+    /// Returns the manifests stored without their foreign layers while the feature level was being raised.
     pub fn late_manifests(&self) -> Result<Vec<(RepoName, Digest)>, StateError> {
         self.rows.collect(Table::Migration, &[migration::LATE], |rest, _| key::split_repo_digest(rest))
     }
 
-    /// At most `limit` manifests after `after`, including cached and deleted ones. A manifest keeps its place in
-    /// this list when it is deleted or restored, so a scan over several views cannot miss it.
+    /// Returns up to `limit` manifests after `after`, including cached and deleted ones. A manifest keeps its
+    /// position when it is deleted or restored, so a scan across several views cannot miss it.
     pub fn all_manifests(
         &self,
         after: Option<&(RepoName, Digest)>,
@@ -54,7 +55,7 @@ impl View {
         keys.iter().take(limit).map(parse).collect()
     }
 
-    /// The row and the bytes of a manifest, which may be a deleted one.
+    /// Returns a manifest's row and bytes, even if it is deleted.
     pub fn manifest_with_body(
         &self,
         repo: &RepoName,

@@ -1,4 +1,4 @@
-//! Reads where a cluster comes from, and which backups and restores are running.
+//! Queries for the cluster's lineage and for running backups and restores.
 
 use std::time::Duration;
 
@@ -11,18 +11,18 @@ use crate::lineage::{Ancestor, LogEnd};
 use crate::rows::Rows as _;
 
 impl View {
-    /// The node that began this cluster by a recovery or a restore; none if it began empty.
+    /// Returns the node that bootstrapped this cluster in a recovery or restore, or `None` if it started empty.
     pub fn founder(&self) -> Result<Option<NodeId>, StateError> {
         let id = self.rows.number(Table::Meta, meta::FOUNDER)?;
         Ok(self.rows.has(Table::Meta, meta::FOUNDER)?.then_some(NodeId(id)))
     }
 
-    /// The clusters whose nodes this one took over, each with the last entry that it has of that one.
+    /// Returns the clusters that this one replaced, each with the index of the last entry inherited from it.
     pub fn replaced(&self) -> Result<Vec<(ClusterId, u64)>, StateError> {
         self.by_cluster(meta::REPLACED)
     }
 
-    /// The same clusters, each with the position in its log up to which this one has its history.
+    /// Returns the replaced clusters, each with the log position up to which this cluster shares its history.
     pub fn ancestors(&self) -> Result<Vec<Ancestor>, StateError> {
         let ancestor = |(cluster, index): (ClusterId, u64)| {
             let number = |prefix| self.rows.number(Table::Meta, &meta::of_cluster(prefix, cluster.0));
@@ -33,24 +33,25 @@ impl View {
         self.replaced()?.into_iter().map(ancestor).collect()
     }
 
-    /// When the recovery or restore that began this cluster ran, in milliseconds since 1970; 0 if unknown.
+    /// Returns the time of the recovery or restore that created this cluster in Unix milliseconds, or 0 if unknown.
     pub fn began_at(&self) -> Result<u64, StateError> {
         self.rows.number(Table::Meta, meta::BEGAN_AT)
     }
 
-    /// The nodes that were declared lost in the recoveries that led to this cluster.
+    /// Returns the nodes declared lost by the recoveries that led to this cluster.
     pub fn declared_lost(&self) -> Result<Vec<NodeId>, StateError> {
         self.rows
             .collect(Table::Meta, meta::DECLARED_LOST, |node, _| Some(NodeId(key::split_number(node)?.0)))
     }
 
-    /// The first of the clusters that these nodes' secrets have been through. Unlike the cluster's id, it never changes.
+    /// Returns the earliest cluster in the lineage that has carried these nodes' secrets. Unlike the cluster ID,
+    /// it never changes.
     pub fn first_cluster(&self) -> Result<Option<ClusterId>, StateError> {
         let first = self.replaced()?.into_iter().min_by_key(|(_, last_entry)| *last_entry);
         first.map_or_else(|| self.cluster(), |(cluster, _)| Ok(Some(cluster)))
     }
 
-    /// The cluster whose backup was restored here, and which backup.
+    /// Returns the source cluster and the ID of the backup that was restored here.
     pub fn restored(&self) -> Result<Option<(ClusterId, BackupId)>, StateError> {
         Ok(self.by_cluster(meta::RESTORED)?.pop().map(|(cluster, backup)| (cluster, BackupId(backup))))
     }
@@ -61,12 +62,12 @@ impl View {
         })
     }
 
-    /// The backups that are running, and keep blobs from being reclaimed.
+    /// Returns the running backups, which pause the garbage collection of blobs.
     pub fn backups(&self) -> Result<Vec<BackupId>, StateError> {
         self.rows.backups()
     }
 
-    /// The time left until each backup's hold expires, unless the backup renews it.
+    /// Returns the time until each backup's hold expires, unless it is renewed.
     pub fn backup_holds(&self) -> Result<Vec<(BackupId, Duration)>, StateError> {
         let now = self.time()?;
         let left = |backup: BackupId| {
@@ -76,22 +77,22 @@ impl View {
         self.backups()?.into_iter().map(left).collect()
     }
 
-    /// When the last successful backup ended, in milliseconds since 1970.
+    /// Returns the completion time of the last successful backup, in Unix milliseconds.
     pub fn last_backup_at(&self) -> Result<Option<u64>, StateError> {
         Ok(Some(self.rows.number(Table::Meta, meta::BACKED_UP_AT)?).filter(|at| *at > 0))
     }
 
-    /// Whether a restore has begun and not ended.
+    /// Returns whether a restore is in progress.
     pub fn is_restoring(&self) -> Result<bool, StateError> {
         self.rows.has(Table::Meta, meta::RESTORING)
     }
 
-    /// The member that alone may finish the restore, if it has come so far.
+    /// Returns the only member allowed to finish the restore, if the restore has reached that step.
     pub fn restore_finisher(&self) -> Result<Option<Member>, StateError> {
         self.member(NodeId(self.rows.number(Table::Meta, meta::RESTORING)?))
     }
 
-    /// A repository whose content a restore would destroy, if there is one.
+    /// Returns any repository whose content a restore would destroy.
     pub fn any_repo_in_use(&self) -> Result<Option<RepoName>, StateError> {
         self.rows.any_repo_in_use()
     }

@@ -1,4 +1,4 @@
-//! Reads long lists in pages, so that each page can come from a view of its own.
+//! Pagination for long lists, so that each page can be read from a separate view.
 
 use trow_raft_types::limits::STEP;
 
@@ -7,21 +7,21 @@ use crate::StateError;
 use crate::key::{self, Table};
 use crate::rows::Rows as _;
 
-/// Where a list goes on. By default its beginning.
+/// A pagination cursor. The default is the start of the list.
 #[derive(Clone, Debug, Default)]
 pub struct Position(Vec<u8>);
 
-/// A part of a list, of at most [`STEP`] items. It may be empty although more follows.
+/// A page of at most [`STEP`] items. It may be empty even if more pages follow.
 #[derive(Debug)]
 pub struct Page<T> {
     /// The items.
     pub items: Vec<T>,
-    /// Where the next page begins; none after the last.
+    /// The start of the next page, or `None` on the last page.
     pub next: Option<Position>,
 }
 
 impl<T> Page<T> {
-    /// All items of the list whose pages `read` gives.
+    /// Returns an iterator over the items of all pages, calling `read` to fetch each page.
     pub fn all(
         read: impl Fn(&Position) -> Result<Page<T>, StateError>,
     ) -> impl Iterator<Item = Result<T, StateError>> {
@@ -40,7 +40,7 @@ impl<T> Page<T> {
 }
 
 impl View {
-    /// What `read` makes of the next rows whose key begins with `prefix`. It gets the rest of the key, and the value.
+    /// Reads the next page of rows under `prefix`. `read` decodes each from the rest of its key and its value.
     pub(super) fn page<T>(
         &self,
         table: Table,

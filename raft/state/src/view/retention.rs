@@ -1,4 +1,4 @@
-//! Reads the rules of retention, and what they go by.
+//! Queries for the retention policy and the data that it is evaluated against.
 
 use trow_raft_types::command::Running;
 use trow_raft_types::{Digest, Reference, RepoName, Tag};
@@ -14,17 +14,17 @@ fn parsed<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
 }
 
 impl View {
-    /// The log index of the entry that set the rules; 0 if there are none.
+    /// Returns the log index of the entry that set the retention policy, or 0 if there is none.
     pub fn retention_revision(&self) -> Result<u64, StateError> {
         self.rows.number(Table::Meta, meta::RETENTION)
     }
 
-    /// The rules.
+    /// Returns the retention policy.
     pub fn retention(&self) -> Result<Option<PolicyRow>, StateError> {
         self.document(Table::Retention, meta::RETENTION)
     }
 
-    /// The manifests of a repository.
+    /// Returns a page of the repository's manifests.
     pub fn manifests_of(
         &self,
         repo: &RepoName,
@@ -35,34 +35,34 @@ impl View {
         })
     }
 
-    /// The tags of a repository.
+    /// Returns a page of the repository's tags.
     pub fn tag_rows(&self, repo: &RepoName, from: &Position) -> Result<Page<(Tag, TagRow)>, StateError> {
         self.page(Table::Tag, &key::repo(repo), from, |name, value| parsed(name).zip(TagRow::decode(value)))
     }
 
-    /// The links of a repository.
+    /// Returns a page of the repository's links.
     pub fn links_of(&self, repo: &RepoName, from: &Position) -> Result<Page<(Digest, LinkRow)>, StateError> {
         self.page(Table::Link, &key::repo(repo), from, |rest, value| {
             key::only_digest(rest).zip(LinkRow::decode(value))
         })
     }
 
-    /// Whether any repository has the manifest.
+    /// Returns whether any repository contains the manifest.
     pub fn has_manifest(&self, digest: &Digest) -> Result<bool, StateError> {
         self.rows.has_prefix(Table::BodyIn, &key::digest(digest))
     }
 
-    /// The repositories that have the manifest.
+    /// Returns the repositories that contain the manifest.
     pub fn repos_with_manifest(&self, digest: &Digest) -> Result<Vec<RepoName>, StateError> {
         self.rows.collect(Table::BodyIn, &key::digest(digest), |name, _| key::repo_name(name))
     }
 
-    /// The last pull of the manifest that was noted, from whichever repository.
+    /// Returns the last recorded pull of the manifest from any repository.
     pub fn pulled(&self, digest: &Digest) -> Result<Option<Moment>, StateError> {
         self.rows.row(Table::Pulled, &key::digest(digest))
     }
 
-    /// Until when there may have been pulls that were not noted.
+    /// Returns the time until which pulls may have gone unrecorded.
     pub fn pulls_unknown_until(&self) -> Result<Option<Moment>, StateError> {
         match self.indexed_at()? {
             Some(_) => self.rows.row(Table::Pulled, &[]),
@@ -70,19 +70,19 @@ impl View {
         }
     }
 
-    /// Who runs the manifest, or did so lately; without a manifest, all that runs.
+    /// Returns the workloads that run or recently ran `digest`, or those of all manifests if it is `None`.
     pub fn running(&self, digest: Option<&Digest>) -> Result<Vec<Running>, StateError> {
         let prefix = digest.map(key::digest).unwrap_or_default();
         self.rows.collect(Table::Running, &prefix, |_, value| Running::decode(value))
     }
 
-    /// State time at which the list of what runs was last complete.
+    /// Returns the cluster time at which the list of running images was last complete.
     pub fn running_at(&self) -> Result<Option<u64>, StateError> {
         let at = self.rows.number(Table::Meta, meta::RUNNING_AT)?;
         Ok(self.rows.has(Table::Meta, meta::RUNNING_AT)?.then_some(at))
     }
 
-    /// The tags and manifests of a repository that are under notice, and since when.
+    /// Returns the repository's tags and manifests that are due for deletion, with the start of each notice period.
     pub fn due_in(&self, repo: &RepoName) -> Result<Vec<(Reference, Moment)>, StateError> {
         self.rows.collect(Table::Due, &key::repo(repo), |rest, value| parsed(rest).zip(Moment::decode(value)))
     }

@@ -1,4 +1,4 @@
-//! Reads which links and blobs nothing refers to.
+//! Queries for unreferenced links and blobs, the candidates for garbage collection.
 
 use trow_raft_types::{Digest, RepoName};
 
@@ -8,14 +8,14 @@ use crate::key::{self, Table, meta};
 use crate::row::{BlobRow, LinkRow, Row as _};
 use crate::rows::Rows as _;
 
-/// A link that no manifest of its repository uses.
+/// A link that no manifest in its repository references.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnusedLink {
     /// The repository.
     pub repo: RepoName,
     /// The blob.
     pub digest: Digest,
-    /// State time in milliseconds at which its grace period began.
+    /// The start of the grace period, as cluster time in milliseconds.
     pub since: u64,
 }
 
@@ -24,18 +24,19 @@ pub struct UnusedLink {
 pub struct UnlinkedBlob {
     /// The blob.
     pub digest: Digest,
-    /// State time in milliseconds at which its grace period began.
+    /// The start of the grace period, as cluster time in milliseconds.
     pub since: u64,
 }
 
 impl View {
-    /// State time since which all unused links and blobs are indexed; none while some of a lower feature level may be missing.
+    /// Returns the cluster time since which all unused links and blobs are indexed, or `None` while some from a
+    /// lower feature level may be missing from the index.
     pub fn indexed_at(&self) -> Result<Option<u64>, StateError> {
         let at = self.rows.number(Table::Meta, meta::INDEXED_AT)?;
         Ok(self.rows.has(Table::Meta, meta::INDEXED_AT)?.then_some(at))
     }
 
-    /// The unused links of the index, the oldest first.
+    /// Returns a page of unused links from the index, oldest first.
     pub fn unused_links(&self, from: &Position) -> Result<Page<UnusedLink>, StateError> {
         self.page(Table::UnusedLink, &[], from, |key, _| {
             let (since, rest) = key::split_number(key)?;
@@ -43,7 +44,7 @@ impl View {
         })
     }
 
-    /// The unlinked blobs of the index, the oldest first.
+    /// Returns a page of unlinked blobs from the index, oldest first.
     pub fn unlinked_blobs(&self, from: &Position) -> Result<Page<UnlinkedBlob>, StateError> {
         self.page(Table::UnlinkedBlob, &[], from, |key, _| {
             let (since, rest) = key::split_number(key)?;
@@ -51,7 +52,7 @@ impl View {
         })
     }
 
-    /// The unused links, found by reading all links.
+    /// Returns a page of unused links by scanning all links.
     pub fn search_unused_links(&self, from: &Position) -> Result<Page<UnusedLink>, StateError> {
         let all = self.page(Table::Link, &[], from, |key, value| {
             let (repo, digest) = key::split_repo_digest(key)?;
@@ -66,7 +67,7 @@ impl View {
         Ok(Page { items, next: all.next })
     }
 
-    /// The unlinked blobs, found by reading all blobs.
+    /// Returns a page of unlinked blobs by scanning all blobs.
     pub fn search_unlinked_blobs(&self, from: &Position) -> Result<Page<UnlinkedBlob>, StateError> {
         let all = self.page(Table::Blob, &[], from, |key, value| {
             let digest = key::only_digest(key)?;
@@ -75,12 +76,12 @@ impl View {
         Ok(Page { items: all.items.into_iter().flatten().collect(), next: all.next })
     }
 
-    /// Whether the link is unused because its manifest was deleted, and no client has asked for it since.
+    /// Returns whether the link is unreferenced because its manifest was deleted, and has not been requested since.
     pub fn is_released(&self, repo: &RepoName, digest: &Digest, link: &LinkRow) -> Result<bool, StateError> {
         self.rows.is_released(repo, digest, link)
     }
 
-    /// The manifests that have the blob, deleted ones too.
+    /// Returns the manifests that reference the blob, including deleted ones.
     pub fn users_of(&self, blob: &Digest) -> Result<Vec<(RepoName, Digest)>, StateError> {
         self.rows.users_of(blob)
     }

@@ -1,5 +1,5 @@
-//! Decodes commands. Every name, tag and digest is checked again, because the bytes may come from another
-//! version or from a damaged disk.
+//! Decodes commands. Every name, tag and digest is validated again, because the bytes may come from another
+//! version or be corrupt on disk.
 
 use bytes::Bytes;
 

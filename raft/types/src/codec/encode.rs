@@ -266,7 +266,7 @@ pub fn robot(robot: &Robot) -> proto::Robot {
     }
 }
 
-/// None for an empty one, so that the entry is as programs of lower levels know it.
+/// Returns `None` for an empty origin, so that nodes at lower feature levels can decode the entry.
 pub(super) fn origin(origin: &Origin) -> Option<proto::Origin> {
     let Origin { id, address, agent, registry } = origin.clone();
     (*origin != Origin::default()).then_some(proto::Origin { id, address, agent, registry })

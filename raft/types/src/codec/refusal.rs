@@ -1,4 +1,4 @@
-//! Encodes and decodes refusals.
+//! Encodes and decodes rejections.
 
 use crate::codec::{CodecError, decode, digest_bytes, encode};
 use crate::command::Refusal;

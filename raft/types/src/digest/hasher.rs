@@ -1,13 +1,13 @@
-//! Hashing of content.
+//! Incremental content hashing.
 //!
-//! `ring` picks its assembler for the processor when it is first used. Without SHA instructions, as in many clouds, it is
-//! twice as fast as the `sha2` crate, and hashing is most of what a push costs there.
+//! `ring` selects an assembly implementation for the CPU on first use. Many cloud CPUs lack SHA instructions.
+//! On those, hashing dominates the cost of a push, and `ring` is twice as fast as the `sha2` crate.
 
 use ring::digest::{Context, SHA256, SHA512};
 
 use super::{Algorithm, Digest};
 
-/// The hash of bytes as they arrive.
+/// A streaming hasher that produces a [`Digest`].
 #[derive(Clone)]
 pub struct Hasher {
     algorithm: Algorithm,
@@ -15,7 +15,7 @@ pub struct Hasher {
 }
 
 impl Hasher {
-    /// Of no bytes yet.
+    /// Creates a hasher with no input.
     pub fn new(algorithm: Algorithm) -> Hasher {
         let context = match algorithm {
             Algorithm::Sha256 => Context::new(&SHA256),
@@ -24,17 +24,17 @@ impl Hasher {
         Hasher { algorithm, context }
     }
 
-    /// The algorithm.
+    /// Returns the algorithm.
     pub fn algorithm(&self) -> Algorithm {
         self.algorithm
     }
 
-    /// Takes more bytes in.
+    /// Adds `bytes` to the input.
     pub fn update(&mut self, bytes: &[u8]) {
         self.context.update(bytes);
     }
 
-    /// The digest of all of them.
+    /// Returns the digest of all input.
     pub fn finish(self) -> Digest {
         let mut bytes = [0; 64];
         bytes[..self.algorithm.size()].copy_from_slice(self.context.finish().as_ref());

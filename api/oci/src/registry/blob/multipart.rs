@@ -1,7 +1,7 @@
-//! Several ranges of a blob in one reply: `multipart/byteranges` (RFC 9110, section 14.6).
+//! Serves several ranges of a blob in one `multipart/byteranges` response (RFC 9110, section 14.6).
 //!
-//! The parts are those that were asked for, in that order, and are never merged, since clients count them. Each is read
-//! and checked like a single range. If one breaks off the reply ends. No part is in memory as a whole.
+//! Parts are sent in request order and are never merged, because clients count them. Each part is read and
+//! verified like a single range, and is never fully buffered. The response ends if a part fails.
 
 use std::io;
 use std::ops::Range;
@@ -20,10 +20,10 @@ use crate::http::body::ByteStream;
 use crate::http::metrics::HttpMetrics;
 use crate::http::request_id;
 
-/// Parts that are opened in advance while an earlier one is sent; another node may have them.
+/// Number of parts to open ahead of the one being sent, because they may come from another node.
 const AHEAD: usize = 4;
 
-/// A part that is being opened.
+/// A future that opens one part.
 pub(crate) type OpeningPart = BoxFuture<'static, io::Result<ByteStream>>;
 
 /// A request for several ranges of a blob.
@@ -31,12 +31,12 @@ pub(crate) struct Multipart {
     pub(crate) digest: Digest,
     /// Size of the whole blob.
     pub(crate) size: u64,
-    /// At least two, none of them empty.
+    /// The requested ranges: at least two, none of them empty.
     pub(crate) ranges: Vec<Range<u64>>,
 }
 
 impl Multipart {
-    /// 206 with all parts. `first` has the bytes of the first part, `open` gets those of the others.
+    /// Builds the 206 response. `first` is the data of the first part, and `open` opens the others.
     pub(crate) fn reply(
         self,
         first: ByteStream,
@@ -72,12 +72,12 @@ impl Multipart {
         response
     }
 
-    /// Text that no part contains: nobody can make a blob that has its own digest in it.
+    /// Returns a boundary that no part contains, because a blob cannot feasibly contain its own digest.
     fn boundary(&self) -> String {
         self.digest.hex().chars().take(64).collect()
     }
 
-    /// The lines before the bytes of a part.
+    /// Returns the boundary line and headers that precede a part's data.
     fn head(&self, at: usize, part: &Range<u64>) -> Bytes {
         let (before, boundary, size) = (if at == 0 { "" } else { "\r\n" }, self.boundary(), self.size);
         let range = format!("bytes {}-{}/{size}", part.start, part.end.saturating_sub(1));

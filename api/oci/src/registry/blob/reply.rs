@@ -1,4 +1,4 @@
-//! Replies with the bytes of a blob, for our own blobs and those of upstreams.
+//! Builds blob responses, for both pushed and upstream blobs.
 
 use std::io;
 use std::ops::Range;
@@ -16,14 +16,14 @@ use crate::http::body::ByteStream;
 use crate::http::metrics::HttpMetrics;
 use crate::http::{etag, headers};
 
-/// The `Range` of a request. None if `If-Range` names other content, so that the whole blob is sent.
+/// Returns the request's `Range`, or `None` if `If-Range` does not match and the whole blob must be sent.
 pub(crate) fn requested_range<'a>(request: &'a HeaderMap, digest: &Digest) -> Option<&'a str> {
     let text = |name: HeaderName| request.get(name).and_then(|value| value.to_str().ok());
     let applies = text(IF_RANGE).is_none_or(|tag| tag == etag::of(digest));
     text(RANGE).filter(|_| applies)
 }
 
-/// 416 for a blob of `size` bytes.
+/// Returns the 416 error for a blob of `size` bytes.
 pub(crate) fn range_not_satisfiable(size: u64) -> Error {
     let error =
         Error::new(Problem::RangeInvalid, "the range is outside the blob").detail(json!({ "size": size }));
@@ -33,7 +33,7 @@ pub(crate) fn range_not_satisfiable(size: u64) -> Error {
     }
 }
 
-/// 200 with a blob of `size` bytes, or 206 with a part of it.
+/// Builds a 200 response for a blob of `size` bytes, or a 206 response for a part of it.
 pub(crate) fn whole_or_part(
     size: u64,
     part: Range<u64>,
@@ -51,21 +51,21 @@ pub(crate) fn whole_or_part(
     response
 }
 
-/// A reply whose body has `length` bytes.
+/// Builds a blob response with a body of `length` bytes.
 pub(crate) fn reply(status: StatusCode, digest: &Digest, length: u64, body: Body) -> Response {
     let mut response = Response::new(body);
     *response.status_mut() = status;
     let all = response.headers_mut();
     all.reserve(headers::USUAL);
     all.insert(CONTENT_LENGTH, HeaderValue::from(length));
-    // Whatever the blob is, a browser must not execute it.
+    // A browser must not execute the blob, whatever its content.
     all.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     all.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
     etag::put(&mut response, digest);
     response
 }
 
-/// The body of a reply: counts its bytes, and logs when it breaks off.
+/// Wraps `stream` in a response body that counts sent bytes and logs interruptions.
 pub(crate) fn body(stream: ByteStream, metrics: HttpMetrics, digest: Digest) -> Body {
     let span = tracing::Span::current();
     Body::from_stream(stream.inspect(move |chunk: &io::Result<bytes::Bytes>| match chunk {

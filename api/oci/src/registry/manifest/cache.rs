@@ -1,8 +1,8 @@
-//! Keeps manifests in memory, ready to be served.
+//! An in-memory cache of manifests and their response headers.
 //!
-//! A manifest is served from here only while its [`Stamp`] is valid, which means that the rows it was read
-//! from are unchanged. [`crate::registry::metadata_reader`] checks first that this node is up to date. Misses
-//! are not cached.
+//! An entry is served only while its [`Stamp`] is valid, which means that the rows it was read from are
+//! unchanged. [`crate::registry::metadata_reader`] first checks that this node is up to date. Misses are not
+//! cached.
 
 use std::sync::Arc;
 
@@ -16,22 +16,22 @@ use crate::http::{etag, headers};
 use crate::registry::memory_cache::{CacheStats, Equivalent, MemoryCache, Weighter};
 use crate::registry::metadata_reader::Lookup;
 
-/// Most memory for all manifests, in bytes.
+/// The capacity of the cache, in bytes.
 const LIMIT: u64 = 32 << 20;
-/// Larger manifests are not kept, in bytes. A HEAD of one does not read its content.
+/// Maximum size of a cached manifest, in bytes. A HEAD of a larger manifest does not read its content.
 const CACHED_MAX: u64 = 256 << 10;
 /// The usual size of a manifest, in bytes.
 const TYPICAL: u64 = 2 << 10;
-/// Memory for an entry besides its name and its content, in bytes.
+/// Memory per entry in addition to its key and content, in bytes.
 const OVERHEAD: u64 = 640;
 
-/// A manifest with the headers of its reply.
+/// A manifest with its response headers.
 #[derive(Debug)]
 pub(crate) struct CachedManifest {
     pub(crate) digest: Digest,
-    /// The index of the log entry that moved the tag or, if it is read by digest, stored the manifest.
+    /// The index of the log entry that set the tag or, for a read by digest, stored the manifest.
     pub(crate) index: u64,
-    /// The order that a copy of the tag or manifest carries.
+    /// The push order to give to a copy of the tag or manifest.
     pub(crate) order: Option<SourceOrder>,
     /// The content. None for a HEAD of a large manifest.
     pub(crate) bytes: Option<Bytes>,
@@ -41,7 +41,7 @@ pub(crate) struct CachedManifest {
     etag: HeaderValue,
 }
 
-/// The cache of one node. Cheap to clone; clones share it.
+/// A node's manifest cache. Cheap to clone; clones share the entries.
 #[derive(Clone)]
 pub struct ManifestCache(MemoryCache<OwnedKey, (Stamp, Arc<CachedManifest>), Weight>);
 
@@ -54,7 +54,7 @@ struct OwnedKey {
     reference: Reference,
 }
 
-/// The name by which a manifest is read.
+/// The repository and reference that identify a manifest.
 #[derive(Clone, Copy, Hash)]
 pub(crate) struct ManifestKey<'a> {
     pub(crate) repo: &'a RepoName,
@@ -82,23 +82,23 @@ impl Default for ManifestCache {
 }
 
 impl ManifestCache {
-    /// Hits, misses and memory.
+    /// Returns the hits, misses and memory usage.
     pub fn stats(&self) -> CacheStats {
         self.0.stats()
     }
 
-    /// Drops the manifests that would not be served any more, such as deleted ones.
+    /// Evicts entries that are no longer valid, such as deleted manifests.
     pub fn drop_outdated(&self) {
         self.0.retain(|(stamp, _)| stamp.holds());
     }
 
-    /// The manifest, if the cached one is what this node would read now.
+    /// Returns the cached manifest, if it still matches this node's metadata.
     pub(crate) fn get(&self, key: ManifestKey<'_>) -> Option<Lookup<Arc<CachedManifest>>> {
         let (stamp, manifest) = self.0.get(&key, |(stamp, _)| stamp.holds())?;
         Some(Lookup { value: Some(manifest), log_index: stamp.at(), warning: None })
     }
 
-    /// Reads a manifest from `view` and keeps it, unless it is too large or seldom read.
+    /// Reads a manifest from `view` and caches it, unless it is too large or rarely read.
     pub(crate) fn read(
         &self,
         view: &View,
@@ -127,7 +127,7 @@ impl ManifestCache {
             order: view.cluster()?.and_then(|cluster| order.for_copy(cluster)),
             bytes,
             size: row.size,
-            // It was parsed when it was pushed, so these fallbacks are never needed.
+            // The manifest was validated on push, so these fallbacks are never used.
             media_type: text(&row.media_type).unwrap_or(HeaderValue::from_static("application/octet-stream")),
             digest_text: text(&digest.to_string()).unwrap_or(HeaderValue::from_static("")),
             etag: text(&etag::of(&digest)).unwrap_or(HeaderValue::from_static("")),

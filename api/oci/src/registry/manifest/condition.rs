@@ -1,5 +1,5 @@
-//! `If-Match` and `If-None-Match` of a push or delete: the tag is changed only if it is where the client thinks (RFC
-//! 9110, section 13).
+//! `If-Match` and `If-None-Match` preconditions on pushes and deletes (RFC 9110, section 13). The tag is changed
+//! only if it is in the state that the client expects.
 
 use http::HeaderMap;
 use http::header::{IF_MATCH, IF_NONE_MATCH};
@@ -7,10 +7,10 @@ use serde_json::json;
 use trow_api_spec::{Error, Problem};
 use trow_raft_types::command::TagCondition;
 
-/// The condition of a request, if it has one.
+/// Parses the request's precondition, if it has one.
 ///
 /// # Errors
-/// `ManifestInvalid`: anything but `If-Match: "<digest>"` and `If-None-Match: *`, or both.
+/// `ManifestInvalid` for anything other than a single `If-Match: "<digest>"` or `If-None-Match: *`.
 pub(super) fn of(request: &HeaderMap) -> Result<Option<TagCondition>, Error> {
     let one = |name| -> Result<Option<&str>, Error> {
         let mut values = request.get_all(name).iter();
@@ -32,7 +32,7 @@ pub(super) fn of(request: &HeaderMap) -> Result<Option<TagCondition>, Error> {
     }
 }
 
-/// 400: the request names no tag that the condition could be about.
+/// Returns the 400 error for a precondition on a request without a tag.
 pub(super) fn only_tags() -> Error {
     Error::new(Problem::ManifestInvalid, "If-Match and If-None-Match require a tag")
         .detail(json!({ "header": "If-Match" }))

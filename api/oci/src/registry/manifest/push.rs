@@ -1,8 +1,7 @@
-//! PUT of a manifest: reads it, checks what it refers to, and proposes one log entry.
+//! Handles PUT of a manifest: parses it, checks its references, and proposes one log entry.
 //!
-//! The manifest is durable once that entry is committed. Its references are checked when the entry is
-//! applied, so that no delete can come in between. The earlier check here only keeps hopeless manifests out
-//! of the log.
+//! The manifest is durable once that entry is committed. Its references are checked when the entry is applied,
+//! so no delete can intervene. The earlier check here only keeps invalid manifests out of the log.
 
 use std::time::Duration;
 
@@ -30,12 +29,12 @@ use crate::registry::errors::missing;
 use crate::registry::metadata_reader::MetadataReader;
 use crate::registry::propose::propose_keeping;
 
-/// Most tags that one push may move. The distribution-spec asks for at least 10.
+/// Maximum number of tags per push. The distribution-spec asks for at least 10.
 const TAGS_MAX: usize = 100;
-/// Most `OCI-Tag` lines in a reply; beyond that several tags share a line. Clients and proxies refuse replies with more
-/// than 100 header lines.
+/// Maximum number of `OCI-Tag` header lines in a response. Beyond it, several tags share a line. Clients and
+/// proxies reject responses with more than 100 header lines.
 const TAG_LINES: usize = 50;
-/// How long the check waits for a quorum: as long as a read of something that is missing.
+/// How long the reference check waits for a quorum. Equal to the wait for a read miss.
 const CHECK_WAIT: Duration = Duration::from_secs(5);
 
 /// A push of a manifest into `repo`.
@@ -49,18 +48,18 @@ pub(crate) struct ManifestPush<'a> {
     pub(crate) rights: &'a Rights,
 }
 
-/// Whether what a manifest refers to is in the repository.
+/// The result of checking a manifest's references against the repository.
 enum References {
-    /// Everything is there, with the right sizes.
+    /// All references exist and have the declared sizes.
     Complete,
     /// These digests are missing.
     Missing(Vec<Digest>),
-    /// The manifest states another size for this one.
+    /// The declared size of this digest does not match its content.
     SizeDiffers { digest: Digest, size: u64, known: u64 },
 }
 
 impl ManifestPush<'_> {
-    /// Answers the PUT.
+    /// Handles the PUT.
     pub(crate) async fn put(
         &self,
         reference: &Reference,
@@ -123,8 +122,9 @@ impl ManifestPush<'_> {
         Ok(response)
     }
 
-    /// Below feature level 10, foreign layers get no reference, and a leader of an earlier version collects them. Those
-    /// that are already here become ordinary blobs, which every version keeps.
+    /// Converts foreign layers that are already in the repository into ordinary blob references, which every
+    /// version keeps. Below feature level 10, foreign layers get no reference, and a leader of an earlier version
+    /// garbage collects them.
     fn require_pushed_layers(&self, manifest: &mut NewManifest) -> Result<(), StateError> {
         let (view, mut absent) = (self.metadata.local(), Vec::new());
         for layer in manifest.foreign_layers.take().into_iter().flatten() {
@@ -138,7 +138,7 @@ impl ManifestPush<'_> {
         Ok(())
     }
 
-    /// Checks the references. If something is missing on this node, a quorum has to confirm that.
+    /// Checks the references. If any are missing on this node, confirms that with a quorum.
     async fn check(&self, parsed: &Parsed) -> Result<(), Error> {
         let look = |view: &View| self.references(view, parsed).map(Some);
         let certain = |view: &View| match self.references(view, parsed)? {
@@ -178,7 +178,7 @@ impl ManifestPush<'_> {
     }
 }
 
-/// The order that an import states for a copy.
+/// Parses the push order that an import declares for a copy.
 fn source_order(request: &HeaderMap) -> Result<Option<SourceOrder>, Error> {
     let Some(value) = request.get(headers::PUSH_ORDER) else { return Ok(None) };
     let order = value.to_str().unwrap_or_default().parse::<SourceOrder>();
@@ -187,7 +187,7 @@ fn source_order(request: &HeaderMap) -> Result<Option<SourceOrder>, Error> {
     })
 }
 
-/// The tag of the path and those of `?tag=`, each once.
+/// Returns the deduplicated tags from the path and the `?tag=` parameters.
 fn tags(reference: &Reference, query: &Query) -> Result<Vec<Tag>, Error> {
     let mut tags: Vec<Tag> = match reference {
         Reference::Tag(tag) => vec![tag.clone()],

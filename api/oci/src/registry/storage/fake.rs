@@ -1,7 +1,7 @@
-//! For tests: [`Blobs`] in memory, without files and other nodes.
+//! An in-memory [`Blobs`] implementation for tests, without files or peers.
 //!
-//! It keeps the promises of the port except durability: bytes are checked before they are committed, and an upload may
-//! be closed again.
+//! It upholds the trait's guarantees except durability: data is verified before it is committed, and finishing
+//! an upload is idempotent.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -20,7 +20,7 @@ use super::{Blobs, ByteStream, Held, ReadBlobError, UploadError, UploadToken};
 /// Blobs are read in chunks of this size, so that tests see more than one.
 const CHUNK: usize = 64 * 1024;
 
-/// The blobs of one process.
+/// In-memory blob storage for a single process.
 pub struct FakeBlobs {
     metadata: Metadata,
     evidence: Vec<Evidence>,
@@ -44,12 +44,12 @@ struct Session {
 }
 
 impl FakeBlobs {
-    /// Blobs that are committed through `metadata`; `evidence` is the word of the members that hold them.
+    /// Creates a store that commits blobs through `metadata`, with `evidence` as the replicas' confirmations.
     pub fn new(metadata: Metadata, evidence: Vec<Evidence>) -> Self {
         FakeBlobs { metadata, evidence, inner: Mutex::default() }
     }
 
-    /// Removes or replaces the bytes of a blob without telling the metadata, as a bad disk would.
+    /// Removes or replaces a blob's data without updating the metadata, as a faulty disk would.
     pub fn damage(&self, digest: &Digest, bytes: Option<Bytes>) {
         let mut inner = self.lock();
         match bytes {
@@ -58,27 +58,27 @@ impl FakeBlobs {
         };
     }
 
-    /// Refuses new sessions beyond `max` from now on.
+    /// Limits the number of open sessions to `max`.
     pub fn limit_sessions(&self, max: usize) {
         self.lock().max_sessions = Some(max);
     }
 
-    /// Whether the disk is full from now on.
+    /// Sets whether to simulate a full disk.
     pub fn fill(&self, full: bool) {
         self.lock().full = full;
     }
 
-    /// The number of open sessions.
+    /// Returns the number of open sessions.
     pub fn open_sessions(&self) -> usize {
         self.lock().sessions.values().filter(|session| session.closed.is_none()).count()
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        // Every change under the lock is complete, so a panic of another holder spoils nothing.
+        // Every update under the lock is complete, so the state is consistent even if the lock is poisoned.
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Appends `body` and returns the new length. When it breaks off, what came before is kept.
+    /// Appends `body` and returns the new length. If `body` is interrupted, the received data is kept.
     async fn stage(
         &self,
         repo: &RepoName,
@@ -190,7 +190,7 @@ impl Blobs for FakeBlobs {
         self.stage(repo, token, at, body).await?;
         let blob = self.lock().session(repo, token)?.staged.clone().freeze();
         if Digest::of(digest.algorithm(), &blob) != *digest {
-            // These bytes can never become the blob that the client means.
+            // This data can never match the client's digest.
             self.lock().sessions.remove(token);
             return Err(UploadError::DigestMismatch);
         }

@@ -1,12 +1,12 @@
-//! Giving a received state to consensus, which installs it.
+//! Passes a received snapshot to Raft for installation.
 //!
-//! openraft asserts that a snapshot does not contradict what is committed, and a failed assertion ends the
-//! process. So nothing that the snapshot could contradict may be committed between the check of that and the
-//! end of the installation:
+//! openraft asserts that a snapshot does not conflict with committed entries, and a failed assertion
+//! terminates the process. No conflicting entry may therefore be committed between the conflict check and
+//! the end of the installation:
 //!
-//! - Consensus accepts the sender's vote first. After that no earlier leader commits anything.
-//! - The sender's own entries and commits are held back meanwhile, see [`Installing`].
-//! - If a later leader appears, consensus turns the snapshot down.
+//! - Raft first accepts the sender's vote, after which no earlier leader can commit entries here.
+//! - The sender's own entries and commit index are held back. See [`Installing`].
+//! - If a later leader appears, Raft rejects the snapshot.
 
 use std::sync::Arc;
 
@@ -27,20 +27,20 @@ use crate::snapshot::SnapshotData;
 use crate::types::{LogId, SnapshotMeta, TypeConfig, Vote};
 use crate::{Raft, incoming, wire};
 
-/// The vote of the leader whose snapshot is being installed, if one is.
+/// The vote of the leader whose snapshot is being installed, if any.
 #[derive(Default)]
 pub(in crate::metadata) struct Installing(RwLock<Option<Vote>>);
 
 impl Installing {
-    /// Makes `rpc` one that consensus may handle while the returned guard lives. Of a request from the leader
-    /// whose snapshot is being installed only the heartbeat is left.
+    /// Restricts `rpc` so that Raft can safely handle it while the returned guard is held. The leader whose
+    /// snapshot is being installed may send only heartbeats.
     pub(in crate::metadata) async fn restrict(
         &self,
         rpc: &mut AppendEntriesRequest<TypeConfig>,
     ) -> Result<RwLockReadGuard<'_, Option<Vote>>, Status> {
         let installing = self.0.read().await;
         if *installing == Some(rpc.vote) {
-            // A leader waits for the answer to its snapshot before it sends entries.
+            // A leader waits for the snapshot response before it sends entries.
             if !rpc.entries.is_empty() {
                 return Err(Status::unavailable("a snapshot from the leader is being installed"));
             }
@@ -68,7 +68,7 @@ impl Installer {
         Installer { installing: Installing::default(), raft, machine, status, gate }
     }
 
-    /// Installs the state in `file`, which `peer` sent as the leader of `vote`. Must not be interrupted.
+    /// Installs the snapshot in `file`, which `peer` sent as leader with `vote`. Not cancel-safe.
     pub(super) async fn install(
         &self,
         peer: NodeId,
@@ -80,7 +80,7 @@ impl Installer {
             return Ok(self.turned_down());
         }
         self.check(peer, vote, &file, &meta).await?;
-        // This waits until the requests are done that consensus is still handling.
+        // Taking the lock waits for the requests that Raft is still handling.
         *self.installing.0.write().await = Some(vote);
         let reply = self.hand_over(peer, vote, meta, file).await;
         *self.installing.0.write().await = None;
@@ -106,9 +106,9 @@ impl Installer {
         let before = self.machine.installs();
         let snapshot = Snapshot { meta, snapshot: SnapshotData::File(file.path.clone()) };
         let reply = self.raft.install_full_snapshot(vote, snapshot).await;
-        // With a reply the file was either moved to its place, or consensus turned the snapshot down, because
-        // of a later leader or because it brings nothing new. Then the file is still here and is deleted.
-        // Without a reply consensus may still need the file.
+        // If Raft replied, it either moved the file into place or rejected the snapshot, because it has a later
+        // leader or the snapshot is stale. A rejected file is deleted on drop. Without a reply, Raft may still
+        // need the file.
         file.taken = reply.is_err();
         let reply = reply.map_err(|error| Status::internal(error.to_string()))?;
         let installed = self.machine.installs() > before;
@@ -118,7 +118,7 @@ impl Installer {
         Ok(pb::SnapshotReply { vote: Some(wire::vote_to(&reply.vote)), installed })
     }
 
-    /// Checks the file as a whole: consensus would end the process if it failed to install it.
+    /// Validates the complete file, because a failed installation in Raft would terminate the process.
     async fn check(
         &self,
         peer: NodeId,
@@ -134,8 +134,8 @@ impl Installer {
             .map_err(|error| refuse::rows(&self.gate, peer, vote, last, error))
     }
 
-    /// Makes consensus accept the leader's vote, and returns what is committed then. The inner error is the
-    /// later vote that consensus has.
+    /// Makes Raft accept the leader's vote, and returns the last committed entry at that point. The inner error
+    /// is Raft's higher vote.
     async fn accept(&self, vote: Vote) -> Result<Result<Option<LogId>, Vote>, Status> {
         let internal = |error: openraft::errors::RaftError<TypeConfig>| Status::internal(error.to_string());
         let heartbeat =
@@ -148,7 +148,7 @@ impl Installer {
         committed.map(Ok).map_err(|error| Status::internal(error.to_string()))
     }
 
-    /// The answer to a leader of the past.
+    /// Returns the response to a stale leader.
     pub(super) fn turned_down(&self) -> pb::SnapshotReply {
         pb::SnapshotReply { vote: Some(wire::vote_to(&self.status.vote())), installed: false }
     }

@@ -1,4 +1,4 @@
-//! A new state file, made of rows while they arrive.
+//! Writes incoming snapshot rows to a new state file.
 
 use std::path::PathBuf;
 
@@ -11,7 +11,7 @@ use trow_raft_types::{Algorithm, Hasher};
 
 use crate::machine::Machine;
 
-/// A state file outside the place of the current one. It is deleted unless it is marked as taken.
+/// A temporary state file, deleted on drop unless `keep` is set.
 pub(in crate::metadata) struct ReceivedFile {
     pub(in crate::metadata) path: PathBuf,
     pub(super) taken: bool,
@@ -20,29 +20,29 @@ pub(in crate::metadata) struct ReceivedFile {
 impl Drop for ReceivedFile {
     fn drop(&mut self) {
         if !self.taken {
-            // A file that stays all the same is deleted at the next start.
+            // If this fails, the file is deleted at the next startup.
             let _ = std::fs::remove_file(&self.path);
         }
     }
 }
 
-/// A file under construction. A thread writes the rows, and each is checked first.
+/// A writer for a new state file. A separate thread validates and writes each row.
 pub(super) struct NewFile {
     rows: mpsc::Sender<Bytes>,
     writing: JoinHandle<Result<(Import, ReceivedFile), ImportError>>,
     hash: Hasher,
-    /// Bytes that were announced, and that came.
+    /// The declared size in bytes.
     size: u64,
     received: u64,
 }
 
-/// Why there is no new state file.
+/// An error creating the state file.
 pub(super) enum NewFileError {
     /// The transfer failed.
     Transfer(Status),
-    /// The rows make no state, or cannot be written.
+    /// The rows are invalid or cannot be written.
     Rows(ImportError),
-    /// The thread panicked.
+    /// The writer thread panicked.
     Panic(JoinError),
 }
 
@@ -59,7 +59,7 @@ impl From<JoinError> for NewFileError {
 }
 
 impl NewFile {
-    /// Begins a file for rows of `size` bytes.
+    /// Starts a new file for `size` bytes of rows.
     pub(super) fn begin(machine: &Machine, size: u64) -> NewFile {
         let file = ReceivedFile { path: machine.scratch("incoming"), taken: false };
         let (rows, received) = mpsc::channel(4);
@@ -71,12 +71,12 @@ impl NewFile {
         self.received
     }
 
-    /// Bytes that are still to come.
+    /// Returns the number of bytes still expected.
     pub(super) fn missing(&self) -> u64 {
         self.size - self.received
     }
 
-    /// Counts data that came. False if that is more than was announced.
+    /// Counts and hashes received data. Returns `false` if it exceeds the declared size.
     pub(super) fn count(&mut self, data: &[u8]) -> bool {
         if data.len() as u64 > self.missing() {
             return false;
@@ -86,28 +86,28 @@ impl NewFile {
         true
     }
 
-    /// Writes data that was counted. False if writing has failed, for which [`NewFile::finish`] gives the
-    /// reason.
+    /// Writes data previously passed to [`SnapshotWriter::record`]. Returns `false` if writing has failed, in
+    /// which case [`SnapshotWriter::finish`] returns the error.
     pub(super) async fn write(&self, data: Bytes) -> bool {
         self.rows.send(data).await.is_ok()
     }
 
-    /// Whether `digest` is that of all data that came.
+    /// Returns whether `digest` matches the data received.
     pub(super) fn has_digest(&self, digest: &[u8]) -> bool {
         digest == self.hash.clone().finish().as_bytes()
     }
 
-    /// Ends the file when the transfer has ended. A returned file is complete and durable.
+    /// Finishes the file after the transfer has ended. The returned file is complete and durable.
     pub(super) async fn finish(self, transfer: Result<(), Status>) -> Result<ReceivedFile, NewFileError> {
         drop(self.rows);
-        // First, because a mistake in the rows says more than how the transfer ended.
+        // Check the writer first, because an error in the rows is more informative than the transfer's result.
         let (import, file) = self.writing.await??;
         transfer.map_err(NewFileError::Transfer)?;
         Ok(spawn_blocking(move || import.finish().map(|()| file)).await??)
     }
 }
 
-/// The file is deleted after its last write, however this ends.
+/// Imports the rows. Owns `file`, so that it is never deleted before the last write.
 fn write(file: ReceivedFile, mut rows: mpsc::Receiver<Bytes>) -> Result<(Import, ReceivedFile), ImportError> {
     let mut import = Import::create(&file.path)?;
     while let Some(bytes) = rows.blocking_recv() {

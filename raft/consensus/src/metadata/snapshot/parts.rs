@@ -1,4 +1,4 @@
-//! The parts of a state that is being transferred, and how fast they must come.
+//! Reads the parts of a snapshot stream and enforces a minimum transfer rate.
 
 use std::time::Duration;
 
@@ -8,15 +8,15 @@ use tonic::{Status, Streaming};
 use crate::proto::raft as pb;
 use crate::proto::raft::snapshot_part::Part;
 
-/// A transfer fails when it brings less than [`PROGRESS`] bytes in this time, unless it ends.
+/// A transfer fails if it neither completes nor delivers [`MIN_PROGRESS`] bytes within this time.
 pub(super) const IDLE: Duration = Duration::from_secs(60);
 const PROGRESS: usize = 1 << 20;
 
-/// Receives the parts while they come fast enough.
+/// A stream of snapshot parts that fails if the transfer stalls.
 pub(super) struct Parts {
     stream: Streaming<pb::SnapshotPart>,
     deadline: Instant,
-    /// Bytes that came since the deadline was set.
+    /// The number of bytes received since the deadline was set.
     progress: usize,
 }
 
@@ -40,7 +40,7 @@ impl Parts {
         Ok(part)
     }
 
-    /// Extends the deadline by time that the sender is not to blame for.
+    /// Extends the deadline to exclude a delay that does not count against the sender.
     pub(super) fn extend(&mut self, time: Duration) {
         self.deadline += time;
     }

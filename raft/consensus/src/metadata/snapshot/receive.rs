@@ -1,11 +1,11 @@
-//! Receiving the state that a leader sends, before consensus hears of it.
+//! Receives and validates a snapshot from the leader before Raft sees it.
 //!
-//! openraft stops for good when an installation fails. So everything that a peer can get wrong is found here:
-//! each row is checked, together they must have the state hash that is among them, and the state must stand
-//! at the entry that the header names. Memory does not grow with the size of the state.
+//! openraft stops permanently if an installation fails, so all errors caused by the peer are caught here.
+//! Each row must be valid, the rows must match the state hash stored among them, and the snapshot must end
+//! at the entry in its header. Memory use does not depend on the size of the snapshot.
 //!
-//! Who counts as the leader is decided by its vote, here as everywhere in Raft. A member that forges one is
-//! followed.
+//! As elsewhere in Raft, the leader is identified by its vote. A member that forges a vote is accepted as
+//! leader.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ use crate::proto::raft::snapshot_part::Part;
 use crate::types::Vote;
 use crate::{incoming, wire};
 
-/// Free space is checked each time after this many bytes.
+/// The number of bytes received between free space checks.
 const CHECK_ROOM: u64 = 8 << 20;
 
 pub(in crate::metadata) struct SnapshotReceiver {
@@ -47,12 +47,12 @@ pub(in crate::metadata) struct SnapshotReceiver {
 struct Transfer {
     peer: NodeId,
     vote: Vote,
-    /// Bytes of all rows.
+    /// The total size of the rows in bytes.
     size: u64,
-    /// The index of the last entry in the state.
+    /// The index of the last entry in the snapshot.
     last: u64,
     parts: Parts,
-    /// Ends when another transfer replaces this one.
+    /// Completes when another transfer supersedes this one.
     replaced: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
@@ -96,7 +96,7 @@ impl SnapshotReceiver {
         if format != FORMAT {
             return Err(refuse::format(&self.gate, peer, vote, last, format));
         }
-        // A new leader may not be followed yet. It will be when it sends the snapshot again.
+        // This node may not follow a new leader yet, but will by the time that leader retries.
         let begun = self
             .turns
             .begin((peer, vote), self.status.followed())
@@ -107,13 +107,13 @@ impl SnapshotReceiver {
             tracing::info!(%peer, %before, left_out, "incoming snapshot superseded");
         }
         let replaced = Box::pin(begun.replaced());
-        // The transfer before ends at once, unless its snapshot is already being installed.
+        // The previous transfer aborts immediately, unless its snapshot is already being installed.
         let since = Instant::now();
         let turn = tokio::time::timeout(IDLE, self.turns.wait()).await;
         let turn = turn.map_err(|_| Status::unavailable("another snapshot is being installed"))?;
         parts.extend(since.elapsed());
         let file = self.receive_file(Transfer { peer, vote, size, last, parts, replaced }).await?;
-        // In a task, because an installation must not be interrupted when the sender goes away.
+        // Spawn a task, because the installation must not be cancelled if the sender disconnects.
         let installer = self.installer.clone();
         let installing = tokio::spawn(async move {
             let reply = installer.install(peer, vote, meta, file).await;
@@ -123,7 +123,7 @@ impl SnapshotReceiver {
         installing.await.map_err(|error| refuse::panicked(peer, &error))?
     }
 
-    /// Writes the rows into a new state file, durably.
+    /// Writes the rows to a new, durable state file.
     async fn receive_file(&self, mut transfer: Transfer) -> Result<ReceivedFile, Status> {
         let (peer, vote, last) = (transfer.peer, transfer.vote, transfer.last);
         let began = Instant::now();
@@ -139,7 +139,7 @@ impl SnapshotReceiver {
         Ok(file)
     }
 
-    /// Passes on the rows until all have come, which the digest at the end proves.
+    /// Passes the rows to `file` until the trailing digest confirms that all have arrived.
     async fn receive_rows(&self, transfer: &mut Transfer, file: &mut NewFile) -> Result<(), Status> {
         let mut checked = None;
         loop {
@@ -179,7 +179,7 @@ impl SnapshotReceiver {
 }
 
 impl Transfer {
-    /// The next part, unless another transfer replaces this one.
+    /// Returns the next part, or an error if another transfer supersedes this one.
     async fn next(&mut self) -> Result<Option<Part>, Status> {
         tokio::select! {
             biased;

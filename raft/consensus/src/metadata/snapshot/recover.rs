@@ -1,11 +1,11 @@
-//! Getting the state of another member when this node cannot start without it.
+//! Fetches a snapshot from a peer when this node cannot start without one.
 //!
-//! Such a node has its vote and its log, but its state on disk ends before the log begins. It asks before
-//! consensus runs, so that it never votes, acknowledges or applies with entries missing. It takes only a
-//! state of its own cluster that reaches its log, and checks each row. A member that lies could still make up
-//! a state, as a leader could that sends one.
+//! Such a node has its vote and log, but its checkpoint ends before the log begins. It fetches the snapshot
+//! before Raft starts, so it never votes, acknowledges or applies while entries are missing. The snapshot
+//! must belong to the same cluster and close the gap, and every row is validated. A malicious member could
+//! still fabricate a snapshot, as a leader could.
 //!
-//! The scrub gets a state in the same way, by [`fetch`].
+//! The scrub also uses [`fetch`].
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,17 +28,17 @@ use crate::proto::raft::snapshot_part::Part;
 use crate::snapshot::SnapshotData;
 use crate::types::SnapshotMeta;
 
-/// How long the others are asked, and how often.
+/// How long to keep requesting a snapshot from the peers.
 const ASK: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_millis(500);
-/// A member writes its rows to a file before it sends the first of them. That takes at most a second for each
-/// 4 MiB.
+/// The time allowed for the peer to export its rows to a file before it sends any. An export takes at most
+/// one second per 4 MiB.
 const EXPORT: Duration = Duration::from_secs(3600);
 
-/// Replaces this node's state, which lacks the entries in `gap`, by that of another member.
+/// Replaces the metadata store, which lacks the entries in `gap`, with a peer's snapshot.
 ///
 /// # Errors
-/// What the last of the members answered.
+/// Returns the error from the last peer tried.
 pub(in crate::metadata) async fn from_others(
     settings: &Settings,
     machine: &Machine,
@@ -71,7 +71,7 @@ pub(in crate::metadata) async fn from_others(
     }
 }
 
-/// Takes the state of `node`, and returns the index of its last entry.
+/// Fetches and installs a snapshot from `node`, and returns the index of its last entry.
 async fn take(settings: &Settings, machine: &Machine, gap: Gap, node: NodeId) -> Result<u64, String> {
     let (meta, mut file) = fetch(settings, machine, gap.cut, node, Room::All).await?;
     file.taken = true;
@@ -80,15 +80,15 @@ async fn take(settings: &Settings, machine: &Machine, gap: Gap, node: NodeId) ->
     Ok(meta.last_log_id.map_or(0, |id| id.index))
 }
 
-/// How much of the disk a state that is fetched may take.
+/// The amount of disk space that a fetched snapshot may use.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::metadata) enum Room {
     All,
-    /// Consensus runs, and its log must be able to grow.
+    /// Raft is running, so the log needs space to grow.
     SpareTheLog,
 }
 
-/// Gets the state of `node`, which must have the entry `at_least`, into a file, and checks it.
+/// Downloads a snapshot from `node` to a file and validates it. It must include the entry `at_least`.
 pub(in crate::metadata) async fn fetch(
     settings: &Settings,
     machine: &Machine,
@@ -112,7 +112,7 @@ pub(in crate::metadata) async fn fetch(
     Ok((meta, file))
 }
 
-/// Receives a state into a new file, and returns where it stands.
+/// Receives a snapshot into a new file, and returns its position and the file.
 async fn receive(
     machine: &Machine,
     mut parts: Parts,
@@ -125,7 +125,7 @@ async fn receive(
         return Err(format!("it uses snapshot format {}: run the same version here", header.format));
     }
     let size = header.size;
-    // The pages of a file are not full.
+    // Allow twice the size, because database pages are only partly filled.
     if room == Room::SpareTheLog && !machine.has_room(size.saturating_mul(2)) {
         return Err(format!("no space for its snapshot of {size} bytes"));
     }

@@ -1,4 +1,4 @@
-//! Why a snapshot from the leader is not taken: the answer to its sender, and a line in the log.
+//! Logs the rejection of a leader's snapshot and builds the error response.
 
 use tokio::task::JoinError;
 use tonic::Status;
@@ -9,7 +9,8 @@ use crate::metadata::complaints::About;
 use crate::metadata::gate::Gate;
 use crate::types::Vote;
 
-/// The rows cannot be taken. Ends the process if it is too old for the state of the leader that it follows.
+/// Rejects a snapshot whose rows cannot be imported. Exits the process if the snapshot comes from the
+/// current leader and requires a newer version.
 pub(super) fn rows(gate: &Gate, peer: NodeId, vote: Vote, last: u64, error: ImportError) -> Status {
     let due = || gate.complaints.due(peer, About::Snapshot);
     match error {
@@ -32,8 +33,8 @@ pub(super) fn rows(gate: &Gate, peer: NodeId, vote: Vote, last: u64, error: Impo
     }
 }
 
-/// The rows are in another format. Ends the process if that is newer, and is that of the leader that it
-/// follows.
+/// Rejects a snapshot in a different format. Exits the process if the format is newer and the snapshot
+/// comes from the current leader.
 pub(super) fn format(gate: &Gate, peer: NodeId, vote: Vote, last: u64, format: u32) -> Status {
     let error = OtherFormat(format);
     if format > FORMAT {
@@ -49,7 +50,7 @@ pub(super) fn format(gate: &Gate, peer: NodeId, vote: Vote, last: u64, format: u
 #[error("the snapshot has format {0}, and this version of Trow reads format {FORMAT}")]
 struct OtherFormat(u32);
 
-/// There is no room for `bytes` more.
+/// Rejects a snapshot because the disk has no space for `bytes` more.
 pub(super) fn size(gate: &Gate, peer: NodeId, bytes: u64) -> Status {
     if let Some(left_out) = gate.complaints.due(peer, About::Snapshot) {
         tracing::error!(%peer, left_out, bytes, "no disk space for snapshot");
@@ -57,7 +58,7 @@ pub(super) fn size(gate: &Gate, peer: NodeId, bytes: u64) -> Status {
     Status::resource_exhausted("no space for the snapshot")
 }
 
-/// Something panicked over what the peer sent. The node goes on without it.
+/// Rejects a snapshot whose processing panicked. The node keeps running.
 pub(super) fn panicked(peer: NodeId, error: &JoinError) -> Status {
     tracing::error!(%peer, cause = %error, "internal error during snapshot verification");
     Status::internal(error.to_string())

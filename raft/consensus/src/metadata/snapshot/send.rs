@@ -1,4 +1,4 @@
-//! Sending this node's state to a member that asked for it, because its own is incomplete or damaged.
+//! Sends a snapshot to a member that requested one because its metadata is incomplete or corrupt.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::proto::raft as pb;
 
 type Parts = mpsc::Sender<Result<pb::SnapshotPart, Status>>;
 
-/// Streams the state, which must have the entry `at_least`, to `peer`.
+/// Streams a snapshot that includes the entry `at_least` to `peer`.
 pub(in crate::metadata) fn stream(
     machine: Machine,
     tasks: &Tasks,
@@ -26,7 +26,7 @@ pub(in crate::metadata) fn stream(
     let (parts, stream) = mpsc::channel(4);
     tasks.spawn(async move {
         if let Err(status) = send(&machine, peer, at_least, &parts).await {
-            // It fails if the receiver went away.
+            // This fails if the receiver has disconnected.
             let _ = parts.send(Err(status)).await;
         }
     });
@@ -44,7 +44,7 @@ async fn send(machine: &Machine, peer: NodeId, at_least: u64, parts: &Parts) -> 
     let rows = export.written().await.map_err(|why: Arc<str>| Status::unavailable(&*why))?;
     tracing::info!(to = %peer, index = export.index(), bytes = rows.len, "peer requested a snapshot to repair its metadata");
     let sent = export.send((&rows, None, Vec::new()), (parts, Ok), IDLE).await;
-    // The receiver has yet to make its state of it, and to start.
+    // Retain the log while the receiver imports the snapshot and starts.
     export.linger(if sent.is_ok() { LINGER } else { Duration::ZERO });
     sent.map_err(failed)
 }

@@ -1,7 +1,7 @@
-//! Whose snapshot is received when several members send one.
+//! Arbitrates between concurrent incoming snapshots.
 //!
-//! One is received at a time. The snapshot of the leader that this node follows replaces any other, and no
-//! other replaces it. Of the rest the newest replaces the one before.
+//! Only one snapshot is received at a time. A transfer from the current leader supersedes any other, and
+//! no other sender can supersede it. Otherwise, the newest transfer wins.
 
 use std::sync::Arc;
 
@@ -10,36 +10,36 @@ use trow_raft_types::NodeId;
 
 use crate::types::Vote;
 
-/// Who sends a snapshot, and its vote as the leader.
+/// The sender of a snapshot and its vote as leader.
 pub(super) type Sender = (NodeId, Vote);
 
-/// Gives out the turns.
+/// The arbiter that selects the transfer to receive.
 #[derive(Default)]
 pub(super) struct Turns {
-    /// Held by whoever receives a snapshot.
+    /// Held by the transfer in progress.
     turn: Arc<Mutex<()>>,
     newest: watch::Sender<Newest>,
 }
 
-/// The transfer that began last.
+/// The most recently started transfer.
 #[derive(Clone, Copy, Default)]
 struct Newest {
     number: u64,
-    /// Its sender, until it ends.
+    /// The sender, or `None` once the transfer has ended.
     from: Option<Sender>,
 }
 
-/// A transfer that has begun. It ends when this is dropped.
+/// A guard for a started transfer, which ends on drop.
 pub(super) struct Begun {
     number: u64,
-    /// The sender of the transfer that it replaces.
+    /// The sender of the transfer that this one supersedes.
     pub(super) replaces: Option<NodeId>,
     newest: watch::Sender<Newest>,
 }
 
 impl Turns {
-    /// Begins a transfer, and tells the one that it replaces. None while the snapshot of the leader that is
-    /// `followed` is received from that leader.
+    /// Starts a transfer and notifies the one that it supersedes. Returns `None` if the current leader,
+    /// `followed`, is sending a snapshot and `from` is a different sender.
     pub(super) fn begin(&self, from: Sender, followed: Option<Sender>) -> Option<Begun> {
         let (mut number, mut replaces) = (None, None);
         self.newest.send_if_modified(|newest| {
@@ -54,14 +54,14 @@ impl Turns {
         number.map(|number| Begun { number, replaces, newest: self.newest.clone() })
     }
 
-    /// Waits until the transfer before has ended.
+    /// Waits until the previous transfer has ended.
     pub(super) async fn wait(&self) -> OwnedMutexGuard<()> {
         self.turn.clone().lock_owned().await
     }
 }
 
 impl Begun {
-    /// Waits until another transfer replaces this one.
+    /// Waits until another transfer supersedes this one.
     pub(super) fn replaced(&self) -> impl Future<Output = ()> + Send + use<> {
         let (mut newest, number) = (self.newest.subscribe(), self.number);
         async move {
@@ -75,7 +75,7 @@ impl Drop for Begun {
     fn drop(&mut self) {
         self.newest.send_if_modified(|newest| {
             newest.from = newest.from.filter(|_| newest.number != self.number);
-            // Nobody waits for this.
+            // No receiver waits for this change.
             false
         });
     }
