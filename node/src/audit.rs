@@ -34,7 +34,7 @@ use std::time::Duration;
 
 use prometheus_client::registry::Registry;
 use tokio::sync::Notify;
-use trow_api_oci::audit::{RequestEvent, RequestKind, Trail};
+use trow_api_oci::audit::{AuditSink, RequestEvent, RequestKind};
 use trow_raft_state::journal::{Batch, Journal};
 use trow_raft_types::ClusterId;
 
@@ -183,13 +183,13 @@ impl Journal for Audit {
     }
 }
 
-impl Trail for Audit {
+impl AuditSink for Audit {
     fn record(&self, event: &RequestEvent<'_>) {
         self.pull_tally.note(event);
         if event.kind == RequestKind::Pulled && !self.settings.pulls {
             return;
         }
-        let event = RequestEvent { from: event.from.filter(|_| self.settings.addresses), ..*event };
+        let event = RequestEvent { client_ip: event.client_ip.filter(|_| self.settings.addresses), ..*event };
         if self.request_queue.record(self.cluster(), &event, line::now()) {
             self.filling.notify_one();
         }

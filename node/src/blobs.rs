@@ -39,7 +39,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use axum::Router;
 use futures::future::join_all;
-use trow_api_oci::registry::storage::Held;
+use trow_api_oci::registry::storage::BlobReplicas;
 use trow_api_oci::{Blobs, ByteStream, ReadBlobError, UploadError, UploadToken};
 use trow_raft_state::StateError;
 use trow_raft_types::{Algorithm, Applied, Digest, NodeId, Planted, RepoName};
@@ -149,9 +149,12 @@ impl Blobs for ClusterBlobs {
         read::open((*me, store, agreed, peers), digest, size, range).await
     }
 
-    async fn holders(&self, digest: &Digest) -> Result<Held, StateError> {
+    async fn locate_replicas(&self, digest: &Digest) -> Result<BlobReplicas, StateError> {
         let (holders, silent) = self.locate(digest).await?;
-        Ok(Held { by: holders.into_iter().map(|holder| holder.node).collect(), silent })
+        Ok(BlobReplicas {
+            confirmed: holders.into_iter().map(|holder| holder.node).collect(),
+            unreachable: silent,
+        })
     }
 
     async fn start(&self, repo: &RepoName, hint: Option<Algorithm>) -> Result<UploadToken, UploadError> {

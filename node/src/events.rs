@@ -21,7 +21,7 @@ use prometheus_client::registry::Registry;
 use tokio::time::{Instant, sleep};
 use trow_raft_consensus::{Leadership, Metadata};
 use trow_raft_types::command::{ACCESS_LEVEL, SYSTEM};
-use trow_raft_types::limits::RECEIVERS_MAX;
+use trow_raft_types::limits::EVENT_SINKS_MAX;
 use trow_raft_types::{Command, Outcome};
 
 use crate::audit::Audit;
@@ -94,7 +94,7 @@ impl Events {
         let positions: Vec<Position> = self.receivers.iter().map(at).collect();
         let deliveries = self.receivers.iter().zip(&positions).map(|(receiver, position)| {
             let (trails, audit, meter) = (&self.trails, &*self.audit, self.meter.of(receiver.name()));
-            Delivery { receiver, position, trails, audit, meter, patience: self.metadata.grace() }
+            Delivery { receiver, position, trails, audit, meter, patience: self.metadata.repair_grace() }
                 .run(applied.clone())
         });
         tokio::join!(join_all(deliveries), self.keep_agreeing(agreed.clone(), &positions));
@@ -110,7 +110,7 @@ impl Events {
             all.insert(name.to_owned(), known.get(name).copied().unwrap_or(now));
         }
         let unknown: Vec<_> = known.clone().into_iter().filter(|(name, _)| !all.contains_key(name)).collect();
-        all.extend(unknown.into_iter().take(RECEIVERS_MAX.saturating_sub(self.receivers.len())));
+        all.extend(unknown.into_iter().take(EVENT_SINKS_MAX.saturating_sub(self.receivers.len())));
         if all != known && !self.agree(&all).await {
             sleep(RETRY).await;
             return None;

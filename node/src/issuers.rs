@@ -23,7 +23,9 @@ use async_trait::async_trait;
 use futures::future::join_all;
 use tokio::sync::watch;
 use trow_api_oci::current_rules::CurrentRules;
-use trow_api_policy::access::issuer::{Issuer, IssuerProblem, TokenRefusal, TokenVerifier, VerifiedToken};
+use trow_api_policy::access::oidc::{
+    OidcProvider, ProviderProblem, TokenRejection, TokenVerifier, VerifiedToken,
+};
 
 use crate::blobs::store::blocking;
 pub use fetch::AskKubernetes;
@@ -87,7 +89,7 @@ impl Issuers {
     }
 
     /// Forgets the keys of all other issuers, and returns the keyrings of these.
-    fn put_in_force(&self, issuers: &[Issuer]) -> Vec<Arc<Keyring>> {
+    fn put_in_force(&self, issuers: &[OidcProvider]) -> Vec<Arc<Keyring>> {
         let mut named = Vec::new();
         for issuer in issuers.iter().filter(|issuer| issuer.keys.is_none()) {
             match self.keyring(issuer) {
@@ -102,7 +104,7 @@ impl Issuers {
     }
 
     /// None for Kubernetes, if this node is in none.
-    fn keyring(&self, issuer: &Issuer) -> Option<Arc<Keyring>> {
+    fn keyring(&self, issuer: &OidcProvider) -> Option<Arc<Keyring>> {
         if issuer.is_kubernetes() && self.0.fetcher.kubernetes.is_none() {
             return None;
         }
@@ -111,7 +113,7 @@ impl Issuers {
         Some(lock(&self.0.keyrings).entry(Source::of(issuer)).or_insert_with_key(new).clone())
     }
 
-    async fn check_signature(&self, issuer: &Issuer, token: &Token<'_>) -> Result<(), Flaw> {
+    async fn check_signature(&self, issuer: &OidcProvider, token: &Token<'_>) -> Result<(), Flaw> {
         match &issuer.keys {
             // With `kubernetes: true` there is no `iss` to compare: the keys alone say which cluster is meant.
             Some(keys) => KeySet::parse(keys).map_err(|_| Flaw::UnknownKey)?.check(token),
@@ -119,7 +121,7 @@ impl Issuers {
         }
     }
 
-    async fn verify_now(&self, issuers: &[Issuer], text: &str) -> Result<VerifiedToken, Flaw> {
+    async fn verify_now(&self, issuers: &[OidcProvider], text: &str) -> Result<VerifiedToken, Flaw> {
         let token = Token::parse(text)?;
         let candidates = token.candidates(issuers)?;
         // Before the signature, so that an old token with an old key makes nobody ask the issuer.
@@ -129,7 +131,7 @@ impl Issuers {
             match self.check_signature(issuer, &token).await {
                 Ok(()) => {
                     return Ok(VerifiedToken {
-                        issuer: issuer.name.clone(),
+                        provider: issuer.name.clone(),
                         claims: token.claims,
                         expires_at,
                     });
@@ -144,25 +146,25 @@ impl Issuers {
 
 #[async_trait]
 impl TokenVerifier for Issuers {
-    async fn verify(&self, issuers: &[Issuer], token: &str) -> Result<VerifiedToken, TokenRefusal> {
+    async fn verify(&self, issuers: &[OidcProvider], token: &str) -> Result<VerifiedToken, TokenRejection> {
         self.verify_now(issuers, token).await.map_err(|flaw| match flaw {
-            Flaw::KeyNotAtHand => TokenRefusal::Unavailable(flaw.to_string()),
-            _ => TokenRefusal::Invalid(flaw.to_string()),
+            Flaw::KeyNotAtHand => TokenRejection::Unavailable(flaw.to_string()),
+            _ => TokenRejection::Invalid(flaw.to_string()),
         })
     }
 
-    async fn check(&self, issuer: &Issuer) -> Option<IssuerProblem> {
+    async fn check(&self, issuer: &OidcProvider) -> Option<ProviderProblem> {
         if let Some(Err(why)) = issuer.ca.as_deref().map(source::certificates) {
-            return Some(IssuerProblem::Mistake(why));
+            return Some(ProviderProblem::Error(why));
         }
         if let Some(keys) = &issuer.keys {
             let why = KeySet::parse(keys).err()?;
-            return Some(IssuerProblem::Mistake(format!(
+            return Some(ProviderProblem::Error(format!(
                 "keys {why}: paste the content of the provider's jwks_uri"
             )));
         }
         if issuer.is_kubernetes() && self.0.fetcher.kubernetes.is_none() {
-            return Some(IssuerProblem::Warning(NO_KUBERNETES.to_owned()));
+            return Some(ProviderProblem::Warning(NO_KUBERNETES.to_owned()));
         }
         let source = Source::of(issuer);
         let error = self.0.fetcher.fetch(&source).await.err()?;
@@ -173,8 +175,8 @@ impl TokenVerifier for Issuers {
         };
         // An issuer that has worked before is no mistake, or its outage would keep anybody from taking a right away.
         Some(match (age, &error) {
-            (None, FetchError::Wrong(_)) => IssuerProblem::Mistake(error.to_string()),
-            _ => IssuerProblem::Warning(format!("{error}; {}", keyring::meanwhile(age))),
+            (None, FetchError::Wrong(_)) => ProviderProblem::Error(error.to_string()),
+            _ => ProviderProblem::Warning(format!("{error}; {}", keyring::meanwhile(age))),
         })
     }
 }

@@ -66,7 +66,7 @@ fn end_on_panic() {
     let default = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         default(panic);
-        if std::thread::current().name() == Some(trow_raft_consensus::metadata::CHECKING_THREAD) {
+        if std::thread::current().name() == Some(trow_raft_consensus::CHECKING_THREAD) {
             return;
         }
         tracing::error!(panic = %panic, "fatal internal error, exiting");

@@ -161,7 +161,7 @@ impl Observation for Traffic {
     fn of(observer: &Observer) -> Traffic {
         let mut kept: HashMap<String, u64> = HashMap::new();
         for (origin, bytes) in observer.store.cached().bytes_by_origin() {
-            if let Some(name) = UpstreamName::of_stored(&origin) {
+            if let Some(name) = UpstreamName::from_stored(&origin) {
                 *kept.entry(name.host().to_string()).or_default() += bytes;
             }
         }

@@ -58,7 +58,7 @@ impl From<Unconfirmed> for RecoveryError {
 impl From<ProposeError> for RecoveryError {
     fn from(error: ProposeError) -> Self {
         match error {
-            ProposeError::Level { .. } | ProposeError::Refused(_) => {
+            ProposeError::Level { .. } | ProposeError::Rejected(_) => {
                 RecoveryError::Refused(error.to_string())
             }
             _ => RecoveryError::Unavailable(format!("{error}: see `trow cluster status`")),

@@ -19,7 +19,7 @@ use trow_api_policy::image_policy::Policy;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
 
-use super::pause::{Moment, PauseDetector};
+use crate::pause::{BootInstant, PauseDetector};
 
 /// How long a review waits for a quorum.
 const CONFIRM_WAIT: Duration = Duration::from_millis(200);
@@ -40,13 +40,13 @@ pub(super) struct CurrentPolicy {
     /// How long after a pause a review waits for a quorum.
     after_pause_wait: Duration,
     /// When this node sent the last request that a quorum confirmed.
-    confirmed: Mutex<Option<Moment>>,
-    parsed: tokio::sync::Mutex<Option<Parsed>>,
+    confirmed: Mutex<Option<BootInstant>>,
+    parsed: tokio::sync::Mutex<Option<ParsedPolicy>>,
 }
 
 /// A cached result of parsing a policy.
 #[derive(Clone)]
-struct Parsed {
+struct ParsedPolicy {
     revision: u64,
     /// Number of times the metadata store had been replaced when the policy was parsed. A previous store may have
     /// contained a corrupt policy with the same revision.
@@ -56,7 +56,7 @@ struct Parsed {
 
 /// The policy against which a review is evaluated.
 #[derive(Clone)]
-pub(super) struct PolicyInForce {
+pub(super) struct ActivePolicy {
     pub(super) policy: Arc<Policy>,
     /// The policy revision, or `None` if no policy has been set.
     pub(super) revision: Option<u64>,
@@ -66,21 +66,21 @@ pub(super) struct PolicyInForce {
 
 /// The active policy at a point in time.
 pub(super) struct PolicySnapshot {
-    pub(super) in_force: PolicyInForce,
-    asked_at: Moment,
+    pub(super) active: ActivePolicy,
+    requested_at: BootInstant,
 }
 
 /// An error that prevents a review from being evaluated.
 #[derive(Debug)]
-pub(super) enum NoPolicy {
+pub(super) enum PolicyError {
     /// No usable policy is available. The message tells users and administrators why, and how to recover.
-    Because(String),
+    Unavailable(String),
     /// Reading the metadata store failed.
     State(StateError),
 }
 
 /// Recovery advice for when all Pods are denied.
-const WHAT_TO_DO: &str = "restore a majority of the Trow nodes. If this blocks Pods that Trow depends on, exempt \
+const RECOVERY_ADVICE: &str = "restore a majority of the Trow nodes. If this blocks Pods that Trow depends on, exempt \
     their namespace in the webhook's namespaceSelector, or delete the webhook configuration (kubectl delete \
     validatingwebhookconfiguration <name>) and recreate it afterwards (`helm upgrade` does so for the chart)";
 
@@ -88,15 +88,20 @@ impl CurrentPolicy {
     /// Creates the tracker and spawns a task that periodically confirms with a quorum until the tracker is dropped.
     /// Requires a Tokio runtime.
     pub(super) fn new(metadata: Metadata, max_staleness: Duration) -> Arc<CurrentPolicy> {
-        let current = Arc::new(CurrentPolicy::with(PauseDetector::new(), metadata, max_staleness));
-        tokio::spawn(confirm_regularly(
+        let current =
+            Arc::new(CurrentPolicy::with_pause_detector(PauseDetector::new(), metadata, max_staleness));
+        tokio::spawn(confirm_periodically(
             Arc::downgrade(&current),
             (max_staleness / 10).clamp(IDLE_INTERVALS.1, IDLE_INTERVALS.0),
         ));
         current
     }
 
-    fn with(pauses: Arc<PauseDetector>, metadata: Metadata, max_staleness: Duration) -> CurrentPolicy {
+    fn with_pause_detector(
+        pauses: Arc<PauseDetector>,
+        metadata: Metadata,
+        max_staleness: Duration,
+    ) -> CurrentPolicy {
         let (confirmed, parsed) = (Mutex::new(None), tokio::sync::Mutex::new(None));
         CurrentPolicy {
             metadata,
@@ -110,7 +115,7 @@ impl CurrentPolicy {
 
     /// Returns the active policy. Waits [`CONFIRM_WAIT`] for a quorum. Immediately after a process pause it waits
     /// longer, up to `until`.
-    pub(super) async fn snapshot(&self, until: Instant) -> Result<PolicySnapshot, NoPolicy> {
+    pub(super) async fn snapshot(&self, until: Instant) -> Result<PolicySnapshot, PolicyError> {
         let mut asked_at = self.pauses.now();
         let mut confirmed = self.confirm(self.confirm_wait(until)).await;
         // A process pause during the wait may have caused the response to be missed, so retry.
@@ -120,11 +125,14 @@ impl CurrentPolicy {
         }
         let stale = if confirmed { None } else { Some(self.staleness()?) };
         let Some(revision) = self.revision()? else {
-            let in_force = PolicyInForce { policy: Arc::new(Policy::allow_all()), revision: None, stale };
-            return Ok(PolicySnapshot { in_force, asked_at });
+            let in_force = ActivePolicy { policy: Arc::new(Policy::allow_all()), revision: None, stale };
+            return Ok(PolicySnapshot { active: in_force, requested_at: asked_at });
         };
         let policy = self.parsed(revision).await?;
-        Ok(PolicySnapshot { in_force: PolicyInForce { policy, revision: Some(revision), stale }, asked_at })
+        Ok(PolicySnapshot {
+            active: ActivePolicy { policy, revision: Some(revision), stale },
+            requested_at: asked_at,
+        })
     }
 
     /// Returns whether the policy is unchanged since `snapshot` was taken. Also returns `false` if the process was
@@ -132,18 +140,18 @@ impl CurrentPolicy {
     ///
     /// # Errors
     /// Fails if no quorum confirmed the policy and it is now too stale.
-    pub(super) fn is_still_current(&self, snapshot: &PolicySnapshot) -> Result<bool, NoPolicy> {
-        if self.pauses.paused_since(snapshot.asked_at) {
+    pub(super) fn is_still_current(&self, snapshot: &PolicySnapshot) -> Result<bool, PolicyError> {
+        if self.pauses.paused_since(snapshot.requested_at) {
             return Ok(false);
         }
-        if snapshot.in_force.stale.is_some() {
+        if snapshot.active.stale.is_some() {
             self.staleness()?;
         }
-        Ok(self.revision()? == snapshot.in_force.revision)
+        Ok(self.revision()? == snapshot.active.revision)
     }
 
-    fn revision(&self) -> Result<Option<u64>, NoPolicy> {
-        self.metadata.local().policy_revision().map_err(NoPolicy::State)
+    fn revision(&self) -> Result<Option<u64>, PolicyError> {
+        self.metadata.local().policy_revision().map_err(PolicyError::State)
     }
 
     /// Returns how long a review should currently wait for a quorum.
@@ -164,25 +172,25 @@ impl CurrentPolicy {
     }
 
     /// Returns the upper bound on the local policy's staleness, or an error if it is not within the limit.
-    fn staleness(&self) -> Result<Duration, NoPolicy> {
+    fn staleness(&self) -> Result<Duration, PolicyError> {
         let last = *self.confirmed.lock().unwrap_or_else(PoisonError::into_inner);
         match last.map(|last| self.pauses.now().since(last)) {
             Some(age) if age < self.max_staleness => Ok(age),
-            Some(age) => Err(NoPolicy::Because(format!(
+            Some(age) => Err(PolicyError::Unavailable(format!(
                 "this Trow node has had no quorum for {} s, longer than webhook.max_staleness, so its policy may be \
-                 stale: {WHAT_TO_DO}",
+                 stale: {RECOVERY_ADVICE}",
                 age.as_secs()
             ))),
-            None => Err(NoPolicy::Because(format!(
-                "this Trow node has had no quorum since it started, so its policy may be stale: {WHAT_TO_DO}"
+            None => Err(PolicyError::Unavailable(format!(
+                "this Trow node has had no quorum since it started, so its policy may be stale: {RECOVERY_ADVICE}"
             ))),
         }
     }
 
     /// Returns the current policy, which is parsed once per revision.
-    async fn parsed(&self, revision: u64) -> Result<Arc<Policy>, NoPolicy> {
+    async fn parsed(&self, revision: u64) -> Result<Arc<Policy>, PolicyError> {
         let mut parsed = self.parsed.lock().await;
-        let installs = *self.metadata.installed().borrow();
+        let installs = *self.metadata.snapshot_installs().borrow();
         let kept = parsed.as_ref().filter(|kept| kept.revision == revision && kept.installs == installs);
         let kept = match kept {
             Some(kept) => kept.clone(),
@@ -192,7 +200,7 @@ impl CurrentPolicy {
             }
         };
         kept.policy.map_err(|why| {
-            NoPolicy::Because(format!(
+            PolicyError::Unavailable(format!(
                 "failed to parse policy revision {} ({why}): upgrade this node if a newer version set the policy, \
                  or set one that `trow policy test` accepts",
                 kept.revision
@@ -200,11 +208,11 @@ impl CurrentPolicy {
         })
     }
 
-    async fn parse_current(&self, installs: u64) -> Result<Parsed, NoPolicy> {
-        let row = self.metadata.local().policy().map_err(NoPolicy::State)?;
+    async fn parse_current(&self, installs: u64) -> Result<ParsedPolicy, PolicyError> {
+        let row = self.metadata.local().policy().map_err(PolicyError::State)?;
         let Some(row) = row else {
             // A policy can be replaced but not removed.
-            return Err(NoPolicy::Because(
+            return Err(PolicyError::Unavailable(
                 "the policy is missing from this node's metadata store".to_owned(),
             ));
         };
@@ -217,12 +225,12 @@ impl CurrentPolicy {
             })
         });
         let policy = policy.await.unwrap_or_else(|cause| Err(cause.to_string()));
-        Ok(Parsed { revision: row.revision, installs, policy })
+        Ok(ParsedPolicy { revision: row.revision, installs, policy })
     }
 }
 
 /// Periodically confirms with a quorum, so that an idle node has a recent confirmation if the quorum is lost.
-async fn confirm_regularly(current: Weak<CurrentPolicy>, every: Duration) {
+async fn confirm_periodically(current: Weak<CurrentPolicy>, every: Duration) {
     while let Some(alive) = current.upgrade() {
         let is_confirmed = alive.confirm(IDLE_CONFIRM_WAIT).await;
         drop(alive);

@@ -8,27 +8,28 @@ use std::sync::Arc;
 use futures::{StreamExt as _, stream};
 use tokio::time::Instant;
 use trow_api_oci::Blobs;
-use trow_api_oci::proxy::Upstreams;
-use trow_api_policy::access::{Rights, Verb};
+use trow_api_oci::upstreams::Upstreams;
+use trow_api_policy::access::{Permissions, Verb};
 use trow_api_policy::image_policy::{DecidedBy, Decision, Fact, Labels, Policy, Scope, Verdict};
 use trow_api_spec::{ImageName, Prefixes, Repository};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
 use trow_raft_types::Digest;
 
-use super::current_policy::PolicyInForce;
-use super::facts::Sources;
-use super::image_names::{ImageNames, ResolvedImage};
-use super::judge_image::{
-    IMAGES_AT_ONCE, ImageJudge, ReviewContext, decide_by_names, in_words, with_written_name,
+use crate::current_policy::ActivePolicy;
+use crate::evaluator::{
+    IMAGE_CONCURRENCY, ImageEvaluator, ReviewContext, decide_by_names, describe_requirements,
+    with_written_name,
 };
-use super::namespaces::Namespaces;
-use super::policy_warnings;
+use crate::facts::FactSources;
+use crate::image_names::{ImageNameResolver, ResolvedImage};
+use crate::namespaces::Namespaces;
+use crate::policy_warnings;
 use crate::signature::{Purpose, Verifier};
 
 /// A request to explain the decisions for a list of images.
 #[derive(Clone, Copy)]
-pub struct Question<'a> {
+pub struct ExplainQuery<'a> {
     /// The namespace in which the images would run.
     pub namespace: &'a str,
     /// The namespace's labels. If `None`, they are looked up.
@@ -37,7 +38,7 @@ pub struct Question<'a> {
     pub images: &'a [String],
     /// The caller's permissions. No lookups are made for images that the caller may not pull. `None` means that the
     /// caller is unrestricted.
-    pub only_for: Option<&'a Rights>,
+    pub permissions: Option<&'a Permissions>,
     /// Whether to query upstream registries for the digest of an image that is denied because it has no digest.
     pub resolve: bool,
     /// The deadline for lookups. Facts that are not determined by then are unknown.
@@ -46,7 +47,7 @@ pub struct Question<'a> {
 
 /// The decisions about images in a namespace.
 #[derive(Clone, Debug)]
-pub struct Explained {
+pub struct PolicyExplanation {
     /// The decisions, in request order.
     pub images: Vec<ExplainedImage>,
     /// The namespace's labels, or `None` if they are unknown or the policy does not depend on them.
@@ -68,7 +69,7 @@ pub struct ExplainedImage {
 
 /// Evaluates images outside of an admission review. Cheap to clone.
 #[derive(Clone)]
-pub struct Explainer(Arc<ImageJudge>);
+pub struct Explainer(Arc<ImageEvaluator>);
 
 impl Explainer {
     /// Creates an explainer that uses the same fact sources and registry names as the webhooks.
@@ -81,8 +82,8 @@ impl Explainer {
         prefixes: &Prefixes,
     ) -> Explainer {
         let signatures = Verifier::new(metadata.clone(), blobs.clone(), upstreams.clone());
-        let sources = Sources { metadata, blobs, upstreams, signatures, namespaces };
-        Explainer(Arc::new(ImageJudge { names: ImageNames::new(hostnames, prefixes), sources }))
+        let sources = FactSources { metadata, blobs, upstreams, signatures, namespaces };
+        Explainer(Arc::new(ImageEvaluator { names: ImageNameResolver::new(hostnames, prefixes), sources }))
     }
 
     /// Returns the warnings for `policy`, including warnings that depend on this registry's names.
@@ -91,7 +92,7 @@ impl Explainer {
     /// Fails if the metadata store cannot be read.
     pub fn warnings(&self, policy: &Policy) -> Result<Vec<String>, StateError> {
         let about_names = policy_warnings::warnings(&self.0.names, policy, &self.0.other_hosts(policy)?);
-        let unavailable = self.0.sources.namespaces.unavailable().filter(|_| policy.uses_labels());
+        let unavailable = self.0.sources.namespaces.unavailable_reason().filter(|_| policy.uses_labels());
         let about_labels = unavailable.map(|why| {
             format!(
                 "namespace labels are unavailable, so images are denied wherever a label selector could deny them: {why}"
@@ -108,10 +109,10 @@ impl Explainer {
         &self,
         policy: &Arc<Policy>,
         revision: Option<u64>,
-        question: Question<'_>,
-    ) -> Result<Explained, StateError> {
-        let Question { namespace, labels, images, deadline, .. } = question;
-        let in_force = PolicyInForce { policy: policy.clone(), revision, stale: None };
+        question: ExplainQuery<'_>,
+    ) -> Result<PolicyExplanation, StateError> {
+        let ExplainQuery { namespace, labels, images, deadline, .. } = question;
+        let in_force = ActivePolicy { policy: policy.clone(), revision, stale: None };
         let other_hosts = self.0.other_hosts(policy)?;
         let labels = match labels.filter(|_| policy.needs_labels(namespace)) {
             Some(labels) => Fact::Known(labels.clone()),
@@ -119,56 +120,57 @@ impl Explainer {
         };
         let (scope, purpose) = (&policy.scope(namespace, &labels), Purpose::DryRun);
         let context =
-            ReviewContext { in_force: &in_force, scope, other_hosts: &other_hosts, purpose, deadline };
+            ReviewContext { active: &in_force, scope, other_hosts: &other_hosts, purpose, deadline };
         // Iterate by index, because the compiler rejects a closure over the references here.
         let each = (0..images.len()).map(|at| self.explain(context, question, &images[at]));
-        let images = stream::iter(each).buffered(IMAGES_AT_ONCE).collect().await;
+        let images = stream::iter(each).buffered(IMAGE_CONCURRENCY).collect().await;
         let labels = if let Fact::Known(labels) = labels { Some(labels) } else { None };
-        Ok(Explained { images, labels, entry: scope.entry() })
+        Ok(PolicyExplanation { images, labels, entry: scope.entry() })
     }
 
     async fn explain(
         &self,
         context: ReviewContext<'_>,
-        question: Question<'_>,
+        question: ExplainQuery<'_>,
         text: &str,
     ) -> ExplainedImage {
         let parsed = self.0.names.parse(text, context.other_hosts).ok();
-        if let (Some(rights), Some((written, image))) = (question.only_for, &parsed)
+        if let (Some(rights), Some((written, image))) = (question.permissions, &parsed)
             && !may_pull(rights, image)
         {
-            return by_name_alone(context.scope, written, image);
+            return explain_by_name(context.scope, written, image);
         }
         let decision = self.0.decide_one(context, text).await;
         let asks_others = question.resolve && matches!(decision.rule, DecidedBy::RequireDigest(_));
         let to_resolve = parsed.filter(|(_, image)| {
             image.name.digest.is_none()
-                && (asks_others || matches!(image.repository, Some(Repository::Own(_))))
+                && (asks_others || matches!(image.repository, Some(Repository::Local(_))))
         });
         let resolved = match to_resolve {
-            Some((_, image)) => self.0.sources.pulled(&image, context.deadline).await,
-            None => Fact::NotAsked,
+            Some((_, image)) => self.0.sources.pull_digest(&image, context.deadline).await,
+            None => Fact::NotChecked,
         };
         let resolved = if let Fact::Known(digest) = resolved { digest } else { None };
         ExplainedImage { decision, unchecked: Vec::new(), resolved }
     }
 }
 
-fn may_pull(rights: &Rights, image: &ResolvedImage) -> bool {
+fn may_pull(rights: &Permissions, image: &ResolvedImage) -> bool {
     match &image.repository {
-        Some(Repository::Own(repo)) => rights.may(Verb::Pull, repo),
+        Some(Repository::Local(repo)) => rights.may(Verb::Pull, repo),
         Some(Repository::Upstream(name)) => rights.may(Verb::Pull, name.as_stored()),
         None => false,
     }
 }
 
-fn by_name_alone(scope: &Scope<'_>, written: &ImageName, image: &ResolvedImage) -> ExplainedImage {
-    let (mut decision, mut required) = decide_by_names(scope.plain, image);
+fn explain_by_name(scope: &Scope<'_>, written: &ImageName, image: &ResolvedImage) -> ExplainedImage {
+    let (mut decision, mut required) = decide_by_names(scope.primary, image);
     for possible in &scope.others {
         let (other, more) = decide_by_names(*possible, image);
         decision = scope.stricter(decision, other);
         required.extend(more);
     }
-    let unchecked = if decision.verdict == Verdict::Allow { in_words(&required) } else { Vec::new() };
+    let unchecked =
+        if decision.verdict == Verdict::Allow { describe_requirements(&required) } else { Vec::new() };
     ExplainedImage { decision: with_written_name(decision, written), unchecked, resolved: None }
 }

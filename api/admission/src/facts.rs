@@ -8,24 +8,24 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 use trow_api_oci::Blobs;
-use trow_api_oci::proxy::{PullError, Upstreams};
-use trow_api_policy::image_policy::{Copies, Fact, Facts, Labels, Needs, Policy};
+use trow_api_oci::upstreams::{PullError, Upstreams};
+use trow_api_policy::image_policy::{Fact, Facts, Labels, Policy, ReplicationStatus, RequiredFacts};
 use trow_api_spec::{ImageName, Repository, UpstreamName};
 use trow_raft_consensus::Metadata;
 use trow_raft_types::{Digest, Reference};
 
-use super::copies;
-use super::current_policy::PolicyInForce;
-use super::image_names::ResolvedImage;
-use super::namespaces::Namespaces;
+use crate::current_policy::ActivePolicy;
+use crate::image_names::ResolvedImage;
+use crate::namespaces::Namespaces;
+use crate::replication;
 use crate::signature::{Purpose, Verifier};
 
 /// Timeout for looking up a namespace's labels, which precedes the lookup of image facts.
-const LABELS_TIME: Duration = Duration::from_secs(2);
+const LABELS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The data sources for fact lookups.
 #[derive(Clone)]
-pub(super) struct Sources {
+pub(super) struct FactSources {
     pub(super) metadata: Metadata,
     pub(super) blobs: Arc<dyn Blobs>,
     pub(super) upstreams: Arc<dyn Upstreams>,
@@ -33,20 +33,20 @@ pub(super) struct Sources {
     pub(super) namespaces: Arc<dyn Namespaces>,
 }
 
-impl Sources {
+impl FactSources {
     /// Looks up the facts in `needs` concurrently, until `deadline`.
     pub(super) async fn find(
         &self,
         purpose: Purpose,
         image: &ResolvedImage,
-        in_force: &PolicyInForce,
-        needs: &Needs,
+        in_force: &ActivePolicy,
+        needs: &RequiredFacts,
         deadline: Instant,
     ) -> Facts {
         let signed_by = self.signed_by(purpose, image, in_force, &needs.signed_by);
         let (exists, digest, replicated, signed_by) = tokio::join!(
             look_up(needs.exists, deadline, self.exists(image)),
-            look_up(needs.digest, deadline, self.tag(image)),
+            look_up(needs.digest, deadline, self.resolve_tag(image)),
             look_up(needs.replicated, deadline, self.replicated(image)),
             look_up(!needs.signed_by.is_empty(), deadline, signed_by),
         );
@@ -55,12 +55,12 @@ impl Sources {
 
     /// Looks up a namespace's labels, if the policy depends on them.
     pub(super) async fn labels(&self, policy: &Policy, namespace: &str, deadline: Instant) -> Fact<Labels> {
-        let deadline = deadline.min(Instant::now() + LABELS_TIME);
+        let deadline = deadline.min(Instant::now() + LABELS_TIMEOUT);
         look_up(policy.needs_labels(namespace), deadline, self.namespaces.labels(namespace)).await
     }
 
     /// Looks up the digest of the manifest that a pull of `image` would return.
-    pub(super) async fn pulled(&self, image: &ResolvedImage, deadline: Instant) -> Fact<Option<Digest>> {
+    pub(super) async fn pull_digest(&self, image: &ResolvedImage, deadline: Instant) -> Fact<Option<Digest>> {
         look_up(true, deadline, async {
             match reference(&image.name) {
                 Some(reference) => self.resolve(image, &reference).await,
@@ -82,10 +82,10 @@ impl Sources {
         &self,
         purpose: Purpose,
         image: &ResolvedImage,
-        in_force: &PolicyInForce,
+        in_force: &ActivePolicy,
         names: &[String],
     ) -> Result<Vec<String>, String> {
-        let repository = image.repository.as_ref().ok_or_else(too_long)?;
+        let repository = image.repository.as_ref().ok_or_else(name_too_long)?;
         let digest = match reference(&image.name) {
             Some(Reference::Digest(digest)) => Some(digest),
             Some(tag) => self.resolve(image, &tag).await?,
@@ -98,12 +98,12 @@ impl Sources {
         match self.signatures.signed_by(purpose, repository, &digest, revision, &keys).await {
             Fact::Known(names) => Ok(names),
             Fact::Unknown(why) => Err(why),
-            Fact::NotAsked => Err("not checked".to_owned()),
+            Fact::NotChecked => Err("not checked".to_owned()),
         }
     }
 
     /// Resolves the image's tag to a digest, even if the reference also includes a digest.
-    async fn tag(&self, image: &ResolvedImage) -> Result<Option<Digest>, String> {
+    async fn resolve_tag(&self, image: &ResolvedImage) -> Result<Option<Digest>, String> {
         match &image.name.tag {
             Some(tag) => self.resolve(image, &Reference::Tag(tag.clone())).await,
             None => Ok(image.name.digest),
@@ -113,12 +113,12 @@ impl Sources {
     /// Returns the digest of the manifest that a pull of `reference` would return.
     async fn resolve(&self, image: &ResolvedImage, reference: &Reference) -> Result<Option<Digest>, String> {
         match &image.repository {
-            Some(Repository::Own(repo)) => {
-                let digest = copies::manifest_digest(&self.metadata.local(), repo, reference);
-                digest.map_err(copies::state_failure)
+            Some(Repository::Local(repo)) => {
+                let digest = replication::manifest_digest(&self.metadata.local(), repo, reference);
+                digest.map_err(replication::state_failure)
             }
             Some(Repository::Upstream(name)) => self.upstream_manifest(name, reference).await,
-            None => Err(too_long()),
+            None => Err(name_too_long()),
         }
     }
 
@@ -135,20 +135,20 @@ impl Sources {
     }
 
     /// Checks whether the image is sufficiently replicated.
-    async fn replicated(&self, image: &ResolvedImage) -> Result<Copies, String> {
-        let Some(Repository::Own(repo)) = &image.repository else {
+    async fn replicated(&self, image: &ResolvedImage) -> Result<ReplicationStatus, String> {
+        let Some(Repository::Local(repo)) = &image.repository else {
             let why = "cached upstream images have no replication guarantee: require `replicated` only for images \
                 pushed to this registry";
             return Err(why.to_owned());
         };
         match reference(&image.name) {
-            Some(reference) => copies::of(&self.metadata, &*self.blobs, repo, reference).await,
-            None => Ok(copies::no_such_image()),
+            Some(reference) => replication::check_image(&self.metadata, &*self.blobs, repo, reference).await,
+            None => Ok(replication::no_such_image()),
         }
     }
 }
 
-fn too_long() -> String {
+fn name_too_long() -> String {
     "the name is too long for the pull-through cache".to_owned()
 }
 
@@ -167,7 +167,7 @@ async fn look_up<T>(
     find: impl Future<Output = Result<T, String>>,
 ) -> Fact<T> {
     if !needed {
-        return Fact::NotAsked;
+        return Fact::NotChecked;
     }
     let late = || Fact::Unknown("timed out; try again".to_owned());
     // Polling `find` even once could start work whose result is never used.
@@ -196,7 +196,7 @@ mod tests {
         assert!(matches!(look_up(true, passed, find()).await, Fact::Unknown(_)));
         assert_eq!(begun.get(), 0);
         let ahead = passed + Duration::from_secs(60);
-        assert_eq!(look_up(false, ahead, find()).await, Fact::NotAsked);
+        assert_eq!(look_up(false, ahead, find()).await, Fact::NotChecked);
         assert_eq!(look_up(true, ahead, find()).await, Fact::Known(true));
         assert_eq!(begun.get(), 1);
     }

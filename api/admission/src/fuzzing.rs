@@ -3,7 +3,7 @@
 //!
 //! The tests run them on the corpus in `chaos-tests/fuzz/corpus`.
 
-use crate::images::{ToJudge, images_to_judge};
+use crate::images::{ToEvaluate, images_to_evaluate};
 use crate::review;
 
 /// Checks that a parsed review has a UID, and that each image to evaluate is at its JSON pointer in the object.
@@ -11,9 +11,9 @@ pub fn reviews(bytes: &[u8]) -> bool {
     let Ok(review) = review::parse(bytes) else { return false };
     assert!(!review.uid.is_empty(), "the review could not be answered");
     let Ok(request) = review.request else { return false };
-    let images = match images_to_judge(&request) {
-        Ok(ToJudge::Images { images, .. }) => images,
-        Ok(ToJudge::Nothing) => Vec::new(),
+    let images = match images_to_evaluate(&request) {
+        Ok(ToEvaluate::Images { images, .. }) => images,
+        Ok(ToEvaluate::Nothing) => Vec::new(),
         Err(_) => return false,
     };
     for found in images {

@@ -22,7 +22,7 @@ const DEFAULT_PORT: &str = ":443";
 
 /// Resolves image names, given this registry's hostnames and prefixes.
 #[derive(Clone, Debug)]
-pub(super) struct ImageNames {
+pub(super) struct ImageNameResolver {
     resolver: RepositoryResolver,
     hostnames: Vec<String>,
 }
@@ -33,7 +33,7 @@ pub(super) struct ResolvedImage {
     /// The canonical name, under which the image is evaluated.
     pub(super) name: ImageName,
     /// Other names for the same image. A rule that denies any of them denies the image.
-    pub(super) spellings: Vec<ImageName>,
+    pub(super) aliases: Vec<ImageName>,
     /// The names under which an upstream image can be pulled through this registry. A rule that denies any of them
     /// denies the image, provided that the rule names that upstream.
     pub(super) local_names: Vec<LocalName>,
@@ -41,9 +41,12 @@ pub(super) struct ResolvedImage {
     pub(super) repository: Option<Repository>,
 }
 
-impl ImageNames {
-    pub(super) fn new(hostnames: &[String], prefixes: &Prefixes) -> ImageNames {
-        ImageNames { resolver: RepositoryResolver::new(hostnames, prefixes), hostnames: hostnames.to_vec() }
+impl ImageNameResolver {
+    pub(super) fn new(hostnames: &[String], prefixes: &Prefixes) -> ImageNameResolver {
+        ImageNameResolver {
+            resolver: RepositoryResolver::new(hostnames, prefixes),
+            hostnames: hostnames.to_vec(),
+        }
     }
 
     /// Parses an image reference, and returns both the name as written and the resolved image. `other_hosts` are
@@ -79,16 +82,16 @@ impl ImageNames {
         // loop would never end without a limit.
         let mut rounds = 0;
         let repository = loop {
-            if !is_ours(may_be, &name.host) {
+            if !is_ours(may_match_host, &name.host) {
                 self.check_mirrored_name(&name)?;
                 let hosts = self.parsed_hosts(other_hosts);
                 local_names = local::names(&self.resolver, &hosts, &without_default_port(&name)?);
                 break upstream_repository(&name);
             }
             let upstream = match self.resolver.resolve(&name.path, &Namespace::Own).map_err(message)? {
-                Repository::Own(repo) => {
+                Repository::Local(repo) => {
                     spellings.extend(self.aliases(&name, other_hosts));
-                    break Some(Repository::Own(repo));
+                    break Some(Repository::Local(repo));
                 }
                 Repository::Upstream(upstream) => upstream,
             };
@@ -100,12 +103,12 @@ impl ImageNames {
                 ));
             }
             spellings.extend(self.aliases(&name, other_hosts));
-            let at_upstream = image_at(&name, &upstream);
-            if !is_ours(is_exactly, &name.host) && !self.has_port(&name.host, other_hosts) {
+            let at_upstream = upstream_image_name(&name, &upstream);
+            if !is_ours(matches_host, &name.host) && !self.has_port(&name.host, other_hosts) {
                 // An unknown server on that port could serve any content, so rules that allow the upstream's images must not
                 // apply.
                 let image = self.resolve(&at_upstream, other_hosts)?;
-                spellings.extend(image.spellings.into_iter().chain([image.name]));
+                spellings.extend(image.aliases.into_iter().chain([image.name]));
                 local_names = image.local_names;
                 break upstream_repository(&name);
             }
@@ -115,7 +118,7 @@ impl ImageNames {
         spellings.push(name);
         spellings.retain(|spelling| *spelling != judged);
         spellings.dedup();
-        Ok(ResolvedImage { name: judged, spellings, local_names, repository })
+        Ok(ResolvedImage { name: judged, aliases: spellings, local_names, repository })
     }
 
     fn hosts<'a>(&'a self, other_hosts: &'a [String]) -> impl Iterator<Item = &'a str> {
@@ -157,13 +160,13 @@ impl ImageNames {
 
 /// Returns whether `host` may refer to `ours`, a hostname of this registry. A hostname without a port matches
 /// any port.
-fn may_be(ours: &str, host: &Host) -> bool {
+fn may_match_host(ours: &str, host: &Host) -> bool {
     let without_port = host.as_str().split(':').next().unwrap_or_default();
-    is_exactly(ours, host) || ours.eq_ignore_ascii_case(without_port)
+    matches_host(ours, host) || ours.eq_ignore_ascii_case(without_port)
 }
 
 /// Returns whether `host` matches `ours`, including the port.
-fn is_exactly(ours: &str, host: &Host) -> bool {
+fn matches_host(ours: &str, host: &Host) -> bool {
     fn bare(text: &str) -> &str {
         text.strip_suffix(DEFAULT_PORT).unwrap_or(text)
     }
@@ -175,7 +178,7 @@ fn upstream_repository(name: &ImageName) -> Option<Repository> {
 }
 
 /// Returns the upstream name of the image that `name` refers to.
-fn image_at(name: &ImageName, upstream: &UpstreamName) -> ImageName {
+fn upstream_image_name(name: &ImageName, upstream: &UpstreamName) -> ImageName {
     ImageName { host: upstream.host().clone(), path: upstream.repo().clone(), ..name.clone() }
 }
 

@@ -9,7 +9,7 @@ use std::collections::HashSet;
 use serde_json::Value;
 use trow_api_spec::text::excerpt;
 
-use super::review::{AdmissionRequest, Operation};
+use crate::review::{AdmissionRequest, Operation};
 
 /// Maximum number of images in an object. Any user who can create a Pod can trigger a review, so the work per
 /// review must be bounded.
@@ -30,8 +30,8 @@ pub(super) struct PodImage {
 
 impl PodImage {
     /// Returns an identifier for the container or volume, such as `containers/web`.
-    pub(super) fn place(&self) -> String {
-        format!("{}/{}", self.part.list(), self.name)
+    pub(super) fn location(&self) -> String {
+        format!("{}/{}", self.part.field_name(), self.name)
     }
 
     fn identity(&self) -> (PodPart, &str, &str) {
@@ -53,7 +53,7 @@ impl PodPart {
         [PodPart::Container, PodPart::InitContainer, PodPart::EphemeralContainer, PodPart::Volume];
 
     /// Returns the name of the Pod spec field that lists this kind of part.
-    pub(super) fn list(self) -> &'static str {
+    pub(super) fn field_name(self) -> &'static str {
         match self {
             PodPart::Container => "containers",
             PodPart::InitContainer => "initContainers",
@@ -63,7 +63,7 @@ impl PodPart {
     }
 
     /// Returns the path to the image reference within an entry of that list.
-    fn image(self) -> &'static [&'static str] {
+    fn image_path(self) -> &'static [&'static str] {
         match self {
             PodPart::Volume => &["image", "reference"],
             _ => &["image"],
@@ -73,7 +73,7 @@ impl PodPart {
 
 /// The images of an object that need evaluation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum ToJudge {
+pub(super) enum ToEvaluate {
     /// No image needs evaluation, so the object is allowed.
     Nothing,
     /// The images of a Pod or Pod template.
@@ -84,13 +84,13 @@ pub(super) enum ToJudge {
 ///
 /// # Errors
 /// Returns a description of the problem if the object is malformed.
-pub(super) fn images_to_judge(request: &AdmissionRequest) -> Result<ToJudge, String> {
+pub(super) fn images_to_evaluate(request: &AdmissionRequest) -> Result<ToEvaluate, String> {
     // Kubernetes ignores spec changes in requests for the `status` subresource.
     let changes_no_image = matches!(request.operation, Operation::Delete | Operation::Connect);
     if changes_no_image || request.sub_resource() == "status" {
-        return Ok(ToJudge::Nothing);
+        return Ok(ToEvaluate::Nothing);
     }
-    let Some(path) = pod_spec(&request.kind.group, &request.kind.kind) else {
+    let Some(path) = pod_spec_path(&request.kind.group, &request.kind.kind) else {
         // This subresource starts containers, so an unknown kind must not pass.
         if request.sub_resource() == "ephemeralcontainers" {
             return Err(format!(
@@ -98,7 +98,7 @@ pub(super) fn images_to_judge(request: &AdmissionRequest) -> Result<ToJudge, Str
                 excerpt(&request.kind.kind)
             ));
         }
-        return Ok(ToJudge::Nothing);
+        return Ok(ToEvaluate::Nothing);
     };
     if request.namespace().is_empty() {
         return Err(format!("the {} has no namespace", request.kind.kind));
@@ -116,8 +116,8 @@ pub(super) fn images_to_judge(request: &AdmissionRequest) -> Result<ToJudge, Str
     }
     // A template may contain a placeholder for a controller or another webhook to fill in. The actual image is
     // evaluated when the Pod is created.
-    images.retain(|named| is_pod || !is_left_open(&named.image));
-    Ok(if images.is_empty() { ToJudge::Nothing } else { ToJudge::Images { is_pod, images } })
+    images.retain(|named| is_pod || !is_placeholder(&named.image));
+    Ok(if images.is_empty() { ToEvaluate::Nothing } else { ToEvaluate::Images { is_pod, images } })
 }
 
 /// The placeholder image of Istio gateways, which Istio's injector replaces with the proxy image.
@@ -125,17 +125,17 @@ const ISTIO_PLACEHOLDER: &str = "auto";
 
 /// Returns whether a template's image is a placeholder. Kubernetes accepts surrounding whitespace in templates
 /// but not in Pods, and OpenShift uses `" "` until an image stream provides the image.
-fn is_left_open(image: &str) -> bool {
+fn is_placeholder(image: &str) -> bool {
     image.is_empty() || image != image.trim() || image == ISTIO_PLACEHOLDER
 }
 
 /// Returns all images of a Pod, or an empty list if the Pod is malformed.
-pub(super) fn of_pod(pod: &Value) -> Vec<PodImage> {
+pub(super) fn pod_images(pod: &Value) -> Vec<PodImage> {
     images_in(pod, &["spec"]).unwrap_or_default()
 }
 
 /// Returns the path to the Pod spec within an object of this kind, or `None` if the kind has no Pods.
-fn pod_spec(group: &str, kind: &str) -> Option<&'static [&'static str]> {
+fn pod_spec_path(group: &str, kind: &str) -> Option<&'static [&'static str]> {
     Some(match (group, kind) {
         ("", "Pod") => &["spec"],
         ("apps", "Deployment" | "StatefulSet" | "DaemonSet" | "ReplicaSet")
@@ -159,8 +159,8 @@ fn images_in(object: &Value, path: &[&str]) -> Result<Vec<PodImage>, String> {
     }
     let mut images = Vec::new();
     for part in PodPart::ALL {
-        let at = format!("{at}/{}", part.list());
-        let list = match field(spec, part.list(), &at)? {
+        let at = format!("{at}/{}", part.field_name());
+        let list = match field(spec, part.field_name(), &at)? {
             None => continue,
             Some(Value::Array(list)) => list,
             Some(_) => return Err(format!("{at} is not a list")),
@@ -183,7 +183,7 @@ fn image_of(part: PodPart, entry: &Value, at: String) -> Result<Option<PodImage>
         Some(_) => return Err(format!("{at}/name is not a string")),
     };
     let (mut image, mut pointer) = (Some(entry), at);
-    for key in part.image() {
+    for key in part.image_path() {
         let Some(value) = image else { break };
         pointer = format!("{pointer}/{key}");
         image = field(value, key, &pointer)?;

@@ -48,7 +48,7 @@ impl AdmissionMetrics {
             .into_iter()
             .chain([("allow", DecidedBy::NotSet)]);
         for (verdict, rule) in early {
-            drop(metrics.decisions.get_or_create(&DecisionLabels { verdict, rule: label(&rule) }));
+            drop(metrics.decisions.get_or_create(&DecisionLabels { verdict, rule: rule_label(&rule) }));
         }
         for webhook in WEBHOOKS {
             drop(metrics.seconds.get_or_create(&ReviewLabels { webhook }));
@@ -60,25 +60,25 @@ impl AdmissionMetrics {
         metrics
     }
 
-    pub(super) fn decided(&self, verdict: &'static str, rule: String) {
+    pub(super) fn record_decision(&self, verdict: &'static str, rule: String) {
         self.decisions.get_or_create(&DecisionLabels { verdict, rule }).inc();
     }
 
-    pub(super) fn reviewed(&self, webhook: &'static str, took: Duration) {
+    pub(super) fn record_review(&self, webhook: &'static str, took: Duration) {
         self.seconds.get_or_create(&ReviewLabels { webhook }).observe(took.as_secs_f64());
     }
 }
 
 /// Rules from this index onwards share one label value, which bounds the cardinality for large policies.
-const PLACES: usize = 1000;
+const RULE_LABELS_MAX: usize = 1000;
 
 /// Returns the label value for a rule, such as `allow[3]`, `default` or `forbidTags`.
-pub(super) fn label(rule: &DecidedBy) -> String {
+pub(super) fn rule_label(rule: &DecidedBy) -> String {
     match rule {
-        DecidedBy::Allow(listed) | DecidedBy::Deny(listed) if listed.index < PLACES => {
+        DecidedBy::Allow(listed) | DecidedBy::Deny(listed) if listed.index < RULE_LABELS_MAX => {
             format!("{}[{}]", listed.list, listed.index)
         }
-        DecidedBy::Allow(listed) | DecidedBy::Deny(listed) => format!("{}[{PLACES}+]", listed.list),
+        DecidedBy::Allow(listed) | DecidedBy::Deny(listed) => format!("{}[{RULE_LABELS_MAX}+]", listed.list),
         other => other.kind().to_owned(),
     }
 }

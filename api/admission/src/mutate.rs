@@ -14,9 +14,9 @@ use serde_json::{Value, json};
 use trow_api_policy::image_policy::{Fact, Mutate};
 use trow_api_spec::{Host, ImageName, Repository, UpstreamName};
 
-use super::image_names::ResolvedImage;
-use super::images::{self, PodImage};
-use super::judge_image::{IMAGES_AT_ONCE, ImageJudge, ReviewContext};
+use crate::evaluator::{IMAGE_CONCURRENCY, ImageEvaluator, ReviewContext};
+use crate::image_names::ResolvedImage;
+use crate::images::{self, PodImage};
 
 /// The annotation that stores the original image references, as a JSON object keyed by container.
 pub const ORIGINAL_IMAGES: &str = "trow.io/original-images";
@@ -25,12 +25,12 @@ const MIRROR_POD: &str = "kubernetes.io/config.mirror";
 
 /// Returns the JSON Patch operations that rewrite `images` in `pod`, or an empty list if nothing changes.
 pub(super) async fn patch(
-    judge: &ImageJudge,
+    judge: &ImageEvaluator,
     context: ReviewContext<'_>,
     pod: &Value,
     images: &[PodImage],
 ) -> Vec<Value> {
-    let mutate = context.in_force.policy.mutate();
+    let mutate = context.active.policy.mutate();
     let annotations = pod.pointer("/metadata/annotations");
     let is_mirror_pod = annotations.and_then(|all| all.get(MIRROR_POD)).is_some();
     if is_mirror_pod || *mutate == Mutate::default() {
@@ -38,7 +38,7 @@ pub(super) async fn patch(
     }
     // Iterate by index: the compiler does not accept a closure over the references here.
     let rewritings = (0..images.len()).map(|at| rewrite(judge, context, mutate, &images[at].image));
-    let rewritten: Vec<Option<String>> = stream::iter(rewritings).buffered(IMAGES_AT_ONCE).collect().await;
+    let rewritten: Vec<Option<String>> = stream::iter(rewritings).buffered(IMAGE_CONCURRENCY).collect().await;
     let rewritten = images.iter().zip(rewritten).filter_map(|(named, image)| Some((named, image?)));
     let rewritten: Vec<(&PodImage, String)> =
         rewritten.filter(|(named, image)| named.image != *image).collect();
@@ -50,19 +50,19 @@ pub(super) async fn patch(
 
 /// Returns the rewritten image reference, or `None` if it is unchanged.
 async fn rewrite(
-    judge: &ImageJudge,
+    judge: &ImageEvaluator,
     context: ReviewContext<'_>,
     mutate: &Mutate,
     text: &str,
 ) -> Option<String> {
     let (written, resolved) = judge.names.parse(text, context.other_hosts).ok()?;
     let pin = mutate.tag_to_digest && written.digest.is_none();
-    let moved = mutate.mirror.as_ref().and_then(|mirror| at_mirror(mirror, &written, &resolved));
+    let moved = mutate.mirror.as_ref().and_then(|mirror| mirrored_name(mirror, &written, &resolved));
     if !(pin || moved.is_some()) || !judge.may_run(context, &resolved) {
         return None;
     }
     // If the mirror does not have the image, rewriting would break a Pod that starts without it.
-    let Fact::Known(Some(digest)) = judge.sources.pulled(&resolved, context.deadline).await else {
+    let Fact::Known(Some(digest)) = judge.sources.pull_digest(&resolved, context.deadline).await else {
         return None;
     };
     let mut image = moved.unwrap_or(written);
@@ -73,7 +73,7 @@ async fn rewrite(
 }
 
 /// Returns the name of an upstream image at `mirror`.
-fn at_mirror(mirror: &Host, written: &ImageName, image: &ResolvedImage) -> Option<ImageName> {
+fn mirrored_name(mirror: &Host, written: &ImageName, image: &ResolvedImage) -> Option<ImageName> {
     let Some(Repository::Upstream(upstream)) = &image.repository else { return None };
     // An image that uses one of this registry's names is already pulled through it.
     let is_direct = UpstreamName::new(written.host.clone(), &written.path).as_ref() == Some(upstream);
@@ -86,7 +86,7 @@ fn at_mirror(mirror: &Host, written: &ImageName, image: &ResolvedImage) -> Optio
 
 /// Returns the operation that updates the annotation, or `None` if it is already correct.
 fn annotate<'n>(
-    judge: &ImageJudge,
+    judge: &ImageEvaluator,
     context: ReviewContext<'_>,
     pod: &Value,
     annotations: Option<&Value>,
@@ -98,11 +98,11 @@ fn annotate<'n>(
     let mut originals = earlier.clone().unwrap_or_default();
     // Users can also write this annotation, so drop entries that are inconsistent with the Pod.
     let images: HashMap<String, String> =
-        images::of_pod(pod).into_iter().map(|named| (named.place(), named.image)).collect();
+        images::pod_images(pod).into_iter().map(|named| (named.location(), named.image)).collect();
     originals.retain(|place, original| {
-        images.get(place).is_some_and(|image| may_have_been(judge, context, original, image))
+        images.get(place).is_some_and(|image| is_possible_rewrite(judge, context, original, image))
     });
-    originals.extend(rewritten.map(|named| (named.place(), named.image.clone())));
+    originals.extend(rewritten.map(|named| (named.location(), named.image.clone())));
     let path = format!("/metadata/annotations/{}", ORIGINAL_IMAGES.replace('/', "~1"));
     match (recorded, annotations) {
         (None, _) if originals.is_empty() => None,
@@ -120,7 +120,12 @@ fn annotate<'n>(
 
 /// Returns whether `image` could be a rewrite of `original`: the same image with a digest added, or under its
 /// name in this registry.
-fn may_have_been(judge: &ImageJudge, context: ReviewContext<'_>, original: &str, image: &str) -> bool {
+fn is_possible_rewrite(
+    judge: &ImageEvaluator,
+    context: ReviewContext<'_>,
+    original: &str,
+    image: &str,
+) -> bool {
     let parse = |text| judge.names.parse(text, context.other_hosts);
     let (Ok((_, before)), Ok((written, now))) = (parse(original), parse(image)) else { return false };
     let (before, now) = (before.name, now.name);

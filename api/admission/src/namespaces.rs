@@ -13,7 +13,7 @@ pub trait Namespaces: Send + Sync + 'static {
     async fn labels(&self, namespace: &str) -> Result<Labels, String>;
 
     /// Returns the reason if this node's configuration prevents all label lookups.
-    fn unavailable(&self) -> Option<&str>;
+    fn unavailable_reason(&self) -> Option<&str>;
 }
 
 /// The implementation for nodes that do not use the Kubernetes API. Every lookup fails.
@@ -27,7 +27,7 @@ impl Namespaces for NoNamespaces {
         Err(NO_API.to_owned())
     }
 
-    fn unavailable(&self) -> Option<&str> {
+    fn unavailable_reason(&self) -> Option<&str> {
         Some(NO_API)
     }
 }

@@ -3,16 +3,16 @@
 //! Names are resolved as in a review. Facts are supplied by the user. If there are none, the result lists the
 //! facts that would need to be checked.
 
-use trow_api_policy::image_policy::{Copies, Decision, Fact, Facts, Labels, Policy, Verdict};
+use trow_api_policy::image_policy::{Decision, Fact, Facts, Labels, Policy, ReplicationStatus, Verdict};
 use trow_api_spec::{ImageName, Prefixes};
 use trow_raft_types::Digest;
 
-use super::image_names::ImageNames;
-use super::judge_image::{decide_by_names, in_words, with_written_name};
+use crate::evaluator::{decide_by_names, describe_requirements, with_written_name};
+use crate::image_names::ImageNameResolver;
 
 /// The facts assumed for every image. Unspecified facts are false.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Assumed {
+pub struct AssumedFacts {
     /// The image exists.
     pub exists: bool,
     /// The tag resolves to a digest, which matches the digest in the reference if there is one.
@@ -23,14 +23,17 @@ pub struct Assumed {
     pub signed_by: Vec<String>,
 }
 
-impl Assumed {
+impl AssumedFacts {
     fn facts(&self, image: &ImageName) -> Facts {
-        let missing =
-            || Copies::Missing("the image is not replicated: wait for replication to finish".to_owned());
+        let missing = || {
+            ReplicationStatus::UnderReplicated(
+                "the image is not replicated: wait for replication to finish".to_owned(),
+            )
+        };
         let digest = self.resolves.then(|| image.digest.unwrap_or_else(|| Digest::sha256(b"")));
         Facts {
             exists: Fact::Known(self.exists),
-            replicated: Fact::Known(if self.replicated { Copies::Enough } else { missing() }),
+            replicated: Fact::Known(if self.replicated { ReplicationStatus::Complete } else { missing() }),
             digest: Fact::Known(digest),
             signed_by: Fact::Known(self.signed_by.clone()),
         }
@@ -39,24 +42,24 @@ impl Assumed {
 
 /// Evaluates images by name, without lookups.
 #[derive(Clone, Debug)]
-pub struct Offline {
+pub struct OfflineEvaluator {
     policy: Policy,
-    names: ImageNames,
+    names: ImageNameResolver,
     mirror: Vec<String>,
-    assumed: Option<Assumed>,
+    assumed: Option<AssumedFacts>,
 }
 
-impl Offline {
+impl OfflineEvaluator {
     /// Creates an evaluator for `policy` with the registry's hostnames and prefixes. Member addresses are unknown.
-    pub fn new(policy: Policy, hostnames: &[String], prefixes: &Prefixes) -> Offline {
+    pub fn new(policy: Policy, hostnames: &[String], prefixes: &Prefixes) -> OfflineEvaluator {
         let mirror = policy.mutate().mirror.iter().map(ToString::to_string).collect();
-        Offline { policy, names: ImageNames::new(hostnames, prefixes), mirror, assumed: None }
+        OfflineEvaluator { policy, names: ImageNameResolver::new(hostnames, prefixes), mirror, assumed: None }
     }
 
     /// Sets the facts to assume for every image.
     #[must_use]
-    pub fn assuming(self, assumed: Assumed) -> Offline {
-        Offline { assumed: Some(assumed), ..self }
+    pub fn assuming(self, assumed: AssumedFacts) -> OfflineEvaluator {
+        OfflineEvaluator { assumed: Some(assumed), ..self }
     }
 
     /// Returns whether decisions in `namespace` depend on its labels.
@@ -70,11 +73,11 @@ impl Offline {
         let policy = self.policy.in_namespace(namespace, labels);
         let (written, image) = match self.names.parse(text, &self.mirror) {
             Ok(resolved) => resolved,
-            Err(why) => return (policy.decide_unreadable(&why), Vec::new()),
+            Err(why) => return (policy.decide_invalid_reference(&why), Vec::new()),
         };
         let (decision, required) = decide_by_names(policy, &image);
         let Some(assumed) = &self.assumed else {
-            return (with_written_name(decision, &written), in_words(&required));
+            return (with_written_name(decision, &written), describe_requirements(&required));
         };
         let mut judged = required.iter().map(|(name, _)| policy.decide(name, &assumed.facts(name)));
         let denied = judged.find(|judged| judged.verdict == Verdict::Deny);
@@ -110,13 +113,13 @@ keys:
     -----END PUBLIC KEY-----
 ";
 
-    fn offline() -> Offline {
+    fn offline() -> OfflineEvaluator {
         let prefixes = Prefixes::from([("hub".parse().unwrap(), "docker.io".parse().unwrap())]);
-        Offline::new(Policy::parse(POLICY).unwrap(), &["trow.test".to_owned()], &prefixes)
+        OfflineEvaluator::new(Policy::parse(POLICY).unwrap(), &["trow.test".to_owned()], &prefixes)
     }
 
     #[track_caller]
-    fn check(offline: &Offline, image: &str, verdict: Verdict, needs: &[&str]) -> Decision {
+    fn check(offline: &OfflineEvaluator, image: &str, verdict: Verdict, needs: &[&str]) -> Decision {
         let (decision, words) = offline.decide(image, "default", &Labels::new());
         assert_eq!(
             (decision.verdict, words),
@@ -154,27 +157,37 @@ keys:
 
     #[test]
     fn what_is_assumed_is_so_and_nothing_else() {
-        let with = |assumed: Assumed| offline().assuming(assumed);
+        let with = |assumed: AssumedFacts| offline().assuming(assumed);
         let (none, by) =
-            (Assumed::default(), |names: &[&str]| names.iter().map(|n| (*n).to_owned()).collect());
+            (AssumedFacts::default(), |names: &[&str]| names.iter().map(|n| (*n).to_owned()).collect());
         for (assumed, image, verdict, says) in [
             (none.clone(), "quay.io/a", Verdict::Allow, ""),
             (none.clone(), "trow.test/a", Verdict::Deny, "image not found"),
             (
-                Assumed { exists: true, ..none.clone() },
+                AssumedFacts { exists: true, ..none.clone() },
                 "trow.test/a",
                 Verdict::Deny,
                 "the image is not replicated",
             ),
-            (Assumed { exists: true, replicated: true, ..none.clone() }, "trow.test/a", Verdict::Allow, ""),
-            (Assumed { signed_by: by(&["b"]), ..none.clone() }, "ghcr.io/a:1", Verdict::Deny, "tag 1"),
             (
-                Assumed { resolves: true, ..none.clone() },
+                AssumedFacts { exists: true, replicated: true, ..none.clone() },
+                "trow.test/a",
+                Verdict::Allow,
+                "",
+            ),
+            (AssumedFacts { signed_by: by(&["b"]), ..none.clone() }, "ghcr.io/a:1", Verdict::Deny, "tag 1"),
+            (
+                AssumedFacts { resolves: true, ..none.clone() },
                 "ghcr.io/a:1",
                 Verdict::Deny,
                 "the image is not signed by a or b",
             ),
-            (Assumed { resolves: true, signed_by: by(&["b"]), ..none }, "ghcr.io/a:1", Verdict::Allow, ""),
+            (
+                AssumedFacts { resolves: true, signed_by: by(&["b"]), ..none },
+                "ghcr.io/a:1",
+                Verdict::Allow,
+                "",
+            ),
         ] {
             let decision = check(&with(assumed.clone()), image, verdict, &[]);
             assert!(decision.why.starts_with(says), "{assumed:?}: {}", decision.why);

@@ -9,17 +9,17 @@ use std::time::Duration;
 
 /// Minimum gap between two clock readings that counts as a pause. A policy change waits one second for each
 /// reachable member, so a shorter pause leaves at least half of that time to receive the change.
-pub(super) const PAUSE: Duration = Duration::from_millis(500);
+pub(super) const PAUSE_THRESHOLD: Duration = Duration::from_millis(500);
 /// Interval between clock readings.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A point in time, measured from system boot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Moment(Duration);
+pub(super) struct BootInstant(Duration);
 
-impl Moment {
+impl BootInstant {
     /// Returns the time elapsed from `earlier` to `self`, or zero if `earlier` is later.
-    pub(super) fn since(self, earlier: Moment) -> Duration {
+    pub(super) fn since(self, earlier: BootInstant) -> Duration {
         self.0.saturating_sub(earlier.0)
     }
 }
@@ -30,36 +30,36 @@ type Clock = Box<dyn Fn() -> Duration + Send + Sync>;
 /// Detects pauses by looking for gaps between periodic clock readings.
 pub(super) struct PauseDetector {
     clock: Clock,
-    seen: Mutex<Seen>,
+    seen: Mutex<ClockReadings>,
 }
 
-struct Seen {
-    last: Moment,
+struct ClockReadings {
+    last: BootInstant,
     /// When the process resumed from its last pause.
-    resumed: Option<Moment>,
+    resumed: Option<BootInstant>,
 }
 
 impl PauseDetector {
     /// Creates a detector that polls the system clock until it is dropped. Requires a Tokio runtime.
     pub(super) fn new() -> Arc<PauseDetector> {
         let detector = Arc::new(PauseDetector::with_clock(Box::new(since_boot)));
-        tokio::spawn(check_regularly(Arc::downgrade(&detector)));
+        tokio::spawn(check_periodically(Arc::downgrade(&detector)));
         detector
     }
 
     /// Creates a detector with a custom clock, which is read only when a method is called.
     pub(super) fn with_clock(clock: Clock) -> PauseDetector {
-        let last = Moment(clock());
-        PauseDetector { clock, seen: Mutex::new(Seen { last, resumed: None }) }
+        let last = BootInstant(clock());
+        PauseDetector { clock, seen: Mutex::new(ClockReadings { last, resumed: None }) }
     }
 
     /// Returns the current time.
-    pub(super) fn now(&self) -> Moment {
+    pub(super) fn now(&self) -> BootInstant {
         self.check().0
     }
 
     /// Returns whether the process was paused since `then`.
-    pub(super) fn paused_since(&self, then: Moment) -> bool {
+    pub(super) fn paused_since(&self, then: BootInstant) -> bool {
         self.check().1.is_some_and(|resumed| resumed > then)
     }
 
@@ -70,10 +70,10 @@ impl PauseDetector {
     }
 
     /// Reads the clock, and returns the current time and the end of the last pause.
-    fn check(&self) -> (Moment, Option<Moment>) {
+    fn check(&self) -> (BootInstant, Option<BootInstant>) {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = Moment((self.clock)());
-        if now.since(seen.last) >= PAUSE {
+        let now = BootInstant((self.clock)());
+        if now.since(seen.last) >= PAUSE_THRESHOLD {
             seen.resumed = Some(now);
         }
         seen.last = now.max(seen.last);
@@ -81,7 +81,7 @@ impl PauseDetector {
     }
 }
 
-async fn check_regularly(detector: Weak<PauseDetector>) {
+async fn check_periodically(detector: Weak<PauseDetector>) {
     while let Some(alive) = detector.upgrade() {
         alive.check();
         drop(alive);
@@ -130,11 +130,11 @@ pub(super) mod tests {
         let detector = clock.detector();
         let before = detector.now();
         for _ in 0..100 {
-            clock.pass(PAUSE - Duration::from_millis(1));
+            clock.pass(PAUSE_THRESHOLD - Duration::from_millis(1));
             assert!(!detector.paused_since(before), "somebody looked in time");
         }
         assert_eq!(detector.since_pause(), None);
-        clock.pass(PAUSE);
+        clock.pass(PAUSE_THRESHOLD);
         assert!(detector.paused_since(before));
         let after = detector.now();
         clock.pass(CHECK_INTERVAL);
@@ -142,7 +142,7 @@ pub(super) mod tests {
         assert_eq!(detector.since_pause(), Some(CHECK_INTERVAL));
         assert_eq!(
             detector.now().since(before),
-            100 * (PAUSE - Duration::from_millis(1)) + PAUSE + CHECK_INTERVAL
+            100 * (PAUSE_THRESHOLD - Duration::from_millis(1)) + PAUSE_THRESHOLD + CHECK_INTERVAL
         );
     }
 

@@ -7,16 +7,16 @@
 use trow_api_policy::image_policy::Policy;
 use trow_api_spec::{ImageName, Repository};
 
-use super::image_names::ImageNames;
+use crate::image_names::ImageNameResolver;
 
 /// Maximum number of warnings returned.
 const WARNINGS_MAX: usize = 100;
 
 /// Returns a warning for each such `allow` rule. `other_hosts` are additional hostnames of this registry that
 /// are not in the configuration.
-pub(super) fn warnings(names: &ImageNames, policy: &Policy, other_hosts: &[String]) -> Vec<String> {
-    let warnings = policy.allowing().filter_map(|listed| {
-        let sample = sample(&listed.pattern)?;
+pub(super) fn warnings(names: &ImageNameResolver, policy: &Policy, other_hosts: &[String]) -> Vec<String> {
+    let warnings = policy.allow_rules().filter_map(|listed| {
+        let sample = example_image(&listed.pattern)?;
         let image = names.resolve(&sample, other_hosts).ok()?;
         let passes_through = matches!(image.repository, Some(Repository::Upstream(_))) && image.name.host != sample.host;
         passes_through.then(|| {
@@ -32,7 +32,7 @@ pub(super) fn warnings(names: &ImageNames, policy: &Policy, other_hosts: &[Strin
 
 /// Returns an example image that matches `pattern`, ignoring the pattern's tag. Returns `None` if the registry
 /// host contains a wildcard.
-fn sample(pattern: &str) -> Option<ImageName> {
+fn example_image(pattern: &str) -> Option<ImageName> {
     let (host, path) = pattern.split_once('/')?;
     if host.contains('*') {
         return None;
@@ -60,11 +60,11 @@ mod tests {
         )
         .unwrap();
         let prefixes = Prefixes::from([("hub".parse().unwrap(), "docker.io".parse().unwrap())]);
-        let said = warnings(&ImageNames::new(&["trow.test".to_owned()], &prefixes), &policy, &[]);
+        let said = warnings(&ImageNameResolver::new(&["trow.test".to_owned()], &prefixes), &policy, &[]);
         let begins: Vec<&str> =
             said.iter().filter_map(|said| said.split_once(' ')).map(|(at, _)| at).collect();
         assert_eq!(begins, ["allow[0]", "allow[1]", "namespaces[0].allow[0]"], "{said:?}");
         assert!(said[1].ends_with("start the pattern with docker.io/"), "{}", said[1]);
-        assert!(warnings(&ImageNames::new(&[], &prefixes), &policy, &[]).is_empty());
+        assert!(warnings(&ImageNameResolver::new(&[], &prefixes), &policy, &[]).is_empty());
     }
 }

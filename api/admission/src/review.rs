@@ -97,10 +97,10 @@ impl AdmissionRequest {
 
 /// Upper bound on the memory for each additional JSON value, in bytes. An object allocates four entries on its
 /// first insert, and a growing array is briefly allocated twice.
-const VALUE: usize = 512;
+const BYTES_PER_VALUE: usize = 512;
 
 /// Returns an upper bound on the memory needed to parse a body, in bytes, including the body itself.
-pub(super) fn weight(bytes: &[u8]) -> usize {
+pub(super) fn parse_memory_bound(bytes: &[u8]) -> usize {
     let next = bytes.iter().skip(1).chain(iter::once(&b' '));
     let another = |byte: &u8, next: &u8| match byte {
         b',' => true,
@@ -108,7 +108,8 @@ pub(super) fn weight(bytes: &[u8]) -> usize {
         b'[' => *next != b']',
         _ => false,
     };
-    bytes.len() * 2 + VALUE * bytes.iter().zip(next).filter(|(byte, next)| another(byte, next)).count()
+    bytes.len() * 2
+        + BYTES_PER_VALUE * bytes.iter().zip(next).filter(|(byte, next)| another(byte, next)).count()
 }
 
 /// Parses a request body.
@@ -210,12 +211,12 @@ mod tests {
     #[test]
     fn the_memory_that_a_review_takes_is_known_before() {
         let entry = size_of::<Value>() + size_of::<String>() + size_of::<u64>();
-        assert!(4 * entry + 64 < VALUE && 3 * size_of::<Value>() < VALUE);
-        let of = |text: &str| weight(text.as_bytes());
+        assert!(4 * entry + 64 < BYTES_PER_VALUE && 3 * size_of::<Value>() < BYTES_PER_VALUE);
+        let of = |text: &str| parse_memory_bound(text.as_bytes());
         assert_eq!(of("{}[]\"\""), 12);
-        assert_eq!(of(r#"{"a":[0,{"b":1}]}"#), 34 + 4 * VALUE);
+        assert_eq!(of(r#"{"a":[0,{"b":1}]}"#), 34 + 4 * BYTES_PER_VALUE);
         // What is made to be large weighs as much more than what is sent as it takes.
-        assert!(of(&"[{\"\":0}],".repeat(1000)) > 3_000 * VALUE);
+        assert!(of(&"[{\"\":0}],".repeat(1000)) > 3_000 * BYTES_PER_VALUE);
         let common = include_str!("../tests/http/reviews/pod-create.json");
         assert!(of(common) < 40 * common.len(), "{} of {}", of(common), common.len());
     }

@@ -11,28 +11,28 @@ use bytes::Bytes;
 use http::{HeaderMap, header};
 use serde_json::Value;
 use tracing::Span;
-use trow_api_oci::audit::{RequestEvent, RequestKind, Trail};
+use trow_api_oci::audit::{AuditSink, RequestEvent, RequestKind};
 use trow_api_oci::http::body::RequestBody;
 use trow_api_oci::http::memory_budget::MemoryBudget;
-use trow_api_oci::http::middleware::{Common, RouteLabel};
+use trow_api_oci::http::middleware::{CommonMiddleware, RouteLabel};
 use trow_api_oci::http::query::Query;
-use trow_api_oci::proxy::Upstreams;
+use trow_api_oci::upstreams::Upstreams;
 use trow_api_oci::{Blobs, HttpMetrics};
 use trow_api_spec::{Error, Prefixes, Problem};
 use trow_raft_consensus::Metadata;
 
-use super::current_policy::{CurrentPolicy, NoPolicy};
-use super::facts::Sources;
-use super::image_names::ImageNames;
-use super::images::{ToJudge, images_to_judge};
-use super::judge_image::{ImageJudge, ReviewContext};
-use super::judge_review::{self, ReviewToJudge, brief};
-use super::metrics::AdmissionMetrics;
-use super::mutate;
-use super::namespaces::Namespaces;
-use super::reply::Answer;
-use super::review::{self, AdmissionRequest};
-use super::seen::SeenImages;
+use crate::current_policy::{CurrentPolicy, PolicyError};
+use crate::decisions::{self, PendingReview, truncate_for_log};
+use crate::evaluator::{ImageEvaluator, ReviewContext};
+use crate::facts::FactSources;
+use crate::image_names::ImageNameResolver;
+use crate::images::{ToEvaluate, images_to_evaluate};
+use crate::metrics::AdmissionMetrics;
+use crate::mutate;
+use crate::namespaces::Namespaces;
+use crate::response::AdmissionResponse;
+use crate::review::{self, AdmissionRequest};
+use crate::seen::SeenImages;
 use crate::signature::{Purpose, Verifier};
 
 /// Maximum review size, in bytes. An API server accepts requests of up to 3 MiB and stores objects of up to
@@ -43,13 +43,13 @@ const BODY_MEMORY: usize = 64 << 20;
 /// Memory budget for parsed reviews. A crafted body can expand to two hundred times its size.
 const PARSED_MEMORY: usize = 128 << 20;
 /// Reviews larger than this many bytes are parsed on a blocking thread.
-const SHORT: usize = 256 << 10;
+const INLINE_PARSE_MAX: usize = 256 << 10;
 /// How long a review waits for memory.
 const MEMORY_WAIT: Duration = Duration::from_secs(2);
 /// Maximum time for fact lookups. API servers time out after 10 s by default.
-const FACTS_TIME: Duration = Duration::from_secs(5);
+const LOOKUP_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of evaluations of a review, if the policy keeps changing during evaluation.
-const ATTEMPTS: usize = 3;
+const ATTEMPTS_MAX: usize = 3;
 
 /// The dependencies and configuration of the webhooks.
 pub struct Admission {
@@ -74,7 +74,7 @@ pub struct Admission {
     /// Admission decision metrics.
     pub metrics: AdmissionMetrics,
     /// The audit log, which records denials.
-    pub trail: Arc<dyn Trail>,
+    pub audit_log: Arc<dyn AuditSink>,
     /// The record of recently reviewed images.
     pub seen: SeenImages,
     /// Links a request's span to the trace context in its headers.
@@ -86,13 +86,13 @@ pub fn router(admission: Admission) -> Router {
     let Admission { metadata, blobs, upstreams, namespaces, .. } = admission;
     let Admission { node, hostnames, prefixes, max_staleness, .. } = admission;
     let signatures = Verifier::new(metadata.clone(), blobs.clone(), upstreams.clone());
-    let sources = Sources { metadata: metadata.clone(), blobs, upstreams, signatures, namespaces };
+    let sources = FactSources { metadata: metadata.clone(), blobs, upstreams, signatures, namespaces };
     let memory = |bytes| MemoryBudget::new("review", Problem::ReviewTooLarge, bytes, MEMORY_WAIT);
     let webhooks = Arc::new(Webhooks {
         policy: CurrentPolicy::new(metadata, max_staleness),
-        judge: ImageJudge { names: ImageNames::new(&hostnames, &prefixes), sources },
+        evaluator: ImageEvaluator { names: ImageNameResolver::new(&hostnames, &prefixes), sources },
         metrics: admission.metrics,
-        trail: admission.trail,
+        audit_log: admission.audit_log,
         seen: admission.seen,
         body_memory: memory(BODY_MEMORY),
         parsed_memory: memory(PARSED_MEMORY),
@@ -105,14 +105,14 @@ pub fn router(admission: Admission) -> Router {
         .route("/mutate-image", post(mutate_image).fallback(other_method))
         .fallback(other_path)
         .with_state(webhooks);
-    Common::new(&node, admission.requests, admission.adopt).around(router)
+    CommonMiddleware::new(&node, admission.requests, admission.adopt).wrap(router)
 }
 
 struct Webhooks {
     policy: Arc<CurrentPolicy>,
-    judge: ImageJudge,
+    evaluator: ImageEvaluator,
     metrics: AdmissionMetrics,
-    trail: Arc<dyn Trail>,
+    audit_log: Arc<dyn AuditSink>,
     seen: SeenImages,
     body_memory: MemoryBudget,
     parsed_memory: MemoryBudget,
@@ -136,99 +136,112 @@ async fn mutate_image(State(webhooks): State<Arc<Webhooks>>, request: Request) -
 impl Webhooks {
     async fn serve(&self, webhook: Webhook, request: Request) -> Response {
         let began = Instant::now();
-        let answer = self.answer(webhook, request).await;
+        let answer = self.handle(webhook, request).await;
         let label = match webhook {
             Webhook::Validate => "validate",
             Webhook::Mutate => "mutate",
         };
-        self.metrics.reviewed(label, began.elapsed());
+        self.metrics.record_review(label, began.elapsed());
         let mut response = answer.unwrap_or_else(IntoResponse::into_response);
         response.extensions_mut().insert(RouteLabel(label));
         response
     }
 
-    async fn answer(&self, webhook: Webhook, request: Request) -> Result<Response, Error> {
+    async fn handle(&self, webhook: Webhook, request: Request) -> Result<Response, Error> {
         let (head, body) = request.into_parts();
         let body = RequestBody::new(&head.headers, body);
         if !is_json(&head.headers) {
             let why = "Content-Type must be application/json";
             return Err(Error::new(Problem::MediaTypeUnsupported, why));
         }
-        let patience = patience(&Query::parse(head.uri.query())?);
+        let patience = lookup_timeout(&Query::parse(head.uri.query())?);
         let (bytes, _body_memory) = body.read_all(REVIEW_MAX, &self.body_memory).await?;
-        let mut parsed_memory = Some(self.parsed_memory.reserve(review::weight(&bytes)).await?);
+        let mut parsed_memory = Some(self.parsed_memory.reserve(review::parse_memory_bound(&bytes)).await?);
         let review = parse(webhook, bytes).await?;
         if webhook == Webhook::Validate {
             // Only the mutating webhook retains the object.
             parsed_memory.take();
         }
-        let answer = match review.to_judge {
-            Ok((ToJudge::Nothing, _)) => Answer::default(),
+        let answer = match review.to_evaluate {
+            Ok((ToEvaluate::Nothing, _)) => AdmissionResponse::default(),
             // A template's images are rewritten when its Pods are created.
-            Ok((ToJudge::Images { is_pod: false, .. }, _)) if webhook == Webhook::Mutate => Answer::default(),
-            Ok((ToJudge::Images { images, .. }, request)) => {
-                let review = ReviewToJudge { uid: &review.uid, request: &request, images: &images, patience };
-                self.judged(webhook, review).await?
+            Ok((ToEvaluate::Images { is_pod: false, .. }, _)) if webhook == Webhook::Mutate => {
+                AdmissionResponse::default()
+            }
+            Ok((ToEvaluate::Images { images, .. }, request)) => {
+                let review = PendingReview {
+                    uid: &review.uid,
+                    request: &request,
+                    images: &images,
+                    lookup_timeout: patience,
+                };
+                self.evaluate(webhook, review).await?
             }
             // The validating webhook receives the same review and denies it.
-            Err(_) if webhook == Webhook::Mutate => Answer::default(),
+            Err(_) if webhook == Webhook::Mutate => AdmissionResponse::default(),
             Err(why) => {
                 tracing::info!(
                     target: "trow_api::admission",
                     uid = review.uid,
-                    why = brief(&why),
+                    why = truncate_for_log(&why),
                     "denied malformed admission review"
                 );
                 let why = format!("request denied because the admission review is malformed: {why}");
-                let event = RequestEvent::of(RequestKind::AdmissionDenied);
-                self.trail.record(&RequestEvent { reason: Some(&why), ..event });
-                Answer::deny(why)
+                let event = RequestEvent::new(RequestKind::AdmissionDenied);
+                self.audit_log.record(&RequestEvent { reason: Some(&why), ..event });
+                AdmissionResponse::deny(why)
             }
         };
-        Ok(answer.reply(&review.uid))
+        Ok(answer.into_http_response(&review.uid))
     }
 
-    async fn judged(&self, webhook: Webhook, review: ReviewToJudge<'_>) -> Result<Answer, Error> {
+    async fn evaluate(
+        &self,
+        webhook: Webhook,
+        review: PendingReview<'_>,
+    ) -> Result<AdmissionResponse, Error> {
         if webhook == Webhook::Validate {
             let images = review.images.iter().map(|named| named.image.as_str());
-            self.seen.note(review.request.namespace(), images, Instant::now());
+            self.seen.record(review.request.namespace(), images, Instant::now());
         }
-        match self.judge_by_current_policy(webhook, &review).await {
+        match self.evaluate_with_current_policy(webhook, &review).await {
             Ok(answer) => Ok(answer),
-            Err(NoPolicy::State(cause)) => Err(Error::internal(&cause)),
-            Err(NoPolicy::Because(_)) if webhook == Webhook::Mutate => Ok(Answer::default()),
-            Err(NoPolicy::Because(why)) => {
-                self.metrics.decided("deny", "noQuorum".to_owned());
-                let (uid, user) = (review.uid, brief(&review.request.user_info.username));
-                let namespace = brief(review.request.namespace());
+            Err(PolicyError::State(cause)) => Err(Error::internal(&cause)),
+            Err(PolicyError::Unavailable(_)) if webhook == Webhook::Mutate => {
+                Ok(AdmissionResponse::default())
+            }
+            Err(PolicyError::Unavailable(why)) => {
+                self.metrics.record_decision("deny", "noQuorum".to_owned());
+                let (uid, user) = (review.uid, truncate_for_log(&review.request.user_info.username));
+                let namespace = truncate_for_log(review.request.namespace());
                 tracing::warn!(
                     target: "trow_api::admission",
                     uid, user, namespace, why,
                     "denied admission review without evaluating it"
                 );
-                judge_review::audit_unjudged(&*self.trail, &review, &why);
-                Ok(Answer::deny(why))
+                decisions::audit_unevaluated(&*self.audit_log, &review, &why);
+                Ok(AdmissionResponse::deny(why))
             }
         }
     }
 
     /// Evaluates the images against the current policy, and retries if the policy changes during fact lookups. Even
     /// the last attempt uses a policy that was active at some point after the review arrived.
-    async fn judge_by_current_policy(
+    async fn evaluate_with_current_policy(
         &self,
         webhook: Webhook,
-        review: &ReviewToJudge<'_>,
-    ) -> Result<Answer, NoPolicy> {
-        let until = Instant::now() + review.patience;
+        review: &PendingReview<'_>,
+    ) -> Result<AdmissionResponse, PolicyError> {
+        let until = Instant::now() + review.lookup_timeout;
         let mut snapshot = self.policy.snapshot(until).await?;
         let mut attempts = 1;
         loop {
-            let in_force = &snapshot.in_force;
-            let other_hosts = self.judge.other_hosts(&in_force.policy).map_err(NoPolicy::State)?;
+            let in_force = &snapshot.active;
+            let other_hosts = self.evaluator.other_hosts(&in_force.policy).map_err(PolicyError::State)?;
             let (policy, namespace) = (&in_force.policy, review.request.namespace());
-            let labels = self.judge.sources.labels(policy, namespace, until.into()).await;
+            let labels = self.evaluator.sources.labels(policy, namespace, until.into()).await;
             let context = ReviewContext {
-                in_force,
+                active: in_force,
                 scope: &policy.scope(namespace, &labels),
                 other_hosts: &other_hosts,
                 purpose: if review.request.is_dry_run() { Purpose::DryRun } else { Purpose::Run },
@@ -236,14 +249,14 @@ impl Webhooks {
             };
             if webhook == Webhook::Mutate {
                 let pod = &review.request.object;
-                let patch = mutate::patch(&self.judge, context, pod, review.images).await;
-                return Ok(Answer { patch, ..Answer::default() });
+                let patch = mutate::patch(&self.evaluator, context, pod, review.images).await;
+                return Ok(AdmissionResponse { patch, ..AdmissionResponse::default() });
             }
-            let decisions = self.judge.decide(context, review.images).await;
-            if self.policy.is_still_current(&snapshot)? || attempts == ATTEMPTS {
-                judge_review::record(&self.metrics, review, in_force, &decisions);
-                judge_review::audit(&*self.trail, review, in_force, &decisions);
-                return Ok(judge_review::answer(in_force, review.images, &decisions));
+            let decisions = self.evaluator.decide(context, review.images).await;
+            if self.policy.is_still_current(&snapshot)? || attempts == ATTEMPTS_MAX {
+                decisions::record(&self.metrics, review, in_force, &decisions);
+                decisions::audit(&*self.audit_log, review, in_force, &decisions);
+                return Ok(decisions::build_response(in_force, review.images, &decisions));
             }
             snapshot = self.policy.snapshot(until).await?;
             attempts += 1;
@@ -254,21 +267,21 @@ impl Webhooks {
 /// A parsed review: its uid, and either the images to evaluate or the reason why the request is malformed.
 struct ParsedReview {
     uid: String,
-    to_judge: Result<(ToJudge, AdmissionRequest), String>,
+    to_evaluate: Result<(ToEvaluate, AdmissionRequest), String>,
 }
 
 async fn parse(webhook: Webhook, bytes: Bytes) -> Result<ParsedReview, Error> {
-    if bytes.len() <= SHORT {
-        return parse_now(webhook, &bytes);
+    if bytes.len() <= INLINE_PARSE_MAX {
+        return parse_blocking(webhook, &bytes);
     }
-    let parsed = tokio::task::spawn_blocking(move || parse_now(webhook, &bytes));
+    let parsed = tokio::task::spawn_blocking(move || parse_blocking(webhook, &bytes));
     parsed.await.unwrap_or_else(|cause| Err(Error::internal(&cause)))
 }
 
-fn parse_now(webhook: Webhook, bytes: &[u8]) -> Result<ParsedReview, Error> {
+fn parse_blocking(webhook: Webhook, bytes: &[u8]) -> Result<ParsedReview, Error> {
     let review = review::parse(bytes)?;
     let to_judge = review.request.and_then(|mut request| {
-        let to_judge = images_to_judge(&request)?;
+        let to_judge = images_to_evaluate(&request)?;
         // The objects are large, so drop them early. Only the mutating webhook needs the new one, for its annotations.
         request.old_object = Value::Null;
         if webhook == Webhook::Validate {
@@ -276,7 +289,7 @@ fn parse_now(webhook: Webhook, bytes: &[u8]) -> Result<ParsedReview, Error> {
         }
         Ok((to_judge, request))
     });
-    Ok(ParsedReview { uid: review.uid, to_judge })
+    Ok(ParsedReview { uid: review.uid, to_evaluate: to_judge })
 }
 
 fn is_json(headers: &HeaderMap) -> bool {
@@ -287,8 +300,8 @@ fn is_json(headers: &HeaderMap) -> bool {
 
 /// Returns the timeout for fact lookups: half the API server's timeout, which it sends as `timeout=10s`, up to
 /// [`LOOKUP_TIMEOUT_MAX`].
-fn patience(query: &Query) -> Duration {
+fn lookup_timeout(query: &Query) -> Duration {
     let seconds = query.get("timeout").and_then(|text| text.strip_suffix('s')?.parse::<u32>().ok());
     let half = seconds.map(|seconds| Duration::from_secs(seconds.into()) / 2);
-    half.map_or(FACTS_TIME, |half| half.min(FACTS_TIME))
+    half.map_or(LOOKUP_TIMEOUT_MAX, |half| half.min(LOOKUP_TIMEOUT_MAX))
 }

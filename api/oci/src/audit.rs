@@ -6,16 +6,16 @@ use std::net::IpAddr;
 use trow_api_policy::image_policy::{Decision, Mode};
 
 /// A sink for request audit events.
-pub trait Trail: Send + Sync {
+pub trait AuditSink: Send + Sync {
     /// Records `event` without blocking or failing. An event that cannot be written becomes a gap in the audit
     /// log. The request ID comes from [`request_id::current`](crate::http::request_id::current).
     fn record(&self, event: &RequestEvent<'_>);
 }
 
 /// An audit sink that discards all events.
-pub struct NoTrail;
+pub struct NoopAuditSink;
 
-impl Trail for NoTrail {
+impl AuditSink for NoopAuditSink {
     fn record(&self, _: &RequestEvent<'_>) {}
 }
 
@@ -41,11 +41,11 @@ pub struct RequestEvent<'a> {
     pub kind: RequestKind,
     /// The caller's name. `None` for a failed login with an unknown name, which may be a password typed into
     /// the wrong field.
-    pub who: Option<&'a str>,
+    pub actor: Option<&'a str>,
     /// The client's address.
-    pub from: Option<IpAddr>,
+    pub client_ip: Option<IpAddr>,
     /// The client's `User-Agent`.
-    pub agent: Option<&'a str>,
+    pub user_agent: Option<&'a str>,
     /// The host name that the client used to reach this registry.
     pub registry: Option<&'a str>,
     /// The repository. Upstream repositories have the form `f/<host>/<repository>`.
@@ -57,12 +57,12 @@ pub struct RequestEvent<'a> {
     /// The reason for a denial, as a sentence.
     pub reason: Option<&'a str>,
     /// The object of a denied admission review.
-    pub reviewed: Option<Reviewed<'a>>,
+    pub denied_object: Option<DeniedObject<'a>>,
 }
 
 /// A Kubernetes object denied by the image policy.
 #[derive(Clone, Copy, Debug)]
-pub struct Reviewed<'a> {
+pub struct DeniedObject<'a> {
     /// The object's kind, such as `Pod`.
     pub kind: &'a str,
     /// The object's namespace.
@@ -70,14 +70,14 @@ pub struct Reviewed<'a> {
     /// The object's name.
     pub name: &'a str,
     /// The image that caused the denial. `None` if the object could not be evaluated.
-    pub judged: Option<Judged<'a>>,
+    pub image: Option<DeniedImage<'a>>,
     /// Whether the request was a dry run.
     pub is_dry_run: bool,
 }
 
 /// An image denied by the image policy.
 #[derive(Clone, Copy, Debug)]
-pub struct Judged<'a> {
+pub struct DeniedImage<'a> {
     /// The container that references the image.
     pub container: &'a str,
     /// The deciding rule and the reason.
@@ -86,27 +86,27 @@ pub struct Judged<'a> {
     pub revision: Option<u64>,
 }
 
-impl Reviewed<'_> {
+impl DeniedObject<'_> {
     /// Returns the enforcement mode of the denial.
     pub fn mode(&self) -> Mode {
-        self.judged.map_or(Mode::Enforce, |judged| judged.decision.mode)
+        self.image.map_or(Mode::Enforce, |judged| judged.decision.mode)
     }
 }
 
 impl RequestEvent<'_> {
     /// Creates an event of type `kind` with all other fields unset.
-    pub fn of(kind: RequestKind) -> Self {
+    pub fn new(kind: RequestKind) -> Self {
         RequestEvent {
             kind,
-            who: None,
-            from: None,
-            agent: None,
+            actor: None,
+            client_ip: None,
+            user_agent: None,
             registry: None,
             repository: None,
             tag: None,
             digest: None,
             reason: None,
-            reviewed: None,
+            denied_object: None,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Authentication of requests. Authorization is in [`crate::access`].
+//! Authentication of requests. Authorization is in [`trow_api_policy::access`].
 //!
 //! [`Auth`] verifies passwords, secrets and tokens, which is all that the admin API needs. `Authenticator` adds
 //! token scopes and the authentication challenges for `/v2` clients.
@@ -26,10 +26,10 @@ mod tokens;
 mod users;
 
 pub use admin_token::AdminToken;
-pub(crate) use authenticator::{AccessRequest, Authenticator, Need, RequiredScope};
+pub(crate) use authenticator::{AccessRequest, Authenticator, RequiredPermission, RequiredScope};
 pub(crate) use challenge::unauthorized;
 pub use client::{Client, InvalidNetwork, Network};
-pub use htpasswd::{BadLine, Htpasswd, Work};
+pub use htpasswd::{Htpasswd, InvalidLine, Work};
 pub use login::{Auth, AuthParts};
 pub(crate) use scope::Resource;
 pub(crate) use sender::Sender;

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use tokio::sync::watch;
-use trow_api_policy::access::{AccessDocument, AccessRules, AnonymousLimits};
+use trow_api_policy::access::{AccessPolicy, AccessRules, AnonymousLimits};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{AccessVersions, StateError};
 use trow_raft_types::{Digest, RepoName};
@@ -16,13 +16,13 @@ struct Inner {
     metadata: Metadata,
     applied: watch::Receiver<u64>,
     limits: AnonymousLimits,
-    known: RwLock<Known>,
+    cached: RwLock<CachedRules>,
     /// Held while reading the metadata store, so that each policy is parsed only once.
-    reading: Mutex<()>,
+    reload_lock: Mutex<()>,
 }
 
 #[derive(Clone)]
-struct Known {
+struct CachedRules {
     /// The applied index at which these rules were last known to be current.
     applied: Option<u64>,
     versions: AccessVersions,
@@ -32,10 +32,16 @@ struct Known {
 impl CurrentRules {
     /// Creates a handle that follows this node's metadata and settings.
     pub fn new(metadata: Metadata, limits: AnonymousLimits) -> CurrentRules {
-        let rules = Arc::new(AccessRules::of_settings(limits));
-        let known = RwLock::new(Known { applied: None, versions: AccessVersions::default(), rules });
+        let rules = Arc::new(AccessRules::from_settings(limits));
+        let known = RwLock::new(CachedRules { applied: None, versions: AccessVersions::default(), rules });
         let applied = metadata.applied();
-        CurrentRules(Arc::new(Inner { metadata, applied, limits, known, reading: Mutex::default() }))
+        CurrentRules(Arc::new(Inner {
+            metadata,
+            applied,
+            limits,
+            cached: known,
+            reload_lock: Mutex::default(),
+        }))
     }
 
     /// Returns the current rules.
@@ -75,34 +81,34 @@ impl CurrentRules {
     }
 
     pub(crate) fn with_versions(&self) -> Result<(Arc<AccessRules>, AccessVersions), StateError> {
-        let Known { rules, versions, .. } = match self.known() {
+        let CachedRules { rules, versions, .. } = match self.cached() {
             known if known.applied == Some(*self.0.applied.borrow()) => known,
-            _ => self.read()?,
+            _ => self.reload()?,
         };
         Ok((rules, versions))
     }
 
-    fn known(&self) -> Known {
-        self.0.known.read().unwrap_or_else(PoisonError::into_inner).clone()
+    fn cached(&self) -> CachedRules {
+        self.0.cached.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn read(&self) -> Result<Known, StateError> {
-        let _reading = self.0.reading.lock().unwrap_or_else(PoisonError::into_inner);
+    fn reload(&self) -> Result<CachedRules, StateError> {
+        let _reading = self.0.reload_lock.lock().unwrap_or_else(PoisonError::into_inner);
         // Read the index first, so that the view is at least as recent as the index.
         let applied = Some(*self.0.applied.borrow());
-        let (view, before) = (self.0.metadata.local(), self.known());
+        let (view, before) = (self.0.metadata.local(), self.cached());
         let versions = view.access_versions()?;
         let is_same =
             (versions.document, versions.roles) == (before.versions.document, before.versions.roles);
         let row = if is_same { None } else { view.access()? };
         let rules = row.map_or(Ok(before.rules), |row| {
             let document =
-                AccessDocument::parse(&String::from_utf8_lossy(&row.document)).unwrap_or_else(|mistakes| {
+                AccessPolicy::parse(&String::from_utf8_lossy(&row.document)).unwrap_or_else(|mistakes| {
                     tracing::error!(
                         ?mistakes,
                         "failed to parse access policy, only the admin token is accepted"
                     );
-                    AccessDocument::default()
+                    AccessPolicy::default()
                 });
             let roles = view.roles()?.and_then(|roles| serde_json::from_slice(&roles.document).ok());
             Ok::<_, StateError>(Arc::new(AccessRules::new(
@@ -112,8 +118,8 @@ impl CurrentRules {
                 self.0.limits,
             )))
         })?;
-        let known = Known { applied, versions, rules };
-        *self.0.known.write().unwrap_or_else(PoisonError::into_inner) = known.clone();
+        let known = CachedRules { applied, versions, rules };
+        *self.0.cached.write().unwrap_or_else(PoisonError::into_inner) = known.clone();
         Ok(known)
     }
 }

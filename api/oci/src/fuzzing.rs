@@ -8,7 +8,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use http::Method;
 use http::header::LINK;
-use trow_api_spec::manifest::parse::{Parsed, parse};
+use trow_api_spec::manifest::parse::{ParsedManifest, parse};
 use trow_api_spec::route::Route;
 use trow_raft_types::{Command, Digest, Envelope, NodeId, Reference};
 
@@ -78,7 +78,7 @@ pub fn ranges(bytes: &[u8]) -> bool {
     if let ByteRanges::Several(parts) = &wanted {
         assert!(parts.iter().all(|part| part.start < part.end && part.end <= size), "{header:?} of {size}");
     }
-    assert_eq!(wanted, wanted_plainly(header, size), "{header:?} of {size}");
+    assert_eq!(wanted, reference_parse_ranges(header, size), "{header:?} of {size}");
     let chunk = range::content_range(header, None).ok();
     if let Some((first, length)) = chunk {
         let last = first.checked_add(length).and_then(|end| end.checked_sub(1)).expect("a chunk that ends");
@@ -90,7 +90,7 @@ pub fn ranges(bytes: &[u8]) -> bool {
 }
 
 /// An independent reference parser for RFC 9110's `ranges-specifier`, which uses wider integers.
-fn wanted_plainly(header: &str, size: u64) -> ByteRanges {
+fn reference_parse_ranges(header: &str, size: u64) -> ByteRanges {
     let Some((unit, ranges)) = header.split_once('=') else { return ByteRanges::Whole };
     let mut ranges: Vec<&str> = ranges.split(',').map(str::trim).collect();
     ranges.retain(|range| !range.is_empty());
@@ -99,7 +99,7 @@ fn wanted_plainly(header: &str, size: u64) -> ByteRanges {
     }
     let mut parts = Vec::new();
     for range in ranges {
-        match one_plainly(range, size.into()) {
+        match reference_parse_range(range, size.into()) {
             Ok(part) => parts.extend(part),
             Err(whole) => return whole,
         }
@@ -114,7 +114,7 @@ fn wanted_plainly(header: &str, size: u64) -> ByteRanges {
     }
 }
 
-fn one_plainly(range: &str, size: u128) -> Result<Option<std::ops::Range<u64>>, ByteRanges> {
+fn reference_parse_range(range: &str, size: u128) -> Result<Option<std::ops::Range<u64>>, ByteRanges> {
     let bounds: Vec<&str> = range.split('-').collect();
     let digits = |text: &&str| text.chars().all(|c| c.is_ascii_digit());
     if bounds.len() != 2 || !bounds.iter().all(digits) {
@@ -150,7 +150,7 @@ pub fn queries(bytes: &[u8]) -> bool {
     let mut response = Response::new(Body::empty());
     headers::next_page(&mut response, "/v2/a/tags/list", &parameters);
     let link = response.headers().get(LINK).expect("whatever the values, there is a link");
-    let (path, next) = followed(link.to_str().expect("visible ASCII"));
+    let (path, next) = parse_link(link.to_str().expect("visible ASCII"));
     assert_eq!(path, "/v2/a/tags/list");
     for (name, value) in parameters {
         assert_eq!(next.get(name), Some(value), "{link:?}");
@@ -161,7 +161,7 @@ pub fn queries(bytes: &[u8]) -> bool {
 }
 
 /// Parses a single-target RFC 8288 `Link` header into its path and query.
-fn followed(link: &str) -> (&str, Query) {
+fn parse_link(link: &str) -> (&str, Query) {
     let (target, parameters) =
         link.strip_prefix('<').and_then(|rest| rest.split_once('>')).expect("<target>");
     assert_eq!(parameters, "; rel=\"next\"");
@@ -185,8 +185,8 @@ pub fn manifests(bytes: &[u8]) -> bool {
             return false;
         }
     };
-    reads_one_way(&parsed, &document);
-    let Parsed { manifest, sizes } = parsed;
+    assert_unambiguous(&parsed, &document);
+    let ParsedManifest { manifest, sizes } = parsed;
     for list in [&manifest.blobs, &manifest.children] {
         assert!(list.is_sorted_by(|a, b| a < b) && list.iter().all(|digest| sizes.contains_key(digest)));
     }
@@ -218,7 +218,7 @@ pub fn manifests(bytes: &[u8]) -> bool {
 }
 
 /// Asserts that an untyped JSON parse agrees with the manifest parser.
-fn reads_one_way(parsed: &Parsed, document: &[u8]) {
+fn assert_unambiguous(parsed: &ParsedManifest, document: &[u8]) {
     let value: serde_json::Value = serde_json::from_slice(document).expect("it was parsed before");
     let lists = ["layers", "manifests", "blobs"].map(|key| value[key].as_array().into_iter().flatten());
     let listed = lists.into_iter().flatten().chain([&value["config"], &value["subject"]]);

@@ -15,6 +15,7 @@ pub mod http;
 pub mod proxy;
 pub mod registry;
 pub mod router;
+pub mod upstreams;
 
 pub use auth::{AdminToken, Auth, AuthSettings};
 pub use http::drain_on_drop;

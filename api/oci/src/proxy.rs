@@ -6,7 +6,6 @@
 //! A name is only a lookup key: the node maps it to an address, and never connects to the name itself.
 
 pub mod fake;
-pub mod upstreams;
 
 mod blob;
 pub(crate) mod endpoints;
@@ -15,4 +14,3 @@ mod manifest;
 mod request;
 
 pub(crate) use request::UpstreamRequest;
-pub use upstreams::{Content, PullError, Pulled, Relayed, Upstreams};

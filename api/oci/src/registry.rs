@@ -5,6 +5,7 @@
 
 mod attachments;
 pub(crate) mod blob;
+pub mod cached_count;
 pub(crate) mod endpoints;
 mod errors;
 pub(crate) mod link_grace;
@@ -15,7 +16,6 @@ pub(crate) mod mount;
 mod propose;
 pub mod pulls;
 pub mod quota;
-pub mod recount;
 pub mod referrers;
 pub mod storage;
 mod tags;

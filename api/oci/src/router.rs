@@ -10,7 +10,7 @@ use axum::Router;
 
 pub use api::{Api, LoopCheck, Settings};
 
-use crate::http::middleware::Common;
+use crate::http::middleware::CommonMiddleware;
 
 /// Builds the router of the client listener. Requires a Tokio runtime.
 pub fn router(api: Api) -> Router {
@@ -20,9 +20,9 @@ pub fn router(api: Api) -> Router {
 /// Like [`router`], but adds the routes that `pages` returns. `pages` receives a router for in-process calls to
 /// `/v2` and the admin API. Those calls are not counted or logged separately.
 pub fn router_with(api: Api, pages: impl FnOnce(Router) -> Router) -> Router {
-    let common = Common::new(&api.node, api.metrics.clone(), api.adopt);
+    let common = CommonMiddleware::new(&api.node, api.metrics.clone(), api.link_trace);
     let admin = api.admin.clone();
     let handler = Arc::new(handler::Handler::new(api));
     let routes = Router::new().fallback(handler::serve).with_state(handler).merge(admin);
-    common.around(routes.clone().merge(pages(routes)))
+    common.wrap(routes.clone().merge(pages(routes)))
 }

@@ -5,34 +5,34 @@
 //! [`Permissions::decide`], which reads no other state. Permissions are additive: there are no deny rules.
 
 mod caller;
+mod caller_rules;
 pub mod check;
 pub mod explain;
-pub mod issuer;
-mod own_rules;
+pub mod oidc;
+mod parse;
 mod pattern;
-mod read;
-mod rights;
+mod permissions;
+mod principal;
 pub mod roles;
 mod rules;
 #[cfg(test)]
 mod tests;
-mod who;
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-pub use caller::{Caller, IssuedCaller, ROBOT_PREFIX, RobotCaller, is_plain_name};
-pub use issuer::Issuer;
-pub use own_rules::OwnRule;
-pub use rights::{Grant, Rights};
+pub use caller::{Caller, OidcCaller, ROBOT_PREFIX, RobotCaller, is_valid_name};
+pub use caller_rules::CallerRule;
+pub use oidc::OidcProvider;
+pub use permissions::{Grant, Permissions};
 pub use rules::{AccessRules, AnonymousLimits};
 
 use crate::yaml::reader::Invalid;
 use crate::yaml::{self, Position};
 use pattern::RepoPattern;
-use who::Who;
+use principal::Principal;
 
 /// An action on a repository.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -51,7 +51,7 @@ pub enum Verb {
 /// A cluster-wide permission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum ClusterRight {
+pub enum ClusterPermission {
     /// Read the cluster's status and policies.
     View,
     /// Read the audit log.
@@ -62,19 +62,19 @@ pub enum ClusterRight {
 
 /// A parsed access policy.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct AccessDocument {
+pub struct AccessPolicy {
     /// The trusted OIDC providers.
-    pub issuers: Vec<Issuer>,
+    pub issuers: Vec<OidcProvider>,
     groups: Vec<Group>,
     rules: Vec<Rule>,
-    immutable: Vec<Immutable>,
+    immutable: Vec<ImmutabilityRule>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 struct Group {
     name: String,
     at: Position,
-    members: Vec<Who>,
+    members: Vec<Principal>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -83,26 +83,26 @@ struct Rule {
     name: String,
     /// The line in the policy, or `None` for a rule derived from a Kubernetes binding.
     line: Option<u64>,
-    who: Vec<Who>,
+    who: Vec<Principal>,
     can: Vec<Verb>,
     repos: Vec<RepoPattern>,
     except: Vec<RepoPattern>,
-    cluster: Vec<ClusterRight>,
+    cluster: Vec<ClusterPermission>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-struct Immutable {
+struct ImmutabilityRule {
     repos: Vec<RepoPattern>,
     tags: Vec<String>,
 }
 
-impl AccessDocument {
+impl AccessPolicy {
     /// Parses a policy from YAML or JSON.
     ///
     /// # Errors
     /// Returns all validation errors, each with its position.
-    pub fn parse(text: &str) -> Result<AccessDocument, Vec<Invalid>> {
-        read::document(&yaml::root(text)?)
+    pub fn parse(text: &str) -> Result<AccessPolicy, Vec<Invalid>> {
+        parse::document(&yaml::parse_document(text)?)
     }
 }
 
@@ -118,10 +118,13 @@ impl Verb {
     }
 }
 
-impl ClusterRight {
+impl ClusterPermission {
     /// All cluster permissions, with their names in a policy.
-    pub const ALL: [(&str, ClusterRight); 3] =
-        [("view", ClusterRight::View), ("audit", ClusterRight::Audit), ("admin", ClusterRight::Admin)];
+    pub const ALL: [(&str, ClusterPermission); 3] = [
+        ("view", ClusterPermission::View),
+        ("audit", ClusterPermission::Audit),
+        ("admin", ClusterPermission::Admin),
+    ];
 }
 
 impl FromStr for Verb {
@@ -139,8 +142,8 @@ impl fmt::Display for Verb {
     }
 }
 
-impl fmt::Display for ClusterRight {
+impl fmt::Display for ClusterPermission {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(ClusterRight::ALL[*self as usize].0)
+        f.write_str(ClusterPermission::ALL[*self as usize].0)
     }
 }

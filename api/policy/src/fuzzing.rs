@@ -30,7 +30,7 @@ pub fn policies(bytes: &[u8]) -> bool {
     let name = match image.parse::<ImageName>() {
         Ok(name) => name,
         Err(why) => {
-            assert_eq!(policy.decide_unreadable(&why).verdict, Verdict::Deny);
+            assert_eq!(policy.decide_invalid_reference(&why).verdict, Verdict::Deny);
             return true;
         }
     };
@@ -39,7 +39,7 @@ pub fn policies(bytes: &[u8]) -> bool {
     let decision = policy.decide(&name, &Facts::default());
     // Without facts the image is denied if a rule requires any.
     let allowed = by_name.verdict == Verdict::Allow && needs.is_empty();
-    assert_eq!(decision.verdict == Verdict::Allow, allowed, "{}", decision.sentence(None));
+    assert_eq!(decision.verdict == Verdict::Allow, allowed, "{}", decision.message(None));
     true
 }
 
@@ -63,14 +63,14 @@ pub fn signatures(bytes: &[u8]) -> bool {
             !listed.signatures.is_empty()
         }
         b'p' => {
-            let signed = simple_signing::signed(bytes, &named, b"signature", &image);
+            let signed = simple_signing::extract_signature(bytes, &named, b"signature", &image);
             signed.is_ok_and(|signed| {
                 assert_eq!(signed.message, bytes);
                 says(bytes, SIGNED)
             })
         }
-        b'r' => bundle::content(bytes).is_ok_and(|bundle| bundle.size <= 1 << 18),
-        b'b' => bundle::signed(bytes, &named, &image).is_ok_and(|signed| {
+        b'r' => bundle::bundle_descriptor(bytes).is_ok_and(|bundle| bundle.size <= 1 << 18),
+        b'b' => bundle::extract_signature(bytes, &named, &image).is_ok_and(|signed| {
             assert!(signed.message.starts_with(b"DSSEv1 28 application/vnd.in-toto+json "));
             assert!(signed.signature.len() <= bytes.len() && signed.message.len() <= bytes.len() + 64);
             says(&signed.message, &SIGNED["sha256:".len()..])

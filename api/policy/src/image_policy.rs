@@ -15,35 +15,35 @@ pub mod labels;
 mod convert;
 mod decide;
 mod index;
-mod lines;
+mod lint;
 mod namespace;
+mod parse;
 mod pattern;
-mod read;
 mod rules;
 mod schema;
 mod scope;
 mod selector;
 mod selectors;
-mod warn;
+mod source_map;
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
 pub use crate::yaml::LENGTH_MAX;
 pub use crate::yaml::reader::Invalid;
-pub use decision::{DecidedBy, Decision, ListedRule, Mode, Verdict};
+pub use decision::{DecidedBy, Decision, Mode, RuleRef, Verdict};
 pub use denial::Denial;
-pub use facts::{Copies, Fact, Facts, Needs};
+pub use facts::{Fact, Facts, ReplicationStatus, RequiredFacts};
 pub use labels::{Label, Labels};
-pub use lines::Lines;
-pub use read::Mutate;
+pub use parse::Mutate;
 pub use schema::schema;
-pub use scope::{InNamespace, Scope};
+pub use scope::{EffectivePolicy, Scope};
+pub use source_map::SourceMap;
 
 use crate::signature::PublicKey;
-use crate::yaml::root;
+use crate::yaml::parse_document;
 use namespace::{NamespacePolicy, PolicySettings};
-use read::Document;
+use parse::Document;
 use selectors::Selectors;
 
 /// The reason given for allowing an image before a policy is set.
@@ -53,7 +53,7 @@ const NOT_SET: &str = "all images are allowed until a policy is set with `trow p
 #[derive(Clone, Debug)]
 pub struct Policy {
     /// False if no policy has been set yet.
-    set: bool,
+    is_set: bool,
     top: NamespacePolicy,
     overrides: Vec<NamespacePolicy>,
     /// The index for finding the override that applies to a namespace.
@@ -71,7 +71,7 @@ pub struct Policy {
 /// # Errors
 /// Fails if the block is invalid or the text is not YAML.
 pub fn convert(text: &str) -> Result<Option<String>, Vec<Invalid>> {
-    convert::converted(&root(text)?).transpose()
+    convert::converted(&parse_document(text)?).transpose()
 }
 
 impl Policy {
@@ -80,28 +80,28 @@ impl Policy {
     /// # Errors
     /// Returns all validation errors.
     pub fn parse(text: &str) -> Result<Policy, Vec<Invalid>> {
-        let written = root(text)?;
+        let written = parse_document(text)?;
         match convert::converted(&written) {
-            Some(converted) => Ok(Policy::of(read::document(&root(&converted?)?)?)),
-            None => Ok(Policy::of(read::document(&written)?)),
+            Some(converted) => Ok(Policy::from_document(parse::document(&parse_document(&converted?)?)?)),
+            None => Ok(Policy::from_document(parse::document(&written)?)),
         }
     }
 
     /// Returns the default policy, which allows every image until a policy is set.
     pub fn allow_all() -> Policy {
         let settings = PolicySettings { default: Some(Verdict::Allow), ..PolicySettings::default() };
-        Policy { set: false, ..Policy::of(Document { top: settings, ..Document::default() }) }
+        Policy { is_set: false, ..Policy::from_document(Document { top: settings, ..Document::default() }) }
     }
 
-    fn of(document: Document) -> Policy {
-        let top = NamespacePolicy::unstated().with(&document.top, None);
+    fn from_document(document: Document) -> Policy {
+        let top = NamespacePolicy::defaults().with(&document.top, None);
         let selectors = Selectors::new(&document.overrides);
         let level = document.overrides.iter().map(|over| over.selector.level).max().unwrap_or_default();
         let overrides = document.overrides.iter().enumerate();
         let overrides = overrides.map(|(at, over)| top.with(&over.settings, Some(at))).collect();
-        let warnings = warn::about(&document);
+        let warnings = lint::warnings(&document);
         Policy {
-            set: true,
+            is_set: true,
             top,
             overrides,
             selectors,
@@ -118,12 +118,12 @@ impl Policy {
     }
 
     /// Returns the rules of all `allow` lists, each once.
-    pub fn allowing(&self) -> impl Iterator<Item = &ListedRule> {
+    pub fn allow_rules(&self) -> impl Iterator<Item = &RuleRef> {
         let mut seen = HashSet::new();
         let policies = std::iter::once(&self.top).chain(&self.overrides);
         // An override without its own list shares the top-level list.
         let lists = policies.map(|policy| &policy.allow).filter(move |list| seen.insert(Arc::as_ptr(list)));
-        lists.flat_map(|list| list.written())
+        lists.flat_map(|list| list.in_source_order())
     }
 
     /// Returns the settings for rewriting image references.
@@ -137,8 +137,8 @@ impl Policy {
     }
 
     /// Returns whether the policy enforces denials in at least one namespace.
-    pub fn denies(&self) -> bool {
-        self.set
+    pub fn is_enforcing(&self) -> bool {
+        self.is_set
             && std::iter::once(&self.top).chain(&self.overrides).any(|policy| policy.mode == Mode::Enforce)
     }
 

@@ -5,13 +5,13 @@
 //! kept manifest refers to it.
 
 mod order;
+mod parse;
 pub mod plan;
-mod read;
 pub mod running;
 
 use std::time::Duration;
 
-use trow_api_spec::pattern::{Pattern, within};
+use trow_api_spec::pattern::{Pattern, wildcard_match};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{RepoName, Tag};
 
@@ -19,18 +19,18 @@ use crate::image_policy::Invalid;
 
 /// A parsed retention policy. The default has no rules.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Rules {
+pub struct RetentionPolicy {
     /// False for a dry run, in which the rules only report what they would delete.
-    pub deletes: bool,
+    pub deletion_enabled: bool,
     delete: Vec<DeleteRule>,
     keep: Vec<KeepRule>,
     /// The quotas.
-    pub limits: Vec<Limit>,
+    pub limits: Vec<Quota>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 struct DeleteRule {
-    repos: Repos,
+    repos: RepoPatterns,
     tags: Tags,
     untagged: bool,
     /// Whether the rule selects only BuildKit caches.
@@ -51,44 +51,45 @@ struct Unless {
 
 #[derive(Clone, Debug, PartialEq)]
 struct KeepRule {
-    repos: Repos,
+    repos: RepoPatterns,
     /// `None` keeps everything, including untagged manifests.
     tags: Option<Tags>,
 }
 
 /// A limit on the combined size of a set of repositories.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Limit {
+pub struct Quota {
     /// The repositories that share the quota.
-    pub repos: Repos,
+    pub repos: RepoPatterns,
     /// The maximum size in bytes.
     pub size: u64,
 }
 
 /// A list of repository patterns.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Repos(Vec<Pattern>);
+pub struct RepoPatterns(Vec<Pattern>);
 
 /// A list of tag patterns.
 #[derive(Clone, Debug, PartialEq)]
 struct Tags(Vec<String>);
 
-impl Rules {
+impl RetentionPolicy {
     /// Parses a policy from YAML or JSON.
     ///
     /// # Errors
     /// Returns all validation errors.
-    pub fn parse(text: &str) -> Result<Rules, Vec<Invalid>> {
-        read::rules(&crate::yaml::root(text)?)
+    pub fn parse(text: &str) -> Result<RetentionPolicy, Vec<Invalid>> {
+        parse::rules(&crate::yaml::parse_document(text)?)
     }
 
     /// Loads the current policy. A policy that this version cannot parse is treated as empty, and deletes nothing.
     ///
     /// # Errors
     /// Fails if the metadata store cannot be read.
-    pub fn in_state(view: &View) -> Result<Rules, StateError> {
-        let rules =
-            view.retention()?.and_then(|row| Rules::parse(&String::from_utf8_lossy(&row.document)).ok());
+    pub fn load(view: &View) -> Result<RetentionPolicy, StateError> {
+        let rules = view
+            .retention()?
+            .and_then(|row| RetentionPolicy::parse(&String::from_utf8_lossy(&row.document)).ok());
         Ok(rules.unwrap_or_default())
     }
 
@@ -104,25 +105,25 @@ pub fn pull_resolution(grace: Duration) -> Duration {
     grace.min(Duration::from_secs(24 * 3600))
 }
 
-impl Repos {
+impl RepoPatterns {
     /// Returns whether any pattern matches `repo`.
     pub fn matches(&self, repo: &RepoName) -> bool {
         self.0.iter().any(|pattern| pattern.matches(repo.as_str()))
     }
 
     /// Returns the patterns as written.
-    pub fn written(&self) -> Vec<String> {
+    pub fn to_strings(&self) -> Vec<String> {
         self.0.iter().map(Pattern::to_string).collect()
     }
 }
 
 impl Tags {
     fn matches(&self, tag: &Tag) -> bool {
-        self.0.iter().any(|pattern| within(pattern, tag.as_str()))
+        self.0.iter().any(|pattern| wildcard_match(pattern, tag.as_str()))
     }
 
     /// Returns whether a pattern other than a bare `*` matches.
     fn matches_explicitly(&self, tag: &Tag) -> bool {
-        self.0.iter().any(|pattern| pattern.contains(|c| c != '*') && within(pattern, tag.as_str()))
+        self.0.iter().any(|pattern| pattern.contains(|c| c != '*') && wildcard_match(pattern, tag.as_str()))
     }
 }

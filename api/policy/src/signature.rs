@@ -12,4 +12,4 @@ mod tests;
 
 pub use key::{InvalidKey, PublicKey};
 #[cfg(test)]
-use signed::{Descriptor, NotASignature, Signed};
+use signed::{Descriptor, NotASignature, UnverifiedSignature};

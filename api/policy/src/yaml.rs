@@ -41,13 +41,13 @@ pub(crate) struct Node {
 /// The value of a node.
 #[derive(Clone, Debug)]
 pub(crate) enum Value {
-    Nothing,
+    Null,
     Bool(bool),
     Number(f64),
     Text(String),
     List(Vec<Node>),
     /// A mapping, in source order. It can contain duplicate keys.
-    Fields(Vec<Field>),
+    Mapping(Vec<Field>),
 }
 
 /// A key and its value.
@@ -62,30 +62,30 @@ impl Value {
     /// Converts the value to JSON.
     pub(crate) fn to_json(&self) -> serde_json::Value {
         match self {
-            Value::Nothing => serde_json::Value::Null,
+            Value::Null => serde_json::Value::Null,
             Value::Bool(flag) => (*flag).into(),
             Value::Number(number) => (*number).into(),
             Value::Text(text) => text.as_str().into(),
             Value::List(items) => items.iter().map(|item| item.value.to_json()).collect(),
-            Value::Fields(all) => all.iter().map(|field| (&field.key, field.node.value.to_json())).collect(),
+            Value::Mapping(all) => all.iter().map(|field| (&field.key, field.node.value.to_json())).collect(),
         }
     }
 
     /// Returns a description of the value's type, for error messages.
     pub(crate) fn kind(&self) -> &'static str {
         match self {
-            Value::Nothing => "nothing",
+            Value::Null => "nothing",
             Value::Bool(_) => "true or false",
             Value::Number(_) => "a number",
             Value::Text(_) => "text",
             Value::List(_) => "a list",
-            Value::Fields(_) => "fields",
+            Value::Mapping(_) => "fields",
         }
     }
 }
 
 /// Parses a document of at most [`LENGTH_MAX`] bytes.
-pub(crate) fn root(text: &str) -> Result<Node, Vec<Invalid>> {
+pub(crate) fn parse_document(text: &str) -> Result<Node, Vec<Invalid>> {
     let document = |why: String, line, column| vec![Invalid { field: String::new(), line, column, why }];
     if text.len() > LENGTH_MAX {
         return Err(document(format!("a policy must not exceed {LENGTH_MAX} bytes"), 1, 1));
@@ -212,11 +212,11 @@ impl<'de> Visitor<'de> for ValueVisitor {
     }
 
     fn visit_unit<E>(self) -> Result<Value, E> {
-        Ok(Value::Nothing)
+        Ok(Value::Null)
     }
 
     fn visit_none<E>(self) -> Result<Value, E> {
-        Ok(Value::Nothing)
+        Ok(Value::Null)
     }
 
     fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
@@ -265,7 +265,7 @@ impl<'de> Visitor<'de> for ValueVisitor {
             let node = entries.next_value()?;
             fields.push(Field { at: key.referenced.into(), key: key.value, node });
         }
-        Ok(Value::Fields(fields))
+        Ok(Value::Mapping(fields))
     }
 }
 

@@ -141,7 +141,7 @@ impl Error {
     }
 
     /// Returns the error for an interrupted request body.
-    pub fn broken_body(cause: &std::io::Error) -> Self {
+    pub fn interrupted_body(cause: &std::io::Error) -> Self {
         tracing::debug!(%cause, "client disconnected");
         Error::new(Problem::UploadInvalid, "the request body was interrupted")
     }

@@ -21,13 +21,13 @@ use std::collections::BTreeSet;
 use trow_raft_state::{ManifestRow, StateError, View};
 use trow_raft_types::{Digest, RepoName};
 
-pub use layers::{blobs, is_listed_as_foreign, unreferenced_layers, users_of};
+pub use layers::{blobs, is_listed_as_foreign, manifests_referencing, unreferenced_layers};
 
 /// Returns the `roots` and all their descendants, limited to manifests that the repository has or can undelete.
 ///
 /// # Errors
 /// Fails if the metadata store cannot be read.
-pub fn parts(
+pub fn with_descendants(
     view: &View,
     repo: &RepoName,
     roots: impl IntoIterator<Item = Digest>,

@@ -16,5 +16,5 @@ pub mod upstream_name;
 
 pub use error::{Error, Problem};
 pub use prefixes::Prefixes;
-pub use reference::{Image, ImageName, InvalidImage};
+pub use reference::{ImageName, InvalidImage, UpstreamImage};
 pub use upstream_name::{Host, InvalidHost, Repository, UpstreamName};

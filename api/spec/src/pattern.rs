@@ -11,7 +11,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-pub use trow_raft_types::request::within;
+pub use trow_raft_types::request::wildcard_match;
 
 /// Maximum pattern length, in bytes.
 const LENGTH_MAX: usize = 512;
@@ -69,7 +69,7 @@ impl Pattern {
                 .map(|at| match *segment {
                     "**" if is_last => at < name.len(),
                     "**" => rest[at..].contains(&true),
-                    one => name.get(at).is_some_and(|name| rest[at + 1] && within(one, name)),
+                    one => name.get(at).is_some_and(|name| rest[at + 1] && wildcard_match(one, name)),
                 })
                 .collect();
         }

@@ -23,7 +23,7 @@ impl Prefixes {
     }
 
     /// Returns the prefixes that map to `host`.
-    pub(crate) fn of(&self, host: &Host) -> Vec<RepoName> {
+    pub(crate) fn for_host(&self, host: &Host) -> Vec<RepoName> {
         let prefixes = self.0.read().unwrap_or_else(PoisonError::into_inner);
         prefixes.iter().filter(|(_, of)| *of == host).map(|(name, _)| name.clone()).collect()
     }

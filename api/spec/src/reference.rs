@@ -28,7 +28,7 @@ pub struct ImageName {
 
 /// A pullable image in an upstream registry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Image {
+pub struct UpstreamImage {
     /// The repository.
     pub name: UpstreamName,
     /// The tag or digest of the manifest.
@@ -44,12 +44,12 @@ pub struct InvalidImage {
 }
 
 /// Maximum number of characters of an invalid reference to include in the error.
-const SHOWN: usize = 300;
+const EXCERPT_MAX: usize = 300;
 
 impl InvalidImage {
     /// Creates the error for the reference `text`.
     pub fn new(text: &str, why: impl fmt::Display) -> Self {
-        InvalidImage { text: text.chars().take(SHOWN).collect(), why: why.to_string() }
+        InvalidImage { text: text.chars().take(EXCERPT_MAX).collect(), why: why.to_string() }
     }
 
     /// Returns the invalid reference, which may be truncated.
@@ -79,7 +79,7 @@ impl FromStr for ImageName {
     fn from_str(text: &str) -> Result<Self, InvalidImage> {
         let invalid = |why: &dyn fmt::Display| InvalidImage::new(text, why);
         // A container runtime would treat this as the ID of an image that it already has, regardless of its origin.
-        if is_id(text) {
+        if is_image_id(text) {
             return Err(invalid(&"an image ID does not identify a repository"));
         }
         let (named, digest) = match text.split_once('@') {
@@ -117,7 +117,7 @@ impl FromStr for ImageName {
 /// Returns whether a container runtime treats `text` as an image ID: 64 hex digits, or `sha256:` followed by an
 /// ID prefix. For example, `sha256:0a` is not a tag in the repository `sha256`. It runs any image on the
 /// Kubernetes node whose ID starts with `0a`.
-fn is_id(text: &str) -> bool {
+fn is_image_id(text: &str) -> bool {
     let is_hex = |text: &str| text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
     match text.strip_prefix("sha256:") {
         Some(digits) => !digits.is_empty() && is_hex(digits),
@@ -125,30 +125,30 @@ fn is_id(text: &str) -> bool {
     }
 }
 
-impl fmt::Display for Image {
+impl fmt::Display for UpstreamImage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mark = if matches!(self.reference, Reference::Tag(_)) { ':' } else { '@' };
         write!(f, "{}{mark}{}", self.name, self.reference)
     }
 }
 
-impl FromStr for Image {
+impl FromStr for UpstreamImage {
     type Err = InvalidImage;
 
     fn from_str(text: &str) -> Result<Self, InvalidImage> {
         let name: ImageName = text.parse()?;
-        Image::of(&name).ok_or_else(|| InvalidImage::new(text, "the name is too long"))
+        UpstreamImage::of(&name).ok_or_else(|| InvalidImage::new(text, "the name is too long"))
     }
 }
 
-impl Image {
+impl UpstreamImage {
     /// Returns the upstream image that `image` pulls, or `None` if the name is too long to store in this registry.
-    pub fn of(image: &ImageName) -> Option<Image> {
+    pub fn of(image: &ImageName) -> Option<UpstreamImage> {
         let reference = match (image.digest, &image.tag) {
             (Some(digest), _) => Reference::Digest(digest),
             (None, tag) => Reference::Tag(tag.clone()?),
         };
-        Some(Image { name: UpstreamName::new(image.host.clone(), &image.path)?, reference })
+        Some(UpstreamImage { name: UpstreamName::new(image.host.clone(), &image.path)?, reference })
     }
 }
 
@@ -171,7 +171,7 @@ mod tests {
             (&format!("quay.io/a@{digest}"), format!("quay.io/a@{digest}")),
             (&format!("quay.io/a:v1@{digest}"), format!("quay.io/a@{digest}")),
         ] {
-            let image: Image = text.parse().unwrap();
+            let image: UpstreamImage = text.parse().unwrap();
             assert_eq!(image.to_string(), whole, "{text}");
             assert_eq!(whole.parse(), Ok(image), "{text}");
         }
@@ -179,7 +179,7 @@ mod tests {
         for bad in
             ["", "Nginx", "nginx:", ":v1", "nginx@", "nginx@sha256:00", "a b", "quay.io/", "nginx:a/", &long]
         {
-            assert!(bad.parse::<Image>().is_err(), "{bad:?} names something");
+            assert!(bad.parse::<UpstreamImage>().is_err(), "{bad:?} names something");
         }
     }
 
@@ -198,7 +198,7 @@ mod tests {
         }
         // Each part may be as long as it is; only together they are too long for us.
         let long = format!("{}.example/{}", ["a"; 90].join("."), ["a"; 126].join("/"));
-        assert!(long.parse::<ImageName>().is_ok() && long.parse::<Image>().is_err());
+        assert!(long.parse::<ImageName>().is_ok() && long.parse::<UpstreamImage>().is_err());
     }
 
     #[test]
@@ -227,6 +227,6 @@ mod tests {
     #[test]
     fn what_names_no_image_is_repeated_within_bounds() {
         let text = "ä".repeat(100_000);
-        assert_eq!(text.parse::<ImageName>().unwrap_err().text().chars().count(), SHOWN);
+        assert_eq!(text.parse::<ImageName>().unwrap_err().text().chars().count(), EXCERPT_MAX);
     }
 }

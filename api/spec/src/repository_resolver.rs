@@ -13,8 +13,8 @@ use std::iter;
 use serde_json::json;
 use trow_raft_types::RepoName;
 
-use super::prefixes::Prefixes;
 use crate::error::{Error, Problem};
+use crate::prefixes::Prefixes;
 use crate::text::excerpt;
 use crate::upstream_name::{Host, ROOT, Repository, UpstreamName};
 
@@ -64,7 +64,7 @@ impl RepositoryResolver {
     /// # Errors
     /// Returns `NameInvalid` if the name is under `f/` or a prefix but identifies no repository there.
     pub fn resolve(&self, repo: &RepoName, namespace: &Namespace) -> Result<Repository, Error> {
-        let below_f = below_f(repo);
+        let below_f = parse_upstream_path(repo);
         match namespace {
             Namespace::Other(host) => {
                 // Some clients request the repository's local name and also send `ns=`. The upstream is unlikely to have a
@@ -85,14 +85,14 @@ impl RepositoryResolver {
                     Err(invalid(why).detail(json!({ "name": repo })))
                 }
                 Some(name) => name.map(Repository::Upstream),
-                None => self.below_prefixes(repo),
+                None => self.resolve_by_prefix(repo),
             },
         }
     }
 
     /// Returns the prefixes that map to `host`.
     pub fn prefixes_of(&self, host: &Host) -> Vec<String> {
-        self.prefixes.of(host).iter().map(ToString::to_string).collect()
+        self.prefixes.for_host(host).iter().map(ToString::to_string).collect()
     }
 
     /// Rewrites a path that names a registry before `/v2`. Clients send `/hub/v2/library/nginx/…` or
@@ -112,9 +112,9 @@ impl RepositoryResolver {
     }
 
     /// Resolves a name that is not under `f/`. It is a local repository unless it is under a prefix.
-    fn below_prefixes(&self, repo: &RepoName) -> Result<Repository, Error> {
+    fn resolve_by_prefix(&self, repo: &RepoName) -> Result<Repository, Error> {
         let Some((prefix, host, rest)) = self.prefixes_in(repo).next() else {
-            return Ok(Repository::Own(repo.clone()));
+            return Ok(Repository::Local(repo.clone()));
         };
         let rest = rest.ok_or_else(|| {
             invalid(format!("{prefix} is the prefix for {host}: use {prefix}/<repository>"))
@@ -131,7 +131,7 @@ impl RepositoryResolver {
     /// On registries without organisations, any name could be a real repository.
     fn without_own_prefix(&self, repo: &RepoName, host: &Host) -> Option<RepoName> {
         let rest = self.prefixes_in(repo).find_map(|(_, of, rest)| rest.filter(|_| of == *host))?;
-        (rest.as_str().contains('/') && host.has_only_organisations()).then_some(rest)
+        (rest.as_str().contains('/') && host.requires_organisation()).then_some(rest)
     }
 
     /// Returns the prefixes that `repo` starts with, each with its registry and the rest of the name. The longest
@@ -151,10 +151,10 @@ impl RepositoryResolver {
 }
 
 /// Parses a name under `f/` as an upstream repository. Returns `None` for any other name.
-fn below_f(repo: &RepoName) -> Option<Result<UpstreamName, Error>> {
+fn parse_upstream_path(repo: &RepoName) -> Option<Result<UpstreamName, Error>> {
     let mut components = repo.as_str().split('/');
     (components.next() == Some(ROOT)).then(|| {
-        UpstreamName::of_stored(repo).ok_or_else(|| {
+        UpstreamName::from_stored(repo).ok_or_else(|| {
             invalid(format!(
                 "names that start with {ROOT}/ must have the form {ROOT}/<registry>/<repository>"
             ))

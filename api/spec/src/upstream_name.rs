@@ -20,7 +20,7 @@ const DOCKER: &str = "docker.io";
 const DOCKER_ALIASES: [&str; 3] = ["index.docker.io", "registry-1.docker.io", "registry.hub.docker.com"];
 
 /// Registries in which every repository name starts with an organisation.
-const WITH_ORGANISATIONS: [&str; 6] =
+const NAMESPACED_REGISTRIES: [&str; 6] =
     [DOCKER, "gcr.io", "ghcr.io", "public.ecr.aws", "quay.io", "registry.gitlab.com"];
 
 /// The host of an upstream registry, as clients write it: a lowercase host name or an IPv4 address, with an
@@ -53,8 +53,8 @@ impl Host {
     }
 
     /// Returns whether the registry has no single-component repository names. For docker.io, clients add `library/`.
-    pub(crate) fn has_only_organisations(&self) -> bool {
-        WITH_ORGANISATIONS.contains(&&*self.0)
+    pub(crate) fn requires_organisation(&self) -> bool {
+        NAMESPACED_REGISTRIES.contains(&&*self.0)
     }
 
     /// Returns the full name of `repo`, with `library/` for official docker.io images. Returns `None` if the result
@@ -128,7 +128,7 @@ impl UpstreamName {
     }
 
     /// Parses a stored name. Returns `None` if it is not the name of an upstream repository.
-    pub fn of_stored(stored: &RepoName) -> Option<UpstreamName> {
+    pub fn from_stored(stored: &RepoName) -> Option<UpstreamName> {
         let rest = stored.as_str().strip_prefix(ROOT)?.strip_prefix('/')?;
         let (host, repo) = rest.split_once('/')?;
         UpstreamName::new(host.replace("__", ":").parse().ok()?, &repo.parse().ok()?)
@@ -160,7 +160,7 @@ impl fmt::Display for UpstreamName {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Repository {
     /// A repository of this registry.
-    Own(RepoName),
+    Local(RepoName),
     /// A repository of an upstream registry.
     Upstream(UpstreamName),
 }

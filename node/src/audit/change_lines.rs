@@ -1,7 +1,7 @@
 //! The lines of a log entry. They depend on its record alone, so that all nodes write the same.
 
 use trow_api_policy::access::ROBOT_PREFIX;
-use trow_raft_state::journal::{Change, Document, Image, ImageAction, MemberAction, Record, RobotAction};
+use trow_raft_state::journal::{Change, Image, ImageAction, MemberAction, PolicyKind, Record, RobotAction};
 use trow_raft_types::{ClusterId, Reference, RepoName};
 
 use super::line::{Data, Line, cut, kind};
@@ -60,10 +60,10 @@ fn describe(change: &Change, index: u64) -> (&'static str, String, Data<'_>) {
         }
         Change::Document(document) => {
             let (kind, subject) = match document {
-                Document::Access => (kind::ACCESS, "access"),
-                Document::Roles => (kind::ACCESS, "roles"),
-                Document::Policy => (kind::POLICY, "policy"),
-                Document::Retention => (kind::RETENTION, "retention"),
+                PolicyKind::Access => (kind::ACCESS, "access"),
+                PolicyKind::Roles => (kind::ACCESS, "roles"),
+                PolicyKind::Policy => (kind::POLICY, "policy"),
+                PolicyKind::Retention => (kind::RETENTION, "retention"),
             };
             (kind, subject.to_owned(), revised("set"))
         }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use trow_api_spec::pattern::{InvalidPattern, Pattern};
-use trow_raft_types::request::within;
+use trow_raft_types::request::wildcard_match;
 
 use super::line::{Line, PREFIX, kind};
 
@@ -53,7 +53,7 @@ impl Filter {
     pub fn matches(&self, line: &Line<'_>) -> bool {
         let is_about_it = || {
             self.wants(&line.kind)
-                && self.who.as_ref().is_none_or(|who| within(who, &line.data.who))
+                && self.who.as_ref().is_none_or(|who| wildcard_match(who, &line.data.who))
                 && self.repo.as_ref().is_none_or(|repo| repo.matches(line))
         };
         (line.kind == kind::GAP || is_about_it()) && line.millis() >= self.since
@@ -74,7 +74,7 @@ pub fn types(written: &str, all: &[&[&str]]) -> Result<Vec<String>, String> {
         kind.strip_prefix(PREFIX).unwrap_or(kind)
     }
     let all = all.concat();
-    let named = all.iter().filter(|kind| within(short(written), short(kind)));
+    let named = all.iter().filter(|kind| wildcard_match(short(written), short(kind)));
     let named: Vec<String> = named.map(|kind| (*kind).to_owned()).collect();
     if named.is_empty() {
         let all: Vec<&str> = all.into_iter().map(short).collect();

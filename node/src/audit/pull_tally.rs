@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 use trow_api_oci::audit::{RequestEvent, RequestKind};
-use trow_raft_types::name::CACHED;
+use trow_raft_types::name::CACHED_PREFIX;
 
 /// Pulls are added up for 6 hours at a time, and so forgotten up to 6 hours early.
 const PERIOD_SECONDS: u64 = 6 * 3600;
@@ -47,7 +47,7 @@ impl PullTally {
     /// Counts the event, if it is a pull.
     pub(super) fn note(&self, event: &RequestEvent<'_>) {
         let pulled = event.repository.filter(|_| event.kind == RequestKind::Pulled);
-        if let Some(repo) = pulled.filter(|repo| !repo.starts_with(CACHED)) {
+        if let Some(repo) = pulled.filter(|repo| !repo.starts_with(CACHED_PREFIX)) {
             self.add(repo, self.began.elapsed().as_secs());
         }
     }

@@ -21,12 +21,12 @@ pub(super) fn put(to: &mut Vec<u8>, numbers: Numbers, request: &str, event: &Req
         to.extend_from_slice(&(bytes.len() as u16).to_ne_bytes());
         to.extend_from_slice(bytes);
     };
-    match event.from {
+    match event.client_ip {
         Some(IpAddr::V4(address)) => field(&address.octets()),
         Some(IpAddr::V6(address)) => field(&address.octets()),
         None => field(&[]),
     }
-    let RequestEvent { who, agent, registry, repository, tag, digest, .. } = *event;
+    let RequestEvent { actor: who, user_agent: agent, registry, repository, tag, digest, .. } = *event;
     for text in [Some(request), who, agent, registry, repository, tag, digest] {
         field(cut(text.unwrap_or_default(), NAME_MAX).as_bytes());
     }
@@ -47,8 +47,17 @@ pub(super) fn take<'a>(queued: &mut &'a [u8]) -> Option<(Numbers, &'a str, Reque
     let [request, who, agent, registry, repository, tag, digest] =
         std::array::from_fn(|_| std::str::from_utf8(field()?).ok());
     *queued = rest;
-    let pull = RequestEvent::of(RequestKind::Pulled);
-    let event = RequestEvent { who, from: from.ok(), agent, registry, repository, tag, digest, ..pull };
+    let pull = RequestEvent::new(RequestKind::Pulled);
+    let event = RequestEvent {
+        actor: who,
+        client_ip: from.ok(),
+        user_agent: agent,
+        registry,
+        repository,
+        tag,
+        digest,
+        ..pull
+    };
     Some((numbers, request.unwrap_or_default(), event))
 }
 
@@ -65,8 +74,8 @@ mod tests {
             texts in prop::array::uniform7("(?s).{0,20}"),
         ) {
             let [request, who, agent, registry, repository, tag, digest] = texts.each_ref().map(|text| Some(&**text));
-            let pull = RequestEvent::of(RequestKind::Pulled);
-            let event = RequestEvent { who, from, agent, registry, repository, tag, digest, ..pull };
+            let pull = RequestEvent::new(RequestKind::Pulled);
+            let event = RequestEvent { actor: who, client_ip: from, user_agent: agent, registry, repository, tag, digest, ..pull };
             let mut queued = Vec::new();
             put(&mut queued, numbers, request.unwrap(), &event);
             queued.extend_from_slice(b"{}\n");

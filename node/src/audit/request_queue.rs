@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use trow_api_oci::audit::{RequestEvent, RequestKind, Reviewed};
+use trow_api_oci::audit::{DeniedObject, RequestEvent, RequestKind};
 use trow_api_oci::http::request_id;
 use trow_api_policy::image_policy::Mode;
 use trow_raft_types::ClusterId;
@@ -61,7 +61,7 @@ impl RequestQueue {
         }
         let (kind, data) = describe(event, &self.node);
         let mut line = Line::new(cluster, self.id(), kind, now, data).about_image();
-        if let Some(reviewed) = event.reviewed {
+        if let Some(reviewed) = event.denied_object {
             describe_review(&mut line, &reviewed);
         }
         if event.kind != RequestKind::LoggedIn {
@@ -135,7 +135,7 @@ impl RequestQueue {
 }
 
 fn describe<'a>(event: &RequestEvent<'a>, node: &'a str) -> (&'static str, Data<'a>) {
-    let (kind, outcome) = match (event.kind, event.reviewed.map(|reviewed| reviewed.mode())) {
+    let (kind, outcome) = match (event.kind, event.denied_object.map(|reviewed| reviewed.mode())) {
         (RequestKind::Pulled, _) => (kind::PULLED, "done"),
         (RequestKind::LoggedIn, _) => (kind::LOGGED_IN, "done"),
         (RequestKind::LoginFailed, _) => (kind::LOGIN_FAILED, "denied"),
@@ -145,11 +145,11 @@ fn describe<'a>(event: &RequestEvent<'a>, node: &'a str) -> (&'static str, Data<
         (RequestKind::AdmissionDenied, Some(Mode::Audit)) => (kind::ADMISSION_DENIED, "audited"),
     };
     let text = |text: Option<&'a str>, max| cut(text.unwrap_or_default(), max);
-    let is_dry_run = event.reviewed.is_some_and(|reviewed| reviewed.is_dry_run);
+    let is_dry_run = event.denied_object.is_some_and(|reviewed| reviewed.is_dry_run);
     let data = Data {
-        who: text(event.who, NAME_MAX),
-        from: event.from.map_or(Cow::Borrowed(""), |from| from.to_string().into()),
-        agent: text(event.agent, HEADER_MAX),
+        who: text(event.actor, NAME_MAX),
+        from: event.client_ip.map_or(Cow::Borrowed(""), |from| from.to_string().into()),
+        agent: text(event.user_agent, HEADER_MAX),
         node: node.into(),
         outcome: outcome.into(),
         action: if is_dry_run { "dry-run" } else { "" }.into(),
@@ -164,8 +164,8 @@ fn describe<'a>(event: &RequestEvent<'a>, node: &'a str) -> (&'static str, Data<
 }
 
 /// Adds what an API server asked about.
-fn describe_review<'a>(line: &mut Line<'a>, reviewed: &Reviewed<'a>) {
-    let Reviewed { kind, namespace, name, judged, .. } = *reviewed;
+fn describe_review<'a>(line: &mut Line<'a>, reviewed: &DeniedObject<'a>) {
+    let DeniedObject { kind, namespace, name, image: judged, .. } = *reviewed;
     let owned = |text: String| Cow::Owned(cut(&text, NAME_MAX).into_owned());
     line.subject = owned(format!("{kind} {namespace}/{name}"));
     let data = &mut line.data;

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use trow_raft_state::{StateError, View};
-use trow_raft_types::member::counted;
+use trow_raft_types::member::write_quorum_members;
 use trow_raft_types::{Member, MemberState, NodeId, Partition};
 
 /// A peer that was heard of within this time is taken for healthy. Status is polled every 500 ms.
@@ -31,7 +31,7 @@ impl Members {
 
     /// In a cluster at feature `level`.
     pub fn at(all: Vec<Member>, level: u32) -> Members {
-        Members { counted: counted(&all, level), all }
+        Members { counted: write_quorum_members(&all, level), all }
     }
 }
 

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use tracing::{debug, warn};
 use trow_api_oci::UploadError;
 use trow_raft_consensus::ProposeError;
-use trow_raft_types::{Applied, Command, Digest, Outcome, Refusal, RepoName};
+use trow_raft_types::{Applied, Command, Digest, Outcome, Rejection, RepoName};
 
 use super::AgreedState;
 use crate::blobs::peers::wire::Finished;
@@ -75,11 +75,11 @@ pub async fn commit(
                 failpoint::reached(Point::AfterCommit).await;
                 return Ok(applied);
             }
-            Outcome::Refused(Refusal::StaleEvidence { needed: more }) => {
+            Outcome::Rejected(Rejection::StaleEvidence { needed: more }) => {
                 debug!(%digest, ?evidence, needed = more, "replica confirmations are stale, retrying");
                 refused = Some(Needed { holders: *more as usize, at: applied.index });
             }
-            Outcome::Refused(refusal) => {
+            Outcome::Rejected(refusal) => {
                 warn!(%digest, %repo, %refusal, "commit of uploaded blob rejected");
                 return Ok(applied);
             }

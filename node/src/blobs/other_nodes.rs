@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use trow_api_oci::ByteStream;
-use trow_raft_consensus::Silence;
+use trow_raft_consensus::SinceContact;
 use trow_raft_types::{Digest, Evidence, NodeId};
 
 /// Gets all bytes of a blob from a node. The caller verifies them.
@@ -34,7 +34,7 @@ pub struct OtherNodes {
     /// Asks for a complete check.
     pub verify: VerifyFn,
     /// How long each has been silent.
-    pub silence: Silence,
+    pub silence: SinceContact,
 }
 
 impl OtherNodes {

@@ -30,7 +30,7 @@ use std::time::Duration;
 
 #[cfg(not(test))]
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
-use trow_raft_consensus::News;
+use trow_raft_consensus::ChangeSet;
 use trow_raft_consensus::collected::CollectedBlob;
 use trow_raft_types::limits::STEP;
 use trow_raft_types::{Digest, Planted, Variant};
@@ -170,10 +170,10 @@ impl Removal {
         }
         loop {
             let seen = self.state.changes.position();
-            let news = self.state.changes.news(position);
+            let news = self.state.changes.change_set_since(position);
             position = seen;
             let known = worklist.len();
-            if news != News::default() {
+            if news != ChangeSet::default() {
                 let search = self.search.clone();
                 let add = move || {
                     let added = search.add_changes(&news, &mut searched, &mut worklist);

@@ -17,7 +17,7 @@ use trow_raft_state::{ApplyEntry, State, View};
 use trow_raft_types::command::{LEVEL, SYSTEM};
 use trow_raft_types::{
     Applied, ClusterId, Command, Digest, Envelope, Evidence, Generation, Member, MemberState, NodeId,
-    Outcome, PartitionId, Planted, Refusal, RepoName,
+    Outcome, PartitionId, Planted, Rejection, RepoName,
 };
 
 use crate::blobs::AgreedState;
@@ -270,7 +270,7 @@ impl Sim {
             }
             match self.commit_blob(bytes, &evidence) {
                 Some(Outcome::Done) => return,
-                Some(Outcome::Refused(Refusal::StaleEvidence { .. })) => {}
+                Some(Outcome::Rejected(Rejection::StaleEvidence { .. })) => {}
                 other => panic!("not committed: {other:?}"),
             }
         }
@@ -305,8 +305,8 @@ impl SimNode {
             })
             .collect();
         let commands = log[from..to].iter().map(|envelope| &envelope.command);
-        let applied = self.changes.during(commands, || self.state.apply(&entries)).unwrap();
-        self.collected.note_entries(&entries, || self.state.view().unwrap());
+        let applied = self.changes.track(commands, || self.state.apply(&entries)).unwrap();
+        self.collected.record_entries(&entries, || self.state.view().unwrap());
         self.applied.send_replace(to as u64);
         applied
     }

@@ -122,7 +122,7 @@ struct Inner {
 
 impl Inner {
     fn notify_repair(&self, digest: &Digest) {
-        self.changes.note_blob(digest);
+        self.changes.touch_blob(digest);
         // Repair also compares all files regularly, so it does not matter if nobody listens.
         let _ = self.damaged.send(*digest);
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
-use trow_api_policy::access::{AccessDocument, AccessRules, AnonymousLimits, Verb, explain};
+use trow_api_policy::access::{AccessPolicy, AccessRules, AnonymousLimits, Verb, explain};
 
 use super::client::block_on;
 use super::common::Common;
@@ -213,10 +213,10 @@ fn ask(repo: &str, question: AccessQuestion, common: &Common) -> Result<AccessAn
     common.send(Method::POST, "access/explain", &AccessQuestion { repository, ..question })
 }
 
-fn valid(path: &Path, common: &Common) -> Result<(AccessDocument, String), Failure> {
+fn valid(path: &Path, common: &Common) -> Result<(AccessPolicy, String), Failure> {
     let text = file::read(path)?;
     let document =
-        AccessDocument::parse(&text).map_err(|mistakes| errors::invalid(path, &mistakes, common.output))?;
+        AccessPolicy::parse(&text).map_err(|mistakes| errors::invalid(path, &mistakes, common.output))?;
     Ok((document, text))
 }
 

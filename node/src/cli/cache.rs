@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use reqwest::{Method, Url};
-use trow_api_spec::{Host, Image};
+use trow_api_spec::{Host, UpstreamImage};
 
 use super::client::{Client, Server, block_on};
 use super::failure::Failure;
@@ -28,14 +28,14 @@ pub enum Cache {
     /// Protect an image from eviction; this does not fetch it
     Pin {
         /// Image reference, such as nginx, quay.io/org/app:1.2 or registry.k8s.io/pause@sha256:…
-        image: Image,
+        image: UpstreamImage,
         #[command(flatten)]
         common: Common,
     },
     /// Allow a pinned image to be evicted again
     Unpin {
         /// Image reference, exactly as it was pinned
-        image: Image,
+        image: UpstreamImage,
         #[command(flatten)]
         common: Common,
     },
@@ -63,7 +63,7 @@ pub struct Common {
 #[group(required = true, multiple = false)]
 pub struct Selection {
     /// Purge this image and all tags that point to it
-    image: Option<Image>,
+    image: Option<UpstreamImage>,
     /// Purge all images from this upstream registry
     #[arg(long, value_name = "HOST")]
     host: Option<Host>,
@@ -116,7 +116,7 @@ fn list(host: Option<&Host>, common: &Common) -> Result<(), Failure> {
     }
 }
 
-fn pin(method: Method, image: &Image, common: &Common) -> Result<(), Failure> {
+fn pin(method: Method, image: &UpstreamImage, common: &Common) -> Result<(), Failure> {
     let client = common.server.client()?;
     let path = with_query("cache/pins", &[("image", Some(image.to_string()))]);
     let done: PinDocument = block_on(async { client.ask(method, &path).await.map_err(Failure::from) })?;

@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde::de::IgnoredAny;
 use tokio::time::{Instant, sleep};
 use tokio_util::io::ReaderStream;
-use trow_raft_state::backup::STAGING_REPO;
+use trow_raft_types::name::STAGING_REPO;
 use trow_raft_types::{ClusterId, Digest, RepoName};
 
 use super::backup::summary;

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use reqwest::Method;
-use trow_api_policy::retention::Rules;
+use trow_api_policy::retention::RetentionPolicy;
 
 use super::client::block_on;
 use super::common::Common;
@@ -82,7 +82,7 @@ impl Retention {
 
 fn valid(path: &Path, common: &Common) -> Result<String, Failure> {
     let text = file::read(path)?;
-    Rules::parse(&text).map_err(|mistakes| errors::invalid(path, &mistakes, common.output))?;
+    RetentionPolicy::parse(&text).map_err(|mistakes| errors::invalid(path, &mistakes, common.output))?;
     Ok(text)
 }
 

@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use reqwest::Method;
-use trow_api_policy::access::{ROBOT_PREFIX, is_plain_name};
+use trow_api_policy::access::{ROBOT_PREFIX, is_valid_name};
 
 use super::common::Common;
 use super::failure::Failure;
@@ -59,7 +59,7 @@ pub enum Robot {
 }
 
 fn name(text: &str) -> Result<String, &'static str> {
-    let name = Some(text.strip_prefix(ROBOT_PREFIX).unwrap_or(text)).filter(|name| is_plain_name(name));
+    let name = Some(text.strip_prefix(ROBOT_PREFIX).unwrap_or(text)).filter(|name| is_valid_name(name));
     name.map(str::to_owned).ok_or("expected at most 64 lower-case letters, digits, '.', '_' and '-'")
 }
 

@@ -12,7 +12,7 @@ use super::failure::Failure;
 use super::output::{Output, print_json, print_line};
 use super::table::Table;
 use crate::proxy::warm::event::{Event, Request};
-use crate::proxy::warm::{Image, Platform};
+use crate::proxy::warm::{Platform, UpstreamImage};
 use crate::text::{counted, human_bytes};
 
 const EXAMPLES: &str = "\
@@ -30,7 +30,7 @@ and `trow cache pin` to protect them from eviction.";
 pub struct Warm {
     /// Image reference, such as nginx, quay.io/org/app:1.2 or registry.k8s.io/pause@sha256:…
     #[arg(required = true, value_name = "IMAGE")]
-    images: Vec<Image>,
+    images: Vec<UpstreamImage>,
     /// Platform to fetch from a multi-platform image (repeatable) [default: the server's platform]
     #[arg(long, value_name = "OS/ARCH", conflicts_with = "all_platforms")]
     platform: Vec<Platform>,

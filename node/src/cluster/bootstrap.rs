@@ -21,7 +21,7 @@ use std::{fs, io};
 use tokio::task::JoinSet;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::command::max_level;
-use trow_raft_types::{ClusterId, Member, MemberState, NodeId, Planted, Refusal};
+use trow_raft_types::{ClusterId, Member, MemberState, NodeId, Planted, Rejection};
 
 use crate::cluster::identity;
 use crate::cluster::peers::discovery::{self, HelloFailure};
@@ -358,7 +358,7 @@ impl Candidate<'_> {
                 self.admitted(cluster, through, answers)
             }
             Ok(_) => Ok(Next::Later),
-            Err(why) if why.contains(&Refusal::LevelUnsupported.to_string()) => Err(BootstrapError::TooOld),
+            Err(why) if why.contains(&Rejection::LevelUnsupported.to_string()) => Err(BootstrapError::TooOld),
             Err(why) => {
                 let why = match is_name_taken(&why) {
                     true => name_taken(&self.peers.me().name),
@@ -414,7 +414,7 @@ fn describe(why: &WaitReason, failures: &[HelloFailure]) -> String {
 
 /// Whether this is the reason why a member refused to admit a node. Refusals arrive as text.
 fn is_name_taken(why: &str) -> bool {
-    why.contains(&Refusal::NameTaken { by: NodeId(0) }.to_string())
+    why.contains(&Rejection::NameTaken { by: NodeId(0) }.to_string())
 }
 
 fn name_taken(name: &str) -> String {

@@ -91,7 +91,7 @@ impl Identity {
     }
 
     fn of(key: KeyPair) -> Identity {
-        Identity { id: NodeId::of_key(&key.subject_public_key_info()), key }
+        Identity { id: NodeId::from_public_key(&key.subject_public_key_info()), key }
     }
 
     /// This node's id.
@@ -175,7 +175,7 @@ mod tests {
         let identity = Identity::open(dir.path()).unwrap();
         let leaf = identity.mint(&cluster).unwrap();
         let (_, parsed) = x509_parser::parse_x509_certificate(&leaf.cert).unwrap();
-        assert_eq!(NodeId::of_key(parsed.public_key().raw), identity.id());
+        assert_eq!(NodeId::from_public_key(parsed.public_key().raw), identity.id());
     }
 
     #[test]

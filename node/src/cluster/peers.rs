@@ -43,7 +43,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use trow_raft_consensus::metadata::Direct;
-use trow_raft_consensus::{Connect, ConnectError, Silence};
+use trow_raft_consensus::{Connect, ConnectError, SinceContact};
 use trow_raft_types::{ClusterId, Member, NodeId};
 
 pub use hello::{BootstrapState, HelloAnswer};
@@ -204,7 +204,7 @@ impl Peers {
     }
 
     /// [`Peers::silence`] as consensus takes it.
-    pub fn silence_fn(&self) -> Silence {
+    pub fn silence_fn(&self) -> SinceContact {
         let peers = self.clone();
         Arc::new(move |node| peers.silence(node))
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trow_raft_types::limits::RECEIVERS_MAX;
+use trow_raft_types::limits::EVENT_SINKS_MAX;
 
 use super::reader::{Reader, shown};
 use super::value::ByteSize;
@@ -33,8 +33,8 @@ pub(super) fn trail(r: &mut Reader) -> AuditSettings {
 /// Reads the receivers.
 pub(super) fn receivers(r: &mut Reader) -> Vec<ReceiverSettings> {
     let names = r.tables("events");
-    if names.len() > RECEIVERS_MAX {
-        r.problem("events", format!("at most {RECEIVERS_MAX} event sinks are supported"));
+    if names.len() > EVENT_SINKS_MAX {
+        r.problem("events", format!("at most {EVENT_SINKS_MAX} event sinks are supported"));
     }
     names.into_iter().filter_map(|name| receiver(r, name)).collect()
 }
@@ -45,7 +45,7 @@ fn path(name: &str, key: &str) -> [String; 3] {
 
 fn receiver(r: &mut Reader, name: String) -> Option<ReceiverSettings> {
     let at = |key| path(&name, key);
-    if !trow_api_policy::access::is_plain_name(&name) {
+    if !trow_api_policy::access::is_valid_name(&name) {
         let why = "an event sink name must be at most 64 lower-case letters, digits, '.', '_' and '-'";
         r.problem(shown(&at("")[..2]), why);
     }

@@ -8,7 +8,7 @@ pub(super) mod picture;
 
 use http::StatusCode;
 use maud::{Markup, html};
-use trow_api_policy::access::ClusterRight;
+use trow_api_policy::access::ClusterPermission;
 use trow_raft_types::member::write_quorum;
 
 use super::{Failure, Page, Reply, Visit, markup};
@@ -34,7 +34,7 @@ pub(super) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> 
         div #todo data-live { (todo(&verdict)) }
         div #nodes data-live { (nodes::all(&status, &placement)) }
         div #figures data-live { (figures::all(&status, &verdict, &visit.link("policy/", &[]))) }
-        @if visit.is_logged_in() && visit.may_cluster(ClusterRight::Admin) {
+        @if visit.is_logged_in() && visit.may_cluster(ClusterPermission::Admin) {
             p.acts { a href=(visit.link("nodes", &[])) { "Drain or remove a node" } }
         }
     };
@@ -42,7 +42,7 @@ pub(super) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> 
         .command("trow cluster status")
         .json("GET", "status")
         .stale(status.stale);
-    Ok(Reply::Page(match visit.may_cluster(ClusterRight::Audit) {
+    Ok(Reply::Page(match visit.may_cluster(ClusterPermission::Audit) {
         true => page.later(lately::events(visit.clone())),
         false => page,
     }))

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use http::Method;
 use maud::{Markup, html};
 use serde::de::IgnoredAny;
-use trow_api_policy::access::ClusterRight;
+use trow_api_policy::access::ClusterPermission;
 
 use super::{Failure, Page, Reply, Visit, markup};
 use crate::server::admin::document::usage::{NodeUsageDocument, RepoUsageDocument, UsageDocument};
@@ -164,7 +164,7 @@ fn repositories(visit: &Visit, usage: &UsageDocument) -> Markup {
                 }
             }
         }
-        @if visit.is_logged_in() && visit.may_cluster(ClusterRight::Admin) {
+        @if visit.is_logged_in() && visit.may_cluster(ClusterPermission::Admin) {
             (visit.form(&visit.link("disk/", &[]), "", html! { p.soft { (counted) button.plain { "Recalculate" } } }))
         } @else {
             p.soft { (counted) }

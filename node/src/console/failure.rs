@@ -2,7 +2,7 @@
 
 use http::StatusCode;
 use maud::html;
-use trow_api_policy::access::ClusterRight;
+use trow_api_policy::access::ClusterPermission;
 
 use super::api::ApiError;
 use super::{Page, Visit, login, markup};
@@ -13,7 +13,7 @@ pub(super) enum Failure {
     /// The visitor must log in first.
     LogIn,
     /// The visitor lacks this right.
-    Lacks(ClusterRight),
+    Lacks(ClusterPermission),
     /// A form may have come from another site, for this reason.
     Forged(&'static str),
     /// Anything else, with a sentence that says why.
@@ -42,7 +42,7 @@ impl Failure {
             Failure::Forged(why) => (*why).to_owned(),
             _ => return,
         };
-        drop(visit.console().node.auth.refuse(visit.rights(), visit.head(), visit.client(), why));
+        drop(visit.console().node.auth.deny(visit.rights(), visit.head(), visit.client(), why));
     }
 
     /// The page for it. Whoever might be let in by a login gets the form, at the same address.
@@ -75,11 +75,11 @@ impl From<trow_api_spec::Error> for Failure {
     }
 }
 
-fn lacks(visit: &Visit, right: ClusterRight) -> Page {
+fn lacks(visit: &Visit, right: ClusterPermission) -> Page {
     let what = match right {
-        ClusterRight::View => "view the cluster",
-        ClusterRight::Audit => "read the audit log",
-        ClusterRight::Admin => "administer the cluster",
+        ClusterPermission::View => "view the cluster",
+        ClusterPermission::Audit => "read the audit log",
+        ClusterPermission::Admin => "administer the cluster",
     };
     let main = html! {
         h1 { (visit.rights().caller().name()) " does not have permission to " (what) "." }

@@ -107,7 +107,10 @@ pub(super) fn check_site(head: &Parts) -> Result<(), Failure> {
 impl Visit {
     /// Refuses a form without a session, or without that session's key.
     pub(super) fn check_form(&self) -> Result<(), Failure> {
-        if self.session().ok_or(Failure::LogIn)?.has_form_key(self.form_fields().get(KEY).unwrap_or_default())
+        if self
+            .session()
+            .ok_or(Failure::LogIn)?
+            .matches_csrf_token(self.form_fields().get(KEY).unwrap_or_default())
         {
             return Ok(());
         }
@@ -120,7 +123,7 @@ impl Visit {
     pub(super) fn form(&self, action: &str, class: &str, fields: Markup) -> Markup {
         html! {
             form method="post" action=(action) class=(class) {
-                input type="hidden" name=(KEY) value=(self.session().map_or("", |session| session.form_key()));
+                input type="hidden" name=(KEY) value=(self.session().map_or("", |session| session.csrf_token()));
                 (fields)
             }
         }

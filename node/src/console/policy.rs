@@ -13,7 +13,7 @@ use http::Method;
 use maud::{Markup, html};
 use serde_json::Value;
 use tokio::time::timeout;
-use trow_api_policy::access::ClusterRight;
+use trow_api_policy::access::ClusterPermission;
 use trow_api_policy::image_policy::Policy;
 
 use super::markup::{self, State};
@@ -42,7 +42,7 @@ async fn page(visit: &Visit) -> Result<Page, Failure> {
     let images = visit.field("image").map(pasted::images).unwrap_or_default();
     let namespace = visit.field("namespace").map(str::trim).filter(|name| !name.is_empty());
     let (may_view, may_audit) =
-        (visit.may_cluster(ClusterRight::View), visit.may_cluster(ClusterRight::Audit));
+        (visit.may_cluster(ClusterPermission::View), visit.may_cluster(ClusterPermission::Audit));
     let question = ExplainRequest {
         images: images.clone(),
         namespace: namespace.map(str::to_owned),
@@ -117,7 +117,7 @@ async fn lede(policy: Option<&PolicyDocument>) -> &'static str {
         return "An image policy controls which images can run in Kubernetes. You can preview a policy before you \
             apply it.";
     };
-    match blocking(move || Policy::parse(&text).map(|policy| policy.denies())).await {
+    match blocking(move || Policy::parse(&text).map(|policy| policy.is_enforcing())).await {
         Ok(true) => "The policy is enforced, except in namespaces with warn or audit mode.",
         Ok(false) => "The policy is in warn or audit mode in every namespace, so all images can run.",
         Err(_) => "This node cannot parse the policy.",

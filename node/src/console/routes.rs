@@ -1,7 +1,7 @@
 //! Which page answers a path, and who may see it.
 
 use futures::FutureExt as _;
-use trow_api_policy::access::{ClusterRight, Verb};
+use trow_api_policy::access::{ClusterPermission, Verb};
 
 use super::{Failure, Reply, Visit, login};
 
@@ -42,10 +42,12 @@ impl Section {
     fn admit(self, visit: &Visit) -> Result<(), Failure> {
         let rights = visit.rights();
         match self {
-            Section::Cluster | Section::Cache | Section::Disk => visit.require(ClusterRight::View),
-            Section::Activity => visit.require(ClusterRight::Audit),
+            Section::Cluster | Section::Cache | Section::Disk => visit.require(ClusterPermission::View),
+            Section::Activity => visit.require(ClusterPermission::Audit),
             Section::Images if rights.may_below(Verb::Pull, "") => Ok(()),
-            Section::Images | Section::Policy => rights.has_name().then_some(()).ok_or(Failure::LogIn),
+            Section::Images | Section::Policy => {
+                rights.is_authenticated().then_some(()).ok_or(Failure::LogIn)
+            }
         }
     }
 }

@@ -7,7 +7,7 @@ use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
 use http::{HeaderValue, Method, StatusCode, header};
 use tower::ServiceExt as _;
-use trow_api_policy::access::ClusterRight;
+use trow_api_policy::access::ClusterPermission;
 
 use super::form::{self, Fields};
 use super::links::BASE;
@@ -85,7 +85,7 @@ async fn read_form(arrival: &Arrival, body: Body) -> Result<Fields, Failure> {
     }
     form::check_site(&arrival.head)?;
     let may_try_policies =
-        arrival.session.is_some() && arrival.rights.decide_cluster(ClusterRight::View).is_some();
+        arrival.session.is_some() && arrival.rights.decide_cluster(ClusterPermission::View).is_some();
     let room = may_try_policies.then_some(&arrival.console.large_forms);
     match Fields::read(body, room).await {
         // It may be a policy of somebody whose login has ended.

@@ -8,7 +8,7 @@ use futures::{StreamExt as _, stream};
 use http::header;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use tracing::Instrument as _;
-use trow_api_policy::access::ClusterRight;
+use trow_api_policy::access::ClusterPermission;
 use trow_raft_types::Member;
 
 use super::cluster::picture;
@@ -19,7 +19,7 @@ use crate::server::admin::document::cluster::PlacementDocument;
 
 /// The reply with the whole page. What is there is sent at once, and its last part when that is.
 pub(super) async fn around(visit: &Visit, page: Page) -> Response {
-    let placement: Option<PlacementDocument> = match visit.may_cluster(ClusterRight::View) {
+    let placement: Option<PlacementDocument> = match visit.may_cluster(ClusterPermission::View) {
         true => visit.get("partitions").await.ok(),
         false => None,
     };
@@ -41,7 +41,7 @@ pub(super) async fn around(visit: &Visit, page: Page) -> Response {
 /// Where the script may go if this node dies. Behind a Service or a proxy it need not go anywhere.
 fn other_nodes(visit: &Visit) -> Vec<Member> {
     let node = &visit.console().node;
-    if !visit.rights().has_name() || visit.client().host() != Some(&node.me.client) {
+    if !visit.rights().is_authenticated() || visit.client().host() != Some(&node.me.client) {
         return Vec::new();
     }
     // The policy has no way to name an IPv6 address.

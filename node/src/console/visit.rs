@@ -7,7 +7,7 @@ use std::sync::Arc;
 use http::Method;
 use http::request::Parts;
 use trow_api_oci::auth::{Client, Session};
-use trow_api_policy::access::{ClusterRight, Rights};
+use trow_api_policy::access::{ClusterPermission, Permissions};
 use trow_api_spec::Error;
 use trow_api_spec::text::decode;
 use trow_raft_types::ClusterId;
@@ -22,7 +22,7 @@ pub(super) struct Arrival {
     pub(super) head: Parts,
     pub(super) session: Option<Session>,
     pub(super) path: String,
-    pub(super) rights: Rights,
+    pub(super) rights: Permissions,
     client: Client,
     cluster: Option<ClusterId>,
     query: Fields,
@@ -50,15 +50,15 @@ impl Arrival {
 }
 
 impl Visit {
-    pub(super) fn rights(&self) -> &Rights {
+    pub(super) fn rights(&self) -> &Permissions {
         &self.0.0.rights
     }
 
-    pub(super) fn may_cluster(&self, right: ClusterRight) -> bool {
+    pub(super) fn may_cluster(&self, right: ClusterPermission) -> bool {
         self.rights().decide_cluster(right).is_some()
     }
 
-    pub(super) fn require(&self, right: ClusterRight) -> Result<(), Failure> {
+    pub(super) fn require(&self, right: ClusterPermission) -> Result<(), Failure> {
         if self.may_cluster(right) { Ok(()) } else { Err(Failure::Lacks(right)) }
     }
 

@@ -1,7 +1,7 @@
 //! You: until when the login lasts, and what the visitor may do.
 
 use maud::{Markup, html};
-use trow_api_policy::access::{Caller, ClusterRight, OwnRule};
+use trow_api_policy::access::{Caller, CallerRule, ClusterPermission};
 
 use super::{Failure, Page, Reply, Visit, markup};
 
@@ -13,13 +13,13 @@ struct Right {
 }
 
 pub(super) fn answer(visit: &Visit) -> Result<Reply, Failure> {
-    let ends_at = visit.session().ok_or(Failure::LogIn)?.ends_at();
+    let ends_at = visit.session().ok_or(Failure::LogIn)?.expires_at();
     let caller = visit.rights().caller();
     let name = caller.name();
     let (ends_by, user) = match caller {
         Caller::Admin => ("Changing the admin token ends it immediately.", name),
         Caller::Robot(_) => ("It also ends when the robot account's secret expires or is revoked.", name),
-        Caller::Issued(_) => ("It also ends if the OIDC provider's configuration changes.", "token"),
+        Caller::Oidc(_) => ("It also ends if the OIDC provider's configuration changes.", "token"),
         Caller::User(_) | Caller::Anonymous => ("Changing your password ends it immediately.", name),
     };
     let plain = if visit.is_plain_http() { " --tls-verify=false" } else { "" };
@@ -34,7 +34,7 @@ pub(super) fn answer(visit: &Visit) -> Result<Reply, Failure> {
         (visit.form(&visit.link("logout", &[]), "acts", html! { button { "Log out" } }))
     };
     let page = Page::new(name, main);
-    Ok(Reply::Page(match visit.may_cluster(ClusterRight::View) {
+    Ok(Reply::Page(match visit.may_cluster(ClusterPermission::View) {
         true => page
             .command(format!("trow access explain {} REPOSITORY", markup::shell_word(name)))
             .json("POST", "access/explain"),
@@ -44,9 +44,9 @@ pub(super) fn answer(visit: &Visit) -> Result<Reply, Failure> {
 
 fn rights(visit: &Visit) -> Vec<Right> {
     if *visit.rights().caller() == Caller::Admin {
-        return vec![of_cluster(ClusterRight::Admin, "the admin token")];
+        return vec![of_cluster(ClusterPermission::Admin, "the admin token")];
     }
-    let of_rule = |rule: &OwnRule| {
+    let of_rule = |rule: &CallerRule| {
         let verbs: Vec<String> = rule.can.iter().map(ToString::to_string).collect();
         let place = html! {
             code { (rule.repos.join(", ")) }
@@ -62,14 +62,14 @@ fn rights(visit: &Visit) -> Vec<Right> {
             .chain(rule.cluster.iter().map(|right| of_cluster(*right, &rule.name)))
             .collect::<Vec<_>>()
     };
-    visit.rights().own_rules().iter().flat_map(of_rule).collect()
+    visit.rights().caller_rules().iter().flat_map(of_rule).collect()
 }
 
-fn of_cluster(right: ClusterRight, rule: &str) -> Right {
+fn of_cluster(right: ClusterPermission, rule: &str) -> Right {
     let (what, place) = match right {
-        ClusterRight::View => ("view", "cluster status, cache, storage and policy"),
-        ClusterRight::Audit => ("read", "audit log"),
-        ClusterRight::Admin => ("admin", "the cluster and all repositories"),
+        ClusterPermission::View => ("view", "cluster status, cache, storage and policy"),
+        ClusterPermission::Audit => ("read", "audit log"),
+        ClusterPermission::Admin => ("admin", "the cluster and all repositories"),
     };
     Right { what: what.to_owned(), place: html! { (place) }, rule: rule.to_owned() }
 }

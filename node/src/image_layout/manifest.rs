@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use trow_api_spec::manifest::kind;
-use trow_api_spec::manifest::parse::{Parsed, parse};
+use trow_api_spec::manifest::parse::{ParsedManifest, parse};
 use trow_raft_types::Digest;
 
 /// A file of a layout as a descriptor names it. It may be a manifest.
@@ -38,8 +38,8 @@ impl Manifest {
     /// Why a node would refuse them.
     pub fn parse(digest: Digest, media_type: Option<&str>, bytes: Bytes) -> Result<Self, String> {
         let file = Blob { digest, size: bytes.len() as u64 };
-        let media_type = kind::of(&bytes, media_type);
-        let Parsed { manifest, sizes } =
+        let media_type = kind::detect(&bytes, media_type);
+        let ParsedManifest { manifest, sizes } =
             parse(digest, media_type.as_deref(), bytes).map_err(|error| error.message().to_owned())?;
         let with_size = |digest: &Digest| Blob { digest: *digest, size: sizes[digest] };
         let blobs = manifest.blobs.iter().map(with_size).collect();

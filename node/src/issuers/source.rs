@@ -5,7 +5,7 @@ use std::fmt;
 use rustls::RootCertStore;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
-use trow_api_policy::access::issuer::Issuer;
+use trow_api_policy::access::oidc::OidcProvider;
 
 use super::key_set::KeySet;
 use super::token::{Flaw, Token};
@@ -35,7 +35,7 @@ pub(super) struct Published {
 }
 
 impl Source {
-    pub fn of(issuer: &Issuer) -> Source {
+    pub fn of(issuer: &OidcProvider) -> Source {
         match &issuer.url {
             Some(url) => Source::Discovery { url: url.clone(), ca: issuer.ca.clone() },
             None => Source::Kubernetes,

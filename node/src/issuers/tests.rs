@@ -100,7 +100,7 @@ fn encode(bytes: impl AsRef<[u8]>) -> String {
 }
 
 /// Without a `url` it is Kubernetes.
-fn issuer(url: Option<&str>, keys: Option<String>) -> Issuer {
+fn issuer(url: Option<&str>, keys: Option<String>) -> OidcProvider {
     let url = url.map(str::to_owned);
-    Issuer { name: "ci".to_owned(), url, audience: "trow".to_owned(), ca: None, keys, line: 1 }
+    OidcProvider { name: "ci".to_owned(), url, audience: "trow".to_owned(), ca: None, keys, line: 1 }
 }

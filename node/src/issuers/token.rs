@@ -6,7 +6,7 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use serde_json::{Map, Value};
-use trow_api_policy::access::issuer::Issuer;
+use trow_api_policy::access::oidc::OidcProvider;
 
 use super::key_set::Algorithm;
 use crate::text::human_duration;
@@ -86,7 +86,7 @@ impl Token<'_> {
     /// The issuers that may have made it for this registry, in the order of the document. At least one.
     ///
     /// The document does not have the `iss` of Kubernetes. That is compared later, with what came with the keys.
-    pub fn candidates<'i>(&self, issuers: &'i [Issuer]) -> Result<Vec<&'i Issuer>, Flaw> {
+    pub fn candidates<'i>(&self, issuers: &'i [OidcProvider]) -> Result<Vec<&'i OidcProvider>, Flaw> {
         let iss = self.issuer().ok_or(Flaw::Claim("iss"))?;
         let audiences = match self.claims.get("aud") {
             Some(Value::Array(several)) => several.as_slice(),

@@ -61,7 +61,7 @@ fn copies(
     let is_up = |node: NodeId| {
         members.iter().any(|(member, report)| member.id == node && !matches!(report, Report::Down))
     };
-    let goal = rf.min(members.iter().filter(|(member, _)| member.state.counts()).count());
+    let goal = rf.min(members.iter().filter(|(member, _)| member.state.has_joined()).count());
     for (partition, id) in partitions.iter().zip(PartitionId::all()) {
         if partition.owners.iter().filter(|owner| is_up(owner.node)).count() < goal {
             match has_blobs(id) {

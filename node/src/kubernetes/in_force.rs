@@ -28,7 +28,7 @@ impl InForce {
         }
         let Some(row) = view.policy().map_err(|error| error.to_string())? else { return Ok(None) };
         let read = move || match Policy::parse(&String::from_utf8_lossy(&row.document)) {
-            Ok(policy) => Traits { denies: policy.denies(), uses_labels: policy.uses_labels() },
+            Ok(policy) => Traits { denies: policy.is_enforcing(), uses_labels: policy.uses_labels() },
             // One that this version cannot read denies everything.
             Err(_) => Traits { denies: true, uses_labels: false },
         };

@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
-use trow_raft_consensus::{Metadata, Silence};
+use trow_raft_consensus::{Metadata, SinceContact};
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{Command, Member, MemberState, NodeId};
 
@@ -36,14 +36,15 @@ fn left_behind<'m>(
 }
 
 /// Looks for such members while this node leads. Never returns.
-pub async fn finish_leaving(kubernetes: Kubernetes, metadata: Metadata, silence: Silence) {
+pub async fn finish_leaving(kubernetes: Kubernetes, metadata: Metadata, silence: SinceContact) {
     let (started, mut trouble) = (Instant::now(), Trouble::default());
     loop {
-        sleep(LOOK.min(metadata.grace())).await;
+        sleep(LOOK.min(metadata.repair_grace())).await;
         let Some(scale) = kubernetes.scale.borrow().filter(|_| leads(&metadata)) else { continue };
         let Ok(members) = metadata.local().members() else { continue };
         let is_silent = |node: NodeId| {
-            node != metadata.id() && silence(node).unwrap_or_else(|| started.elapsed()) >= metadata.grace()
+            node != metadata.id()
+                && silence(node).unwrap_or_else(|| started.elapsed()) >= metadata.repair_grace()
         };
         let Some(member) = left_behind(&members, &kubernetes.names.set, &scale, is_silent) else { continue };
         let command = Command::SetMemberState { node: member.id, state: MemberState::Draining };

@@ -132,7 +132,7 @@ impl Namespaces for NamespaceLabels {
         found.map(|found| found.metadata.labels.unwrap_or_default()).map_err(|error| error.to_string())
     }
 
-    fn unavailable(&self) -> Option<&str> {
+    fn unavailable_reason(&self) -> Option<&str> {
         let why = "this node lacks permission to get, list and watch namespaces, which the chart grants with webhook.managed";
         self.0.namespaces.is_forbidden.load(Ordering::Relaxed).then_some(why)
     }

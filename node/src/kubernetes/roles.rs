@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures::future::select_all;
 use tokio::time::sleep;
 use trow_api_oci::current_rules::CurrentRules;
-use trow_api_policy::access::Issuer;
+use trow_api_policy::access::OidcProvider;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::limits::POLICY_MAX;
 use trow_raft_types::{Command, Outcome};
@@ -98,7 +98,7 @@ impl RoleWatch {
     fn is_wanted(&self) -> Option<bool> {
         // A state that cannot be read ends the process elsewhere.
         let rules = leads(&self.metadata).then(|| self.rules.get().ok())??;
-        Some(self.is_on && rules.issuers().iter().any(Issuer::is_kubernetes))
+        Some(self.is_on && rules.issuers().iter().any(OidcProvider::is_kubernetes))
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
@@ -166,7 +166,7 @@ impl RoleWatch {
 
     async fn propose(&self, document: Vec<u8>) -> anyhow::Result<()> {
         let applied = self.metadata.propose(ACTOR, Command::SetRoles { document: document.into() }).await?;
-        if let Outcome::Refused(refusal) = applied.outcome {
+        if let Outcome::Rejected(refusal) = applied.outcome {
             anyhow::bail!("the cluster rejected them: {refusal:?}");
         }
         tracing::info!(revision = applied.index, "updated permissions from Kubernetes Roles");

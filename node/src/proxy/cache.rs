@@ -34,7 +34,7 @@ use async_trait::async_trait;
 use axum::Router;
 use prometheus_client::registry::Registry;
 use trow_api_oci::current_rules::CurrentRules;
-use trow_api_oci::proxy::{Content, PullError, Pulled, Relayed, Upstreams};
+use trow_api_oci::upstreams::{PullError, PulledBlob, PulledManifest, UpstreamList, Upstreams};
 use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, Evidence, NodeId, Reference};
 
@@ -169,7 +169,7 @@ impl Cache {
 
 #[async_trait]
 impl Upstreams for Cache {
-    fn needs_user(&self, name: &UpstreamName) -> bool {
+    fn requires_auth(&self, name: &UpstreamName) -> bool {
         self.registries.needs_user(name)
     }
 
@@ -178,7 +178,7 @@ impl Upstreams for Cache {
         name: &UpstreamName,
         reference: &Reference,
         head: bool,
-    ) -> Result<Pulled, PullError> {
+    ) -> Result<PulledManifest, PullError> {
         self.indexed().await?;
         self.manifests.manifest(name, reference, head).await
     }
@@ -192,7 +192,7 @@ impl Upstreams for Cache {
         name: &UpstreamName,
         digest: &Digest,
         range: &(dyn for<'s> Fn(u64) -> Option<Range<u64>> + Send + Sync),
-    ) -> Result<Content, PullError> {
+    ) -> Result<PulledBlob, PullError> {
         self.indexed().await?;
         self.blobs.blob(name, digest, range).await
     }
@@ -202,7 +202,7 @@ impl Upstreams for Cache {
         name: &UpstreamName,
         n: Option<usize>,
         last: Option<&str>,
-    ) -> Result<Relayed, PullError> {
+    ) -> Result<UpstreamList, PullError> {
         self.lists.tags(name, n, last).await
     }
 
@@ -211,7 +211,7 @@ impl Upstreams for Cache {
         name: &UpstreamName,
         subject: &Digest,
         artifact_type: Option<&str>,
-    ) -> Result<Relayed, PullError> {
+    ) -> Result<UpstreamList, PullError> {
         self.lists.referrers(name, subject, artifact_type).await
     }
 
@@ -221,16 +221,16 @@ impl Upstreams for Cache {
         subject: &Digest,
         artifact_type: Option<&str>,
         last: &str,
-    ) -> Result<Relayed, PullError> {
+    ) -> Result<UpstreamList, PullError> {
         self.lists.referrers_from(name, subject, artifact_type, last).await
     }
 
-    async fn hold(&self, name: &UpstreamName, digest: &Digest) -> Option<(u64, Vec<Evidence>)> {
+    async fn make_durable(&self, name: &UpstreamName, digest: &Digest) -> Option<(u64, Vec<Evidence>)> {
         self.indexed().await.ok()?;
         self.blobs.hold(name, digest).await
     }
 
-    fn given(&self, name: &UpstreamName, bytes: u64, stale: Option<&str>) {
+    fn record_served(&self, name: &UpstreamName, bytes: u64, stale: Option<&str>) {
         self.registries.tally().given(name.host(), bytes, stale.is_some_and(manifests::is_outage));
     }
 }

@@ -20,7 +20,7 @@ use trow_raft_consensus::{Metadata, ProposeError, Unconfirmed};
 use trow_raft_state::{Cached, StateError, View};
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::limits::CACHED_MAX;
-use trow_raft_types::name::CACHED;
+use trow_raft_types::name::CACHED_PREFIX;
 use trow_raft_types::{Command, Digest, RepoName};
 
 use crate::blobs::AgreedState;
@@ -143,7 +143,7 @@ async fn crowded_out(state: &AgreedState, room: Room) -> Result<u64, ExpiryError
 
 /// The next cached manifests, and where to go on after them.
 fn batch(view: &View, from: Position) -> Result<(Vec<Cached>, Position), StateError> {
-    let batch = view.cached(CACHED, from.as_ref().map(|(repo, digest)| (repo, digest)), BATCH)?;
+    let batch = view.cached(CACHED_PREFIX, from.as_ref().map(|(repo, digest)| (repo, digest)), BATCH)?;
     let next = batch.last().filter(|_| batch.len() == BATCH).map(|last| (last.repo.clone(), last.digest));
     Ok((batch, next))
 }
@@ -152,9 +152,9 @@ fn batch(view: &View, from: Position) -> Result<(Vec<Cached>, Position), StateEr
 fn sizes(view: &View, from: Position, limit: u64) -> Result<(Vec<(u64, u64)>, Position), StateError> {
     let (batch, next) = batch(view, from)?;
     let mut sizes = Vec::new();
-    for one in batch.into_iter().filter(|one| one.asked_for < limit) {
+    for one in batch.into_iter().filter(|one| one.requested_at < limit) {
         let size = view.cached_weight(&one.repo, &one.digest)?;
-        sizes.extend(size.map(|size| (one.asked_for, size)));
+        sizes.extend(size.map(|size| (one.requested_at, size)));
     }
     Ok((sizes, next))
 }
@@ -168,7 +168,7 @@ fn expired(
     let pinned = view.pinned()?;
     let (batch, next) = batch(view, from)?;
     let mut expired = Vec::new();
-    for one in batch.into_iter().filter(|one| one.asked_for < before) {
+    for one in batch.into_iter().filter(|one| one.requested_at < before) {
         let key = (one.repo, one.digest);
         // What an index names goes in the next round, after the index.
         if !pinned.contains(&key) && view.parents(&key.0, &key.1)?.is_empty() {

@@ -16,8 +16,8 @@ use futures::{Stream, StreamExt as _, stream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
-use trow_api_oci::proxy::{PullError, Pulled, Upstreams};
-pub use trow_api_spec::Image;
+use trow_api_oci::upstreams::{PullError, PulledManifest, Upstreams};
+pub use trow_api_spec::UpstreamImage;
 use trow_api_spec::UpstreamName;
 use trow_api_spec::manifest::parse::parse;
 use trow_raft_types::{Digest, Reference};
@@ -67,7 +67,7 @@ impl Warmer {
     /// Pulls `images`, and reports what happens until all are done or have failed.
     pub fn warm(
         &self,
-        images: Vec<Image>,
+        images: Vec<UpstreamImage>,
         platforms: Platforms,
     ) -> impl Stream<Item = Event> + Send + 'static {
         let (events, received) = mpsc::channel(EVENTS);
@@ -83,7 +83,7 @@ impl Warmer {
         })
     }
 
-    async fn image(&self, image: Image, platforms: &Platforms, events: &mpsc::Sender<Event>) {
+    async fn image(&self, image: UpstreamImage, platforms: &Platforms, events: &mpsc::Sender<Event>) {
         let (name, arrived) = (image.to_string(), AtomicU64::new(0));
         let mut ticks = interval(PROGRESS);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -114,7 +114,7 @@ impl Warmer {
     /// Pulls an image; its digest, the number of its blobs, and why it may be out of date.
     async fn pull(
         &self,
-        image: &Image,
+        image: &UpstreamImage,
         platforms: &Platforms,
         arrived: &AtomicU64,
         events: &mpsc::Sender<Event>,
@@ -176,7 +176,7 @@ struct Named {
     children: Vec<Digest>,
 }
 
-fn read(pulled: &Pulled, platforms: &Platforms) -> Result<Named, WarmError> {
+fn read(pulled: &PulledManifest, platforms: &Platforms) -> Result<Named, WarmError> {
     let unreadable = || WarmError::Manifest(pulled.digest);
     let bytes = pulled.bytes.clone().ok_or_else(unreadable)?;
     let parsed = parse(pulled.digest, Some(&pulled.media_type), bytes.clone()).map_err(|_| unreadable())?;

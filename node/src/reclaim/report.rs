@@ -113,7 +113,7 @@ impl Report {
             since = since.max(link.wanted_at);
         }
         for (repo, manifest) in view.deleted_with(blob)?.iter().filter(|_| !is_awaited) {
-            if view.deleted(repo, manifest)?.is_some_and(|deleted| Some(deleted.ending.time) >= before) {
+            if view.deleted(repo, manifest)?.is_some_and(|deleted| Some(deleted.change.time) >= before) {
                 return Ok(&mut self.undo);
             }
         }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use trow_api_policy::retention::Rules;
-use trow_api_policy::retention::plan::{Clock, Due, Plan, plan};
+use trow_api_policy::retention::RetentionPolicy;
+use trow_api_policy::retention::plan::{Clock, PendingDeletion, Plan, plan};
 use trow_raft_types::limits::STEP;
 use trow_raft_types::{Command, Reference, RepoName};
 
@@ -19,7 +19,7 @@ pub(super) async fn run(
     workloads: Option<&ListWorkloads>,
 ) -> Result<(), ReclaimError> {
     let (revision, rules) =
-        steps.read(|view| Ok((view.retention_revision()?, Arc::new(Rules::in_state(view)?)))).await?;
+        steps.read(|view| Ok((view.retention_revision()?, Arc::new(RetentionPolicy::load(view)?)))).await?;
     if revision == 0 {
         return Ok(());
     }
@@ -33,15 +33,15 @@ pub(super) async fn run(
                 Ok((plan, view.applied()?))
             })
         };
-        let (Plan { due, saved }, _) = planned().await?;
+        let (Plan { due, no_longer_due: saved }, _) = planned().await?;
         for some in saved.chunks(STEP) {
             steps.take(Command::SetDue { add: Vec::new(), remove: named(&repo, some) }).await?;
         }
-        for some in those(&due, |one| !one.is_noticed).chunks(STEP) {
+        for some in those(&due, |one| !one.notice_started).chunks(STEP) {
             steps.take(Command::SetDue { add: named(&repo, some), remove: Vec::new() }).await?;
         }
-        let is_over = |one: &Due| one.is_noticed && one.left.is_zero();
-        if !rules.deletes || !settings.may_delete || !due.iter().any(is_over) {
+        let is_over = |one: &PendingDeletion| one.notice_started && one.notice_remaining.is_zero();
+        if !rules.deletion_enabled || !settings.may_delete || !due.iter().any(is_over) {
             continue;
         }
         // Silence must not look as if nothing ran. The plan is made again, by the list of this moment.
@@ -59,7 +59,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-fn those(due: &[Due], is_one: impl Fn(&Due) -> bool) -> Vec<Reference> {
+fn those(due: &[PendingDeletion], is_one: impl Fn(&PendingDeletion) -> bool) -> Vec<Reference> {
     due.iter().filter(|one| is_one(one)).map(|one| one.reference.clone()).collect()
 }
 

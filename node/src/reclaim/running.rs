@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use trow_raft_state::{StateError, View};
-use trow_raft_types::command::Running;
+use trow_raft_types::command::RunningImage;
 use trow_raft_types::limits::STEP;
 use trow_raft_types::{Command, Digest, RepoName, Tag};
 
@@ -66,9 +66,9 @@ pub(crate) async fn update(steps: &Steps, list: Option<&ListWorkloads>) -> Resul
 }
 
 /// The entries to write, and those to remove.
-fn changes(view: &View, workloads: &Workloads) -> Result<(Vec<Running>, Vec<Running>), StateError> {
+fn changes(view: &View, workloads: &Workloads) -> Result<(Vec<RunningImage>, Vec<RunningImage>), StateError> {
     let (time, applied) = (view.time()?, view.applied()?);
-    let mut known: BTreeMap<String, BTreeMap<Digest, Running>> = BTreeMap::new();
+    let mut known: BTreeMap<String, BTreeMap<Digest, RunningImage>> = BTreeMap::new();
     for row in view.running(None)? {
         known.entry(row.via.clone()).or_default().insert(row.digest, row);
     }
@@ -90,7 +90,7 @@ fn changes(view: &View, workloads: &Workloads) -> Result<(Vec<Running>, Vec<Runn
             let old = known.remove(&digest).filter(|old| old.gone_since.is_none());
             let first_seen = old.as_ref().map_or(applied, |old| old.first_seen);
             let users = users.iter().cloned().collect();
-            let new = Running { digest, via: via.clone(), users, first_seen, gone_since: None };
+            let new = RunningImage { digest, via: via.clone(), users, first_seen, gone_since: None };
             // Each run of a CronJob is another user, which is not worth writing for all earlier builds.
             if old.is_none_or(|old| old != new && current == Some(digest)) {
                 set.push(new);
@@ -99,7 +99,7 @@ fn changes(view: &View, workloads: &Workloads) -> Result<(Vec<Running>, Vec<Runn
     }
     for row in known.into_values().flat_map(BTreeMap::into_values) {
         match row.gone_since {
-            None => set.push(Running { gone_since: Some(time), ..row }),
+            None => set.push(RunningImage { gone_since: Some(time), ..row }),
             Some(since) if time.saturating_sub(since) > KEEP => remove.push(row),
             Some(_) => {}
         }
@@ -111,13 +111,13 @@ fn changes(view: &View, workloads: &Workloads) -> Result<(Vec<Running>, Vec<Runn
 fn earlier(
     view: &View,
     image: &ImageUse,
-    known: &BTreeMap<Digest, Running>,
+    known: &BTreeMap<Digest, RunningImage>,
 ) -> Result<BTreeSet<Digest>, StateError> {
     let ImageUse::Tag(repo, tag) = image else { return Ok(BTreeSet::new()) };
     let present = known.values().filter(|row| row.gone_since.is_none());
     let first_seen = present.clone().map(|row| row.first_seen).min().unwrap_or(u64::MAX);
     // The tag may have moved more than once since the last look.
-    let former = view.former_tag(repo, tag)?.into_iter().filter(|former| former.ending.index > first_seen);
+    let former = view.former_tag(repo, tag)?.into_iter().filter(|former| former.change.index > first_seen);
     let earlier = present.map(|row| row.digest).chain(former.map(|former| former.tag.digest));
     Ok(earlier.collect())
 }

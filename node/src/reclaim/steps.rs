@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 use trow_raft_consensus::{Metadata, ProposeError, Unconfirmed};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::command::SYSTEM;
-use trow_raft_types::{Command, Outcome, Refusal, TagPatterns};
+use trow_raft_types::{Command, Outcome, Rejection, TagPatterns};
 
 use crate::blobs::store::blocking;
 
@@ -37,7 +37,7 @@ pub enum ReclaimError {
     Paused(ProposeError),
     /// Something changed meanwhile.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] Rejection),
 }
 
 /// Takes the steps of one piece of work.
@@ -82,8 +82,8 @@ impl Steps {
     /// As [`Steps::take`], but the command is refused if it would move or remove one of the `fixed` tags.
     pub async fn take_keeping(&self, command: Command, fixed: TagPatterns) -> Result<u64, ReclaimError> {
         let began = Instant::now();
-        let applied = self.metadata.propose_keeping(&self.actor, command, fixed).await?;
-        if let Outcome::Refused(refusal) = applied.outcome {
+        let applied = self.metadata.propose_with_immutable_tags(&self.actor, command, fixed).await?;
+        if let Outcome::Rejected(refusal) = applied.outcome {
             return Err(refusal.into());
         }
         sleep((began.elapsed() * REST.0).min(REST.1)).await;

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use serde::{Deserialize, Serialize};
 use trow_api_spec::image;
-use trow_api_spec::image::contents::Contents;
+use trow_api_spec::image::contents::RepositoryContents;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::Digest;
 
@@ -26,7 +26,7 @@ pub fn count(view: &View) -> Result<Untagged, StateError> {
     // In how many repositories only untagged manifests have a blob.
     let mut held: HashMap<Digest, usize> = HashMap::new();
     for repo in view.repos(None, usize::MAX)? {
-        let contents = Contents::read(view, &repo)?;
+        let contents = RepositoryContents::read(view, &repo)?;
         let (tagged, mut blobs) = (contents.tagged(), HashSet::new());
         let blobs_of = |digest| match view.manifest(&repo, digest)? {
             Some(row) => image::blobs(view, &repo, digest, &row),

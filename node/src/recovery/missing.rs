@@ -68,7 +68,7 @@ pub(super) async fn find(
 /// Deleted manifests are left out.
 pub(crate) fn images_using(view: &View, blob: &Digest) -> Result<BTreeSet<String>, StateError> {
     let mut images = BTreeSet::new();
-    for (repo, manifest) in view.users_of(blob)? {
+    for (repo, manifest) in view.manifests_referencing(blob)? {
         let (mut unvisited, mut seen, mut is_tagged) = (vec![manifest], BTreeSet::new(), false);
         while let Some(digest) = unvisited.pop() {
             for tag in view.tags_of(&repo, &digest)? {

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::View;
 use trow_raft_types::command::{BACKUP_LEVEL, RestoreStep, SYSTEM};
-use trow_raft_types::{BackupId, ClusterId, Command, Outcome, Refusal};
+use trow_raft_types::{BackupId, ClusterId, Command, Outcome, Rejection};
 
 use super::Founder;
 use super::RecoveryError::{self, Refused, Unavailable};
@@ -116,7 +116,7 @@ impl Restore {
     ) -> Result<RestoreDocument, RecoveryError> {
         let metadata = self.founder.metadata.clone();
         if !metadata.read(CONFIRM).await?.is_restoring()? {
-            return Err(refusal(&metadata.local(), &Refusal::NotFound));
+            return Err(refusal(&metadata.local(), &Rejection::NotFound));
         }
         let write = |dir: std::path::PathBuf| async move {
             let cluster = metadata.write_restored(&dir, backup, may_lack, Received::of(rows)).await?;
@@ -131,19 +131,19 @@ impl Restore {
 async fn take_step(metadata: &Metadata, step: RestoreStep) -> Result<(), RecoveryError> {
     match metadata.propose(SYSTEM, Command::SetRestoring { node: metadata.id(), step }).await?.outcome {
         Outcome::Done => Ok(()),
-        Outcome::Refused(why) => Err(refusal(&metadata.local(), &why)),
+        Outcome::Rejected(why) => Err(refusal(&metadata.local(), &why)),
     }
 }
 
-fn refusal(view: &View, why: &Refusal) -> RecoveryError {
+fn refusal(view: &View, why: &Rejection) -> RecoveryError {
     Refused(match (why, view.restore_finisher().ok().flatten()) {
-        (Refusal::Restoring, Some(member)) => format!(
+        (Rejection::Restoring, Some(member)) => format!(
             "{0} is finishing a restore. If that takes more than a minute, point --server at {0}, or remove it if \
              it is permanently lost",
             member.name
         ),
-        (Refusal::InUse, _) => "images have been pushed to this cluster: restore into a new one".to_owned(),
-        (Refusal::NotFound, _) => "no restore is running here; it may have been cancelled".to_owned(),
+        (Rejection::InUse, _) => "images have been pushed to this cluster: restore into a new one".to_owned(),
+        (Rejection::NotFound, _) => "no restore is running here; it may have been cancelled".to_owned(),
         _ => why.to_string(),
     })
 }

@@ -171,7 +171,7 @@ impl Survivors {
         if (self.state_differs)() {
             return Ok(Attempt::Corrupt("the scrub found that it differs from the majority's".to_owned()));
         }
-        if let Some(why) = metadata.state_damage(|_| async {}).await {
+        if let Some(why) = metadata.verify_state(|_| async {}).await {
             return Ok(Attempt::Corrupt(why));
         }
         let mut document = RecoveryDocument {

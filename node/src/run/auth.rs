@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use trow_api_oci::auth::AuthParts;
 use trow_api_oci::{AdminToken, Auth, AuthSettings};
-use trow_api_policy::access::issuer::TokenVerifier;
+use trow_api_policy::access::oidc::TokenVerifier;
 
 use super::cluster::Cluster;
 use super::disk::OnDisk;
@@ -23,7 +23,7 @@ pub(super) fn build(
         admin_token: AdminToken::new(disk.cluster_dir.admin_token()),
         token_key: Arc::new(move |cluster, log_outs| cluster_dir.token_key(cluster, log_outs)),
         verifier,
-        trail: cluster.audit.clone(),
+        audit: cluster.audit.clone(),
         settings: settings.clone(),
     })
 }

@@ -8,7 +8,7 @@ use axum::Router;
 use tokio::net::TcpSocket;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use trow_api_oci::proxy::Upstreams;
+use trow_api_oci::upstreams::Upstreams;
 use trow_api_oci::{Api, Auth};
 use trow_raft_consensus::Metadata;
 
@@ -91,7 +91,7 @@ pub(super) fn router(
         metrics: metrics.requests,
         settings,
         admin: admin::router(admin),
-        adopt: traces::adopt,
+        link_trace: traces::adopt,
     };
     trow_api_oci::router_with(api, |api| if has_console { console::router(node, api) } else { Router::new() })
 }

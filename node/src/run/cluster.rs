@@ -71,11 +71,11 @@ pub(super) async fn open(
     })?;
     let metadata = Metadata::open(trow_raft_consensus::Settings {
         id: disk.identity.id(),
-        row: Some(me),
+        member: Some(me),
         dir: disk.data.path().join("raft"),
         heartbeat: config.raft.heartbeat,
         election: config.raft.election.clone(),
-        grace: config.repair_grace,
+        repair_grace: config.repair_grace,
         level_delay: config.cluster.level_delay,
         tick: settings::tick(config),
         log_limit: config.raft.log_limit.0,
@@ -84,9 +84,9 @@ pub(super) async fn open(
         planted,
         connect: peers.connect(),
         direct: peers.direct(),
-        silence: peers.silence_fn(),
+        since_contact: peers.silence_fn(),
         annotate: Arc::new(peers::annotate),
-        find: discovery::find(&peers),
+        discover_peers: discovery::find(&peers),
         journal: Some(audit.clone()),
     })
     .await?;

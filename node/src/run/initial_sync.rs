@@ -10,9 +10,9 @@
 
 use std::time::{Duration, Instant};
 
-use trow_raft_consensus::Silence;
+use trow_raft_consensus::SinceContact;
 use trow_raft_state::StateError;
-use trow_raft_state::placement::newcomer::{self, Waits};
+use trow_raft_state::placement::readiness::{self, WaitingFor};
 use trow_raft_types::{Member, MemberState, NodeId, Planted};
 
 use super::cluster::Cluster;
@@ -38,7 +38,7 @@ pub(super) struct InitialSync {
     /// What keeps partitions from being complete.
     held_up: AskHeldUp,
     /// How long each other member has been silent.
-    silence: Silence,
+    silence: SinceContact,
     /// How long to wait for a silent member that may have the missing blobs.
     grace: Duration,
     /// The wrong rule in force, in a test build.
@@ -47,7 +47,7 @@ pub(super) struct InitialSync {
 
 /// One check.
 struct Progress {
-    waits: Option<Waits>,
+    waits: Option<WaitingFor>,
     /// Missing blobs that are not waited for any more.
     given_up: u64,
 }
@@ -100,8 +100,12 @@ impl InitialSync {
         loop {
             let progress = self.progress(started).await?;
             let waits = match progress.waits {
-                Some(Waits::Others { lacking }) if !others.make_progress(lacking, self.grace) => None,
-                waits @ Some(Waits::Others { .. }) => waits,
+                Some(WaitingFor::OtherPartitions { lacking })
+                    if !others.make_progress(lacking, self.grace) =>
+                {
+                    None
+                }
+                waits @ Some(WaitingFor::OtherPartitions { .. }) => waits,
                 waits => {
                     // Their time starts when this node waits for nothing else.
                     others.lacking = 0;
@@ -121,7 +125,7 @@ impl InitialSync {
                 }
                 return Ok(());
             };
-            if matches!(waits, Waits::Own { .. }) && count_at <= Instant::now() {
+            if matches!(waits, WaitingFor::OwnPartitions { .. }) && count_at <= Instant::now() {
                 let began = Instant::now();
                 missing = Some(self.missing().await?);
                 count_at = Instant::now() + COUNT.max(began.elapsed() * 20);
@@ -142,8 +146,9 @@ impl InitialSync {
             let silent_for = |node| silence(node).unwrap_or_else(|| started.elapsed());
             let id = agreed.me;
             let given_up = std::cell::Cell::new(0);
-            let newcomer = newcomer::Newcomer { id, members: &members, partitions: &partitions, rf, planted };
-            let waits = newcomer.waits(|partition, row| {
+            let newcomer =
+                readiness::NewMember { id, members: &members, partitions: &partitions, rf, planted };
+            let waits = newcomer.waiting_for(|partition, row| {
                 let Some(found) = held_up.get(&partition) else { return false };
                 // It may be about an earlier change of the partition, which says nothing about this one.
                 let is_current =
@@ -182,10 +187,10 @@ fn is_gone(node: NodeId, members: &[Member], silent_for: Duration, grace: Durati
     member.is_none_or(|member| member.state == MemberState::Retired) || silent_for >= grace
 }
 
-fn describe(waits: Waits, missing: Option<(u64, u64)>) -> String {
+fn describe(waits: WaitingFor, missing: Option<(u64, u64)>) -> String {
     match waits {
-        Waits::Share => "joining: waiting for initial replication".to_owned(),
-        Waits::Own { lacking, of } => {
+        WaitingFor::Assignment => "joining: waiting for initial replication".to_owned(),
+        WaitingFor::OwnPartitions { lacking, total: of } => {
             let (blobs, bytes) = missing.unwrap_or_default();
             format!(
                 "joining: waiting for {} ({}), in {lacking} of its {of} partitions",
@@ -193,7 +198,7 @@ fn describe(waits: Waits, missing: Option<(u64, u64)>) -> String {
                 human_bytes(bytes)
             )
         }
-        Waits::Others { lacking } => format!(
+        WaitingFor::OtherPartitions { lacking } => format!(
             "joining: local replication is complete; other nodes are still replicating {}",
             counted(lacking as u64, "partition")
         ),

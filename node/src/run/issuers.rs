@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tokio::task::JoinSet;
-use trow_api_policy::access::issuer::TokenVerifier;
+use trow_api_policy::access::oidc::TokenVerifier;
 
 use super::cluster::Cluster;
 use super::disk::OnDisk;

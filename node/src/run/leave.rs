@@ -81,7 +81,7 @@ async fn until_removed(kubernetes: &Kubernetes, cluster: &Cluster) -> Result<(),
 async fn set_draining(metadata: &Metadata) {
     let command = Command::SetMemberState { node: metadata.id(), state: MemberState::Draining };
     match metadata.propose(SYSTEM, command).await.map(|applied| applied.outcome) {
-        Ok(Outcome::Refused(why)) => {
+        Ok(Outcome::Rejected(why)) => {
             tracing::warn!(cause = %why, "drain is blocked, will retry")
         }
         Ok(_) => {}

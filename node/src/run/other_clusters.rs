@@ -9,7 +9,7 @@ use axum::Router;
 use axum::extract::Request;
 use http::Method;
 use tower::util::MapRequestLayer;
-use trow_api_oci::http::middleware::Refused;
+use trow_api_oci::http::middleware::RejectedRequest;
 use trow_api_spec::Problem;
 use trow_raft_types::ClusterId;
 
@@ -103,7 +103,7 @@ pub(super) fn reject_writes(peers: &Peers, router: Router) -> Router {
     let peers = peers.clone();
     router.layer(MapRequestLayer::new(move |mut request: Request| {
         if is_write(request.method(), request.uri().path()) && peers.is_read_only() {
-            request.extensions_mut().insert(Refused(Problem::Unavailable, READ_ONLY));
+            request.extensions_mut().insert(RejectedRequest(Problem::Unavailable, READ_ONLY));
         }
         request
     }))

@@ -80,7 +80,7 @@ pub(super) fn router(
         max_staleness: config.webhook.max_staleness,
         requests: metrics.requests.clone(),
         metrics: metrics.admission.clone(),
-        trail: cluster.audit.clone(),
+        audit_log: cluster.audit.clone(),
         seen: content.observer.seen.clone(),
         adopt: traces::adopt,
     })

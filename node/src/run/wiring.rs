@@ -69,7 +69,7 @@ pub(super) fn forget(
             blocking(move || previous::discard_contained(&data_dir, &ancestors))
                 .await
                 .map_err(|error| format!("raft.before: {error}"))?;
-            let forgotten = metadata.forget_through(index).await;
+            let forgotten = metadata.purge_history_through(index).await;
             // Last, since a request that began before the purge may still have put one there.
             pushed.drop_outdated();
             cache.forget_manifests();

@@ -114,7 +114,7 @@ impl StateScrub {
         let check_when_refused = async {
             let mut seen = 0;
             loop {
-                let refusals = self.metadata.refusals_of_state();
+                let refusals = self.metadata.snapshot_rejections();
                 if std::mem::replace(&mut seen, refusals) < refusals {
                     self.check(AFTER_REFUSAL).await;
                 }
@@ -153,7 +153,7 @@ impl StateScrub {
     async fn fetch(&self, majority: &[NodeId], installs: u64) -> Result<(), String> {
         let mut why = "no other voter accepted the leadership".to_owned();
         for node in majority.repeat(TRIES) {
-            if *self.metadata.installed().borrow() != installs {
+            if *self.metadata.snapshot_installs().borrow() != installs {
                 return Err("the leader sent a snapshot in the meantime".to_owned());
             }
             // `run` hands over.

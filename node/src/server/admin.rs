@@ -44,7 +44,7 @@ use http::{Method, header};
 use trow_api_admission::Explainer;
 use trow_api_oci::Auth;
 use trow_api_oci::auth::{Client, robot};
-use trow_api_policy::access::{ClusterRight, Rights};
+use trow_api_policy::access::{ClusterPermission, Permissions};
 use trow_raft_consensus::Metadata;
 
 use crate::blobs::ClusterBlobs;
@@ -160,32 +160,32 @@ async fn let_in(
     path: &str,
     head: &Parts,
     client: &Client,
-) -> Result<Rights, trow_api_spec::Error> {
+) -> Result<Permissions, trow_api_spec::Error> {
     if head.method == Method::POST && path == "policy/explain" {
         let rights = auth.identify(head, client).await?;
-        if rights.has_name() {
+        if rights.is_authenticated() {
             return Ok(rights);
         }
     }
     auth.require(required_right(&head.method, path), head, client).await
 }
 
-fn required_right(method: &Method, path: &str) -> ClusterRight {
+fn required_right(method: &Method, path: &str) -> ClusterPermission {
     match (method, path.split('/').collect::<Vec<_>>().as_slice()) {
-        (_, ["audit", ..] | ["image", "pulls"]) => ClusterRight::Audit,
+        (_, ["audit", ..] | ["image", "pulls"]) => ClusterPermission::Audit,
         // The content of every repository, and what is kept of secrets.
-        (_, ["robots" | "backups" | "restore", ..] | ["blobs", _, _, ..]) => ClusterRight::Admin,
+        (_, ["robots" | "backups" | "restore", ..] | ["blobs", _, _, ..]) => ClusterPermission::Admin,
         // The last three change nothing.
         (&Method::GET, _) | (&Method::POST, ["access" | "policy", "explain"] | ["retention", "plan"]) => {
-            ClusterRight::View
+            ClusterPermission::View
         }
-        _ => ClusterRight::Admin,
+        _ => ClusterPermission::Admin,
     }
 }
 
 async fn answer(
     admin: Admin,
-    rights: &Rights,
+    rights: &Permissions,
     path: &str,
     head: &Parts,
     body: Body,

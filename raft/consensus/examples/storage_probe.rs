@@ -16,7 +16,7 @@ async fn main() -> Result<(), Error> {
     match step.as_str() {
         "prepare" => probe.prepare().await?,
         "append" => probe.append().await?,
-        "append-ahead" => probe.append_ahead().await?,
+        "append-ahead" => probe.append_to_wal().await?,
         "vote" => probe.vote().await?,
         "truncate" => probe.truncate().await?,
         "checkpoint" => probe.checkpoint()?,

@@ -14,7 +14,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use trow_raft_types::{Command, Digest, PartitionId};
 
 /// The number of changes tracked individually. Older changes are tracked only per partition.
-const REMEMBERED: usize = 8192;
+const RECENT_MAX: usize = 8192;
 
 /// An object that an applied entry may have changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,11 +27,11 @@ pub enum Touched {
 
 /// The changes since a position, with blob changes separated from placement changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct News {
+pub struct ChangeSet {
     /// Blobs whose rows may have changed.
     pub blobs: BTreeSet<Digest>,
     /// Partitions whose owners or sources may have changed.
-    pub placed: BTreeSet<PartitionId>,
+    pub placements: BTreeSet<PartitionId>,
     /// Partitions in which any blob may have changed. Used when there were too many changes to list the blobs.
     pub partitions: BTreeSet<PartitionId>,
 }
@@ -45,7 +45,7 @@ pub struct Changes {
 #[derive(Debug)]
 struct Inner {
     /// The number of changes in progress.
-    under_way: u64,
+    in_progress: u64,
     /// Position after the last change.
     position: u64,
     /// The most recent changes. The last one immediately precedes `position`.
@@ -55,7 +55,7 @@ struct Inner {
     /// For each partition, the position after the last change to one of its blobs.
     blobs: Vec<u64>,
     /// Position after the last snapshot, which may have changed everything.
-    replaced: u64,
+    last_snapshot: u64,
 }
 
 impl Default for Changes {
@@ -64,7 +64,14 @@ impl Default for Changes {
         let (partitions, blobs) = (none.clone(), none);
         let recent = VecDeque::new();
         Changes {
-            inner: Mutex::new(Inner { under_way: 0, position: 0, recent, partitions, blobs, replaced: 0 }),
+            inner: Mutex::new(Inner {
+                in_progress: 0,
+                position: 0,
+                recent,
+                partitions,
+                blobs,
+                last_snapshot: 0,
+            }),
         }
     }
 }
@@ -72,48 +79,48 @@ impl Default for Changes {
 impl Changes {
     /// Runs `change`, which makes the effects of `commands` visible. The affected objects are recorded both
     /// before and after it, so that a concurrent reader checks them again.
-    pub fn during<'a, T>(
+    pub fn track<'a, T>(
         &self,
         commands: impl Iterator<Item = &'a Command> + Clone,
         change: impl FnOnce() -> T,
     ) -> T {
-        self.around(|inner| commands.clone().for_each(|command| inner.note(command)), change)
+        self.track_with(|inner| commands.clone().for_each(|command| inner.record(command)), change)
     }
 
     /// Runs `change`, a snapshot installation, which may affect any object.
-    pub fn during_everything<T>(&self, change: impl FnOnce() -> T) -> T {
-        self.around(Inner::replaced, change)
+    pub fn track_snapshot<T>(&self, change: impl FnOnce() -> T) -> T {
+        self.track_with(Inner::record_snapshot, change)
     }
 
     /// Runs `change` and calls `note` before and after it. A panic leaves the change in progress, which is
     /// harmless because the process then exits.
-    fn around<T>(&self, note: impl Fn(&mut Inner), change: impl FnOnce() -> T) -> T {
+    fn track_with<T>(&self, note: impl Fn(&mut Inner), change: impl FnOnce() -> T) -> T {
         let mut inner = self.lock();
-        inner.under_way += 1;
+        inner.in_progress += 1;
         note(&mut inner);
         drop(inner);
         let changed = change();
         let mut inner = self.lock();
         note(&mut inner);
-        inner.under_way -= 1;
+        inner.in_progress -= 1;
         changed
     }
 
     /// Returns whether a change is in progress. If not, the results of later reads may be cached under a
     /// position that was obtained earlier.
-    pub fn under_way(&self) -> bool {
-        self.lock().under_way > 0
+    pub fn is_in_progress(&self) -> bool {
+        self.lock().in_progress > 0
     }
 
     /// Runs `look` while blocking new changes, and returns its result with the exact position that it reflects.
     /// Returns `None` if a change is in progress. `look` must be fast, because it blocks the state machine.
-    pub fn at_rest<T>(&self, look: impl FnOnce() -> T) -> Option<(T, u64)> {
+    pub fn read_quiescent<T>(&self, look: impl FnOnce() -> T) -> Option<(T, u64)> {
         let inner = self.lock();
-        (inner.under_way == 0).then(|| (look(), inner.position))
+        (inner.in_progress == 0).then(|| (look(), inner.position))
     }
 
     /// Records that a blob's file arrived after the entry that made it unnecessary on this node.
-    pub fn note_blob(&self, digest: &Digest) {
+    pub fn touch_blob(&self, digest: &Digest) {
         self.lock().touch(Touched::Blob(*digest));
     }
 
@@ -142,21 +149,21 @@ impl Changes {
     }
 
     /// Like [`Changes::since`], but distinguishes a change of owners from a change to all blobs of a partition.
-    pub fn news(&self, position: u64) -> News {
+    pub fn change_set_since(&self, position: u64) -> ChangeSet {
         let inner = self.lock();
         let after = |positions: &[u64]| -> BTreeSet<PartitionId> {
             PartitionId::all().filter(|id| positions[usize::from(id.index())] > position).collect()
         };
         let new = inner.position.saturating_sub(position);
-        let mut news = News::default();
-        if new > inner.recent.len() as u64 || inner.replaced > position {
-            (news.placed, news.partitions) = (after(&inner.partitions), after(&inner.blobs));
+        let mut news = ChangeSet::default();
+        if new > inner.recent.len() as u64 || inner.last_snapshot > position {
+            (news.placements, news.partitions) = (after(&inner.partitions), after(&inner.blobs));
             return news;
         }
         for touched in inner.recent.iter().skip(inner.recent.len() - new as usize) {
             match touched {
                 Touched::Blob(digest) => drop(news.blobs.insert(*digest)),
-                Touched::Partition(id) => drop(news.placed.insert(*id)),
+                Touched::Partition(id) => drop(news.placements.insert(*id)),
             }
         }
         news
@@ -168,12 +175,12 @@ impl Changes {
 }
 
 impl Inner {
-    fn note(&mut self, command: &Command) {
+    fn record(&mut self, command: &Command) {
         match command {
             Command::CommitBlob { digest, .. } => self.touch(Touched::Blob(*digest)),
-            Command::Reclaim { blobs, .. } | Command::Purge { blobs, .. } => self.blobs(blobs.iter()),
-            Command::SettleBlobs { blobs } => self.blobs(blobs.iter().map(|(digest, _)| digest)),
-            Command::SetLost { digests, .. } => self.blobs(digests.iter()),
+            Command::Reclaim { blobs, .. } | Command::Purge { blobs, .. } => self.touch_blobs(blobs.iter()),
+            Command::SettleBlobs { blobs } => self.touch_blobs(blobs.iter().map(|(digest, _)| digest)),
+            Command::SetLost { digests, .. } => self.touch_blobs(digests.iter()),
             Command::SetPartitions { owners, .. } => {
                 owners.iter().for_each(|(id, _)| self.touch(Touched::Partition(*id)));
             }
@@ -181,7 +188,7 @@ impl Inner {
                 partitions.iter().for_each(|(id, _)| self.touch(Touched::Partition(*id)));
             }
             // The member may have owned, or been a source of, any partition.
-            Command::RemoveMember { .. } | Command::EndDrain { .. } => self.everything(),
+            Command::RemoveMember { .. } | Command::EndDrain { .. } => self.touch_all_partitions(),
             // These commands change neither blobs nor their placement.
             Command::Bootstrap { .. }
             | Command::ChangeMember { .. }
@@ -240,24 +247,24 @@ impl Inner {
         if matches!(touched, Touched::Blob(_)) {
             self.blobs[usize::from(partition.index())] = self.position;
         }
-        if self.recent.len() == REMEMBERED {
+        if self.recent.len() == RECENT_MAX {
             self.recent.pop_front();
         }
         self.recent.push_back(touched);
     }
 
-    fn blobs<'a>(&mut self, digests: impl Iterator<Item = &'a Digest>) {
+    fn touch_blobs<'a>(&mut self, digests: impl Iterator<Item = &'a Digest>) {
         digests.for_each(|digest| self.touch(Touched::Blob(*digest)));
     }
 
-    fn everything(&mut self) {
+    fn touch_all_partitions(&mut self) {
         PartitionId::all().for_each(|id| self.touch(Touched::Partition(id)));
     }
 
-    fn replaced(&mut self) {
-        self.everything();
+    fn record_snapshot(&mut self) {
+        self.touch_all_partitions();
         self.blobs.clone_from(&self.partitions);
-        self.replaced = self.position;
+        self.last_snapshot = self.position;
     }
 }
 
@@ -266,7 +273,7 @@ mod tests {
     use super::*;
 
     fn note(changes: &Changes, command: &Command) {
-        changes.during(std::iter::once(command), || ());
+        changes.track(std::iter::once(command), || ());
     }
 
     fn lost(text: &str) -> (Command, Digest) {
@@ -293,12 +300,12 @@ mod tests {
     fn a_late_reader_hears_of_partitions_instead() {
         let changes = Changes::default();
         let (first, digest) = lost("1");
-        for _ in 0..=REMEMBERED {
+        for _ in 0..=RECENT_MAX {
             note(&changes, &first);
         }
         let (touched, position) = changes.since(0);
         assert_eq!(touched, [Touched::Partition(digest.partition())]);
-        changes.during_everything(|| ());
+        changes.track_snapshot(|| ());
         assert_eq!(changes.since(position).0.len(), 2 * usize::from(PartitionId::COUNT));
     }
 
@@ -306,12 +313,12 @@ mod tests {
     fn what_is_seen_during_a_change_is_not_of_its_position() {
         let changes = Changes::default();
         let (lost, digest) = lost("1");
-        let at = || (changes.partition(digest.partition()), changes.under_way());
-        let (before, during) = (at(), changes.during(std::iter::once(&lost), at));
+        let at = || (changes.partition(digest.partition()), changes.is_in_progress());
+        let (before, during) = (at(), changes.track(std::iter::once(&lost), at));
         let after = at();
         assert!(before.0 < during.0 && during.0 < after.0, "{before:?} {during:?} {after:?}");
         assert_eq!((before.1, during.1, after.1), (false, true, false));
-        assert!(changes.during_everything(at).1 && !changes.under_way());
+        assert!(changes.track_snapshot(at).1 && !changes.is_in_progress());
     }
 
     fn member() -> Command {
@@ -324,19 +331,19 @@ mod tests {
         let (first, digest) = lost("1");
         note(&changes, &first);
         note(&changes, &member());
-        let news = changes.news(0);
+        let news = changes.change_set_since(0);
         assert_eq!((news.blobs, news.partitions), (BTreeSet::from([digest]), BTreeSet::new()));
-        assert_eq!(news.placed.len(), usize::from(PartitionId::COUNT));
+        assert_eq!(news.placements.len(), usize::from(PartitionId::COUNT));
         // More than is remembered: the partitions of the blobs stand for them, and no others.
-        for _ in 0..=REMEMBERED / 2048 {
+        for _ in 0..=RECENT_MAX / 2048 {
             note(&changes, &member());
         }
-        let news = changes.news(0);
+        let news = changes.change_set_since(0);
         assert_eq!((news.blobs, news.partitions), (BTreeSet::new(), BTreeSet::from([digest.partition()])));
         let position = changes.position();
-        changes.during_everything(|| ());
-        assert_eq!(changes.news(position).partitions.len(), usize::from(PartitionId::COUNT));
-        assert_eq!(changes.news(changes.position()), News::default());
+        changes.track_snapshot(|| ());
+        assert_eq!(changes.change_set_since(position).partitions.len(), usize::from(PartitionId::COUNT));
+        assert_eq!(changes.change_set_since(changes.position()), ChangeSet::default());
     }
 
     #[test]
@@ -344,8 +351,8 @@ mod tests {
         let changes = Changes::default();
         let (first, _) = lost("1");
         note(&changes, &first);
-        assert_eq!(changes.at_rest(|| 7), Some((7, changes.position())));
-        let during = changes.during(std::iter::once(&first), || changes.at_rest(|| 7));
+        assert_eq!(changes.read_quiescent(|| 7), Some((7, changes.position())));
+        let during = changes.track(std::iter::once(&first), || changes.read_quiescent(|| 7));
         assert_eq!(during, None);
     }
 }

@@ -16,7 +16,7 @@ use trow_raft_disk::{atomic_file, checked_file};
 use trow_raft_state::{ApplyEntry, StateError, View};
 use trow_raft_types::{ClusterId, Command, Digest, PartitionId};
 
-use crate::metadata::CHECKING_THREAD;
+use crate::background::CHECKING_THREAD;
 
 const FILE: &str = "collected";
 /// Limits memory to about 60 MB. The files of further blobs are treated as unknown.
@@ -59,7 +59,7 @@ impl Collected {
     }
 
     /// Records the blobs that the applied `entries` collected. `after` returns the resulting metadata.
-    pub fn note_entries(&self, entries: &[ApplyEntry], after: impl Fn() -> View) {
+    pub fn record_entries(&self, entries: &[ApplyEntry], after: impl Fn() -> View) {
         for entry in entries {
             if let Some(Command::Reclaim { blobs, .. }) = entry.envelope.as_ref().map(|it| &it.command)
                 && let Ok(Some(cluster)) = after().cluster()
@@ -73,8 +73,8 @@ impl Collected {
     ///
     /// # Errors
     /// Fails if either view cannot be read.
-    pub fn note_dropped(&self, before: &View, after: &View, digest: &Digest) -> Result<(), StateError> {
-        if let Some((cluster, index)) = succession(before, after)?
+    pub fn record_dropped(&self, before: &View, after: &View, digest: &Digest) -> Result<(), StateError> {
+        if let Some((cluster, index)) = position_if_later(before, after)?
             && before.blob(digest)?.is_some()
             && after.blob(digest)?.is_none()
         {
@@ -84,7 +84,7 @@ impl Collected {
     }
 
     /// Records and saves all blobs that `before` lists and the snapshot `after` does not. Blocks.
-    pub(crate) fn note_snapshot(&self, before: &View, after: &View) {
+    pub(crate) fn record_snapshot(&self, before: &View, after: &View) {
         // The old metadata may be corrupt, which must not prevent its replacement. A panic on this thread is not
         // fatal.
         let thread = std::thread::Builder::new().name(CHECKING_THREAD.to_owned());
@@ -98,7 +98,7 @@ impl Collected {
     }
 
     fn compare(&self, before: &View, after: &View) -> Result<(), StateError> {
-        let Some((cluster, index)) = succession(before, after)? else { return Ok(()) };
+        let Some((cluster, index)) = position_if_later(before, after)? else { return Ok(()) };
         for partition in PartitionId::all() {
             let mut page = before.blobs_in(partition, None, PAGE)?;
             while let Some((last, _)) = page.last() {
@@ -164,7 +164,7 @@ impl Collected {
         // If the file could not be created, the disk may be out of inodes, which the reserve cannot provide.
         if saved.as_ref().is_err_and(atomic_file::is_disk_full)
             && dir.join(FILE).exists()
-            && reserve.give(2 * text.len() as u64)
+            && reserve.release(2 * text.len() as u64)
         {
             saved = checked_file::write(dir, FILE, &text);
         }
@@ -202,7 +202,7 @@ fn position(view: &View) -> Result<Option<(ClusterId, u64)>, StateError> {
 
 /// Returns the position of `after` if it is a later state of the same cluster. A state at the same index does
 /// not qualify, because it replaces a corrupt one.
-fn succession(before: &View, after: &View) -> Result<Option<(ClusterId, u64)>, StateError> {
+fn position_if_later(before: &View, after: &View) -> Result<Option<(ClusterId, u64)>, StateError> {
     let both = position(before)?.zip(position(after)?);
     Ok(both.filter(|(before, after)| before.0 == after.0 && before.1 < after.1).map(|(_, after)| after))
 }

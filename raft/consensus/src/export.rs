@@ -15,21 +15,21 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::{mpsc, watch};
 use trow_raft_state::{Exported, FORMAT, State, StateError, View};
 
-use super::meter::{Direction, Meter};
-use super::state_files::StateFiles;
-use super::types::{SnapshotMeta, Vote};
-use super::wire;
+use crate::meter::{Direction, Meter};
 use crate::proto::raft as pb;
 use crate::proto::raft::snapshot_part::Part;
+use crate::state_files::StateFiles;
+use crate::types::{SnapshotMeta, Vote};
+use crate::wire;
 
 /// The size of a snapshot part in bytes.
-const PART: usize = 256 << 10;
+const PART_SIZE: usize = 256 << 10;
 /// The time allowed for an export, plus one second per [`WRITE_RATE`] bytes written.
-const WRITE: Duration = Duration::from_secs(30);
+const BASE_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 const WRITE_RATE: u64 = 4 << 20;
 /// How long the file is kept after a transfer, for reuse by other members.
 pub(crate) const LINGER: Duration = Duration::from_secs(30);
-const GIVEN_UP: &str = "an image was purged after the snapshot was taken";
+const ABORT_REASON: &str = "an image was purged after the snapshot was taken";
 
 /// A snapshot of the metadata store, written to a file on first use.
 pub(crate) struct Export {
@@ -43,28 +43,28 @@ pub(crate) struct Export {
     /// The result of writing the file, once available.
     written: watch::Sender<Option<Result<Exported, Arc<str>>>>,
     /// Signals the writer and the senders to stop.
-    given_up: Arc<AtomicBool>,
+    aborted: Arc<AtomicBool>,
     /// The number of references that only cache the file and do not need the log.
-    keepers: AtomicUsize,
+    cache_refs: AtomicUsize,
 }
 
 /// The latest export, shared between transfers.
 #[derive(Default)]
 pub(super) struct SharedExport {
     /// The exports that may still be in use, oldest first.
-    made: Mutex<Vec<Weak<Export>>>,
+    exports: Mutex<Vec<Weak<Export>>>,
     /// The index up to which this process has compacted the log.
-    cut: AtomicU64,
+    compacted: AtomicU64,
 }
 
 impl SharedExport {
     /// See [`Machine::prepare_compaction`](super::machine::Machine::prepare_compaction).
-    pub(super) fn cut(&self, index: u64, may_wait: bool) -> u64 {
-        let made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(super) fn prepare_compaction(&self, index: u64, may_wait: bool) -> u64 {
+        let made = self.exports.lock().unwrap_or_else(PoisonError::into_inner);
         let sent = made.last().and_then(Weak::upgrade).filter(|export| may_wait && export.needs_log());
         let sent = sent.map_or(u64::MAX, |export| export.index());
         let upto = index.min(sent);
-        self.cut.fetch_max(upto, Ordering::Relaxed);
+        self.compacted.fetch_max(upto, Ordering::Relaxed);
         upto
     }
 
@@ -75,8 +75,8 @@ impl SharedExport {
         at_least: u64,
         make: impl FnOnce() -> io::Result<Option<Export>>,
     ) -> io::Result<Option<Arc<Export>>> {
-        let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
-        let at_least = at_least.max(self.cut.load(Ordering::Relaxed));
+        let mut made = self.exports.lock().unwrap_or_else(PoisonError::into_inner);
+        let at_least = at_least.max(self.compacted.load(Ordering::Relaxed));
         if let Some(export) = made.last().and_then(Weak::upgrade).filter(|export| export.is_usable(at_least))
         {
             return Ok(Some(export));
@@ -89,9 +89,9 @@ impl SharedExport {
 
     /// See [`Machine::drop_exports_before`](super::machine::Machine::drop_exports_before).
     pub(super) fn drop_before(&self, index: u64) -> io::Result<()> {
-        let made = self.made.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let made = self.exports.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let all = made.iter().filter_map(Weak::upgrade);
-        all.filter(|export| export.index() < index).try_for_each(|export| export.give_up())
+        all.filter(|export| export.index() < index).try_for_each(|export| export.abort())
     }
 }
 
@@ -99,9 +99,9 @@ impl Export {
     /// Creates an export of `view` at position `meta`. Its file will be written to the directory of `files`.
     pub(super) fn new(meta: SnapshotMeta, view: View, files: Arc<StateFiles>, meter: Meter) -> Export {
         let (view, written) = (Mutex::new(Some(view)), watch::Sender::new(None));
-        let path = files.scratch("export");
+        let path = files.temp_path("export");
         let (given_up, keepers) = (Arc::default(), AtomicUsize::new(0));
-        Export { meta, path, files, meter, view, written, given_up, keepers }
+        Export { meta, path, files, meter, view, written, aborted: given_up, cache_refs: keepers }
     }
 
     /// Returns the index of the snapshot's last entry.
@@ -115,10 +115,10 @@ impl Export {
     }
 
     /// Drops the view, deletes the file and aborts the transfers.
-    fn give_up(&self) -> io::Result<()> {
-        self.given_up.store(true, Ordering::Relaxed);
+    fn abort(&self) -> io::Result<()> {
+        self.aborted.store(true, Ordering::Relaxed);
         if self.take().is_some() {
-            self.written.send_replace(Some(Err(GIVEN_UP.into())));
+            self.written.send_replace(Some(Err(ABORT_REASON.into())));
         }
         match std::fs::remove_file(&self.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -140,7 +140,7 @@ impl Export {
     /// Waits until the file is written. The first call starts the write.
     pub(crate) async fn written(&self) -> Result<Exported, Arc<str>> {
         if let Some(view) = self.take() {
-            let (path, given_up, written) = (self.path.clone(), self.given_up.clone(), self.written.clone());
+            let (path, given_up, written) = (self.path.clone(), self.aborted.clone(), self.written.clone());
             let files = self.files.clone();
             // Spawn a task, because other callers may still need the file if this one is cancelled.
             tokio::spawn(async move {
@@ -179,8 +179,8 @@ impl Export {
             term_starts,
         }));
         while let Some(part) = next.take() {
-            if self.given_up.load(Ordering::Relaxed) {
-                return Err(io::Error::other(GIVEN_UP));
+            if self.aborted.load(Ordering::Relaxed) {
+                return Err(io::Error::other(ABORT_REASON));
             }
             let last = matches!(part, Part::Digest(_));
             match tokio::time::timeout(idle, to.send(part_of(pb::SnapshotPart { part: Some(part) }))).await {
@@ -190,10 +190,10 @@ impl Export {
                 Err(_) => return Err(io::ErrorKind::TimedOut.into()),
             }
             if !last {
-                let mut buffer = vec![0; PART];
+                let mut buffer = vec![0; PART_SIZE];
                 let read = file.read(&mut buffer).await?;
                 buffer.truncate(read);
-                self.meter.snapshot_bytes(Direction::Out, read);
+                self.meter.record_snapshot_bytes(Direction::Out, read);
                 next = Some(match read {
                     0 => Part::Digest(Bytes::copy_from_slice(rows.digest.as_bytes())),
                     _ => Part::Data(buffer.into()),
@@ -206,23 +206,23 @@ impl Export {
     /// Returns whether a current or recent receiver needs the log entries that follow this snapshot.
     fn needs_log(self: &Arc<Self>) -> bool {
         // The caller holds one reference.
-        Arc::strong_count(self) > 1 + self.keepers.load(Ordering::Relaxed)
+        Arc::strong_count(self) > 1 + self.cache_refs.load(Ordering::Relaxed)
     }
 
     /// Keeps the file for reuse by other members, and retains the following log entries for the duration `log`.
     pub(crate) fn linger(self: Arc<Self>, log: Duration) {
         tokio::spawn(async move {
             tokio::time::sleep(log).await;
-            self.keepers.fetch_add(1, Ordering::Relaxed);
+            self.cache_refs.fetch_add(1, Ordering::Relaxed);
             tokio::time::sleep(LINGER.saturating_sub(log)).await;
-            self.keepers.fetch_sub(1, Ordering::Relaxed);
+            self.cache_refs.fetch_sub(1, Ordering::Relaxed);
         });
     }
 }
 
 impl Drop for Export {
     fn drop(&mut self) {
-        self.given_up.store(true, Ordering::Relaxed);
+        self.aborted.store(true, Ordering::Relaxed);
         // If this fails, the file is deleted at the next startup.
         let _ = std::fs::remove_file(&self.path);
     }
@@ -239,11 +239,11 @@ fn write(
         if given_up.load(Ordering::Relaxed) {
             return Err(io::ErrorKind::Interrupted.into());
         }
-        if began.elapsed() > WRITE + Duration::from_secs(written / WRITE_RATE) {
+        if began.elapsed() > BASE_WRITE_TIMEOUT + Duration::from_secs(written / WRITE_RATE) {
             let why = "the disk is too slow to export a snapshot";
             return Err(io::Error::new(io::ErrorKind::TimedOut, why));
         }
-        match files.has_room(PART as u64) {
+        match files.has_free_space(PART_SIZE as u64) {
             true => Ok(()),
             false => Err(io::Error::new(
                 io::ErrorKind::StorageFull,

@@ -10,9 +10,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use trow_raft_disk::checked_file;
 
-use super::types::{Entry, LogId};
-use super::wire;
 use crate::proto::raft as pb;
+use crate::types::{Entry, LogId};
+use crate::wire;
 
 /// The response to entries and snapshots that would replace the diverged ones.
 pub(crate) const REJECTED: &str = "the member has committed entries that the leader lacks";
@@ -52,7 +52,7 @@ impl Fork {
 /// The detected fork, if any, and the term starts that peers need for their own fork detection. A default
 /// instance is not persisted.
 #[derive(Default)]
-pub(crate) struct Terms {
+pub(crate) struct TermHistory {
     record: Mutex<Record>,
     /// The directory and the last record saved there. Locked while the file is written.
     saved: Mutex<Option<(PathBuf, Record)>>,
@@ -65,7 +65,7 @@ struct Record {
     starts: BTreeSet<LogId>,
 }
 
-impl Terms {
+impl TermHistory {
     /// Loads the record in `dir`, and saves it there from now on. Blocks.
     pub(crate) fn persist_in(&self, dir: &Path) {
         let record = checked_file::read(dir, FILE, Record::parse).unwrap_or_default();
@@ -74,7 +74,7 @@ impl Terms {
     }
 
     /// Records committed entries. An entry beyond a fork clears it, because the cluster continues this node's log.
-    pub(crate) fn note_applied(&self, entries: &[Entry]) {
+    pub(crate) fn record_applied(&self, entries: &[Entry]) {
         let mut record = lock(&self.record);
         for Entry { log_id, payload } in entries {
             record.fork.take_if(|fork| log_id.index > fork.committed);
@@ -101,7 +101,7 @@ impl Terms {
     }
 
     /// Durably records a fork. Blocks if the fork is new or more precise than the recorded one.
-    pub(crate) fn note_fork(&self, fork: Fork) {
+    pub(crate) fn record_fork(&self, fork: Fork) {
         let mut record = lock(&self.record);
         if record.fork < Some(fork) {
             record.fork = Some(fork);

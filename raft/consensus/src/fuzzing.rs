@@ -8,9 +8,9 @@ use openraft::raft::AppendEntriesRequest;
 use prost::Message as _;
 use trow_raft_types::codec;
 
-use super::types::{LogId, TypeConfig};
-use super::{incoming, wire};
 use crate::proto::raft as pb;
+use crate::types::{LogId, TypeConfig};
+use crate::{validation, wire};
 
 /// Checks that log entries, log IDs and memberships survive re-encoding.
 pub fn log_entries(bytes: &[u8]) -> bool {
@@ -35,18 +35,18 @@ pub fn raft_frames(bytes: &[u8]) -> bool {
     match kind % 5 {
         0 => pb::AppendRequest::decode(bytes).is_ok_and(append),
         1 => pb::VoteRequest::decode(bytes).is_ok_and(|request| {
-            let Ok(rpc) = incoming::candidacy(request) else { return false };
+            let Ok(rpc) = validation::vote_request(request) else { return false };
             assert!(!rpc.vote.committed && rpc.vote.leader_id.term.checked_add(1 << 62).is_some());
             assert!(rpc.last_log_id.is_none_or(|id| id.leader_id.term <= rpc.vote.leader_id.term));
             true
         }),
         2 => pb::TransferRequest::decode(bytes).is_ok_and(|request| {
-            let Ok(rpc) = incoming::transfer(request) else { return false };
+            let Ok(rpc) = validation::transfer(request) else { return false };
             assert!(rpc.from_leader().committed);
             true
         }),
         3 => pb::SnapshotHeader::decode(bytes).is_ok_and(|header| {
-            let Ok((vote, meta)) = incoming::snapshot(header) else { return false };
+            let Ok((vote, meta)) = validation::snapshot(header) else { return false };
             let last = meta.last_log_id.expect("a snapshot stands somewhere");
             assert!(last.leader_id.term <= vote.leader_id.term);
             assert!(meta.last_membership.log_id().is_none_or(|id| id <= last));
@@ -58,23 +58,23 @@ pub fn raft_frames(bytes: &[u8]) -> bool {
 }
 
 fn append(request: pb::AppendRequest) -> bool {
-    let Ok(rpc) = incoming::append(request.clone()) else { return false };
+    let Ok(rpc) = validation::append(request.clone()) else { return false };
     assert_eq!(rpc.entries.len(), request.entries.len());
-    consecutive(&rpc);
+    assert_consecutive(&rpc);
     // Simulate some of the entries being committed locally already.
     let ids = || rpc.prev_log_id.into_iter().chain(rpc.entries.iter().map(|entry| entry.log_id));
     let elsewhere = |id: LogId| LogId { index: id.index.saturating_sub(1), ..id };
     for committed in ids().chain(ids().map(elsewhere)) {
-        let again = incoming::append(request.clone()).expect("it was taken before");
-        let Ok(rest) = incoming::beyond(Some(committed), again) else { continue };
-        consecutive(&rest);
+        let again = validation::append(request.clone()).expect("it was taken before");
+        let Ok(rest) = validation::strip_committed(Some(committed), again) else { continue };
+        assert_consecutive(&rest);
         assert!(rest.entries.iter().all(|entry| entry.log_id.index > committed.index));
         assert!(rest.prev_log_id.is_some_and(|prev| prev.index >= committed.index));
     }
     true
 }
 
-fn consecutive(rpc: &AppendEntriesRequest<TypeConfig>) {
+fn assert_consecutive(rpc: &AppendEntriesRequest<TypeConfig>) {
     let first = rpc.prev_log_id.map_or(0, |id| id.index + 1);
     for (index, entry) in (first..).zip(&rpc.entries) {
         assert_eq!(entry.log_id.index, index);

@@ -7,7 +7,6 @@
 //!
 //! `docs/development/protocol.md` explains rules such as C1 and H3.
 
-mod align;
 mod background;
 pub mod changes;
 pub mod collected;
@@ -15,32 +14,34 @@ mod export;
 mod fork;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
-mod incoming;
 mod log_store;
 mod log_tail;
-mod machine;
 pub mod metadata;
 mod meter;
 mod network;
 mod prefetch;
 pub mod probe;
 pub mod proto;
+mod reconcile;
+mod recovery;
 mod saved;
 mod snapshot;
 mod state_files;
-mod successor;
+mod state_machine;
 mod task;
 #[cfg(test)]
 mod tests;
-mod too_old;
 mod types;
+mod validation;
+mod version_check;
 mod wire;
 
-pub use changes::{Changes, News, Touched};
+pub use background::CHECKING_THREAD;
+pub use changes::{ChangeSet, Changes, Touched};
 pub use metadata::{
     Connect, ConnectError, InitializeError, JoinError, Leadership, Metadata, Metrics, OpenError, PeerId,
-    ProposeError, Settings, Silence, Unconfirmed,
+    ProposeError, Settings, SinceContact, Unconfirmed,
 };
 
 /// openraft with Trow's types and state machine.
-type Raft = openraft::Raft<types::TypeConfig, machine::Machine>;
+type Raft = openraft::Raft<types::TypeConfig, state_machine::Machine>;

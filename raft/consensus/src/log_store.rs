@@ -28,21 +28,21 @@ use openraft::{OptionalSend, RaftLogReader};
 use prometheus_client::metrics::histogram::Histogram;
 use redb::{Database, StorageBackend};
 use tokio::sync::{oneshot, watch};
-use trow_raft_disk::database_file::{DatabaseFile, Synced, Syncs};
+use trow_raft_disk::database_file::{DatabaseFile, FsyncStats, SyncedBackend};
 use trow_raft_disk::reserve::Reserve;
 use trow_raft_disk::write_times::WriteTimes;
 use trow_raft_types::Planted;
 
-use super::prefetch::Prefetcher;
-use super::types::{LogId, TypeConfig, Vote};
-use super::wire;
+use crate::prefetch::Prefetcher;
 use crate::proto::raft::WalRecord;
 use crate::proto::raft::wal_record::Indexed;
+use crate::types::{LogId, TypeConfig, Vote};
+use crate::wire;
 use files::Files;
 use memory::Memory;
 pub(crate) use reader::LogReader;
 pub(crate) use salvage::Salvaged;
-use verified::Verified;
+use verified::VerifiedBackend;
 use wal::Wal;
 use writer::{Op, Writer};
 
@@ -92,11 +92,11 @@ pub(crate) enum Loss {
 pub(crate) struct LogStore {
     memory: Arc<Memory>,
     db: Arc<Database>,
-    pages: Verified,
+    pages: VerifiedBackend,
     /// The loss that was recorded when the log was opened.
     loss: Option<Loss>,
     writer: Arc<Writer>,
-    syncs: Syncs,
+    syncs: FsyncStats,
     prefetcher: Arc<OnceLock<Prefetcher>>,
 }
 
@@ -129,16 +129,17 @@ impl LogStore {
         wal: impl StorageBackend,
         planted: Planted,
     ) -> Result<LogStore, LogError> {
-        let syncs = Syncs::default();
-        let pages = Verified::new(file);
-        let backend = Synced { inner: pages.clone(), syncs: syncs.clone() };
+        let syncs = FsyncStats::default();
+        let pages = VerifiedBackend::new(file);
+        let backend = SyncedBackend { inner: pages.clone(), syncs: syncs.clone() };
         // A small page cache is enough, because most reads are for the newest entries, which are kept in memory.
         let mut builder = Database::builder();
         builder.set_cache_size(8 << 20);
         // By default, redb verifies checksums only after a crash. A corrupt entry would then be applied and
         // replicated.
         let db = Arc::new(builder.set_check_integrity_on_open(true).create_with_backend(backend)?);
-        let wal = Wal::open(Box::new(Synced { inner: wal, syncs: syncs.clone() }), table::wal_mark(&db)?)?;
+        let wal =
+            Wal::open(Box::new(SyncedBackend { inner: wal, syncs: syncs.clone() }), table::wal_mark(&db)?)?;
         let files = Files::recover(db.clone(), wal, table::load(&db)?.loss.is_some())?;
         let loaded = table::load(&db)?;
         let (loss, memory) = (loaded.loss, Arc::new(Memory::new(loaded)));
@@ -175,7 +176,7 @@ impl LogStore {
     }
 
     /// Registers `prefetcher` to be notified of appended entries.
-    pub(crate) fn prefetch_with(&self, prefetcher: Prefetcher) {
+    pub(crate) fn set_prefetcher(&self, prefetcher: Prefetcher) {
         // Only the first prefetcher is kept. A second one would read the same rows.
         let _ = self.prefetcher.set(prefetcher);
     }
@@ -201,8 +202,8 @@ impl LogStore {
     }
 
     /// Limits the size of the in-memory tail of the log, which is also retained on disk by log compaction.
-    pub(crate) fn keep_at_most(&self, bytes: u64) {
-        self.memory.keep_at_most(bytes);
+    pub(crate) fn limit_tail_bytes(&self, bytes: u64) {
+        self.memory.limit_tail_bytes(bytes);
     }
 
     /// Returns the histogram of fsync durations.
@@ -217,7 +218,7 @@ impl LogStore {
 
     /// Returns whether all entries up to `index` have been purged from the database, and thus from memory.
     /// Blocks.
-    pub(crate) fn is_cut_through(&self, index: u64) -> Result<bool, LogError> {
+    pub(crate) fn is_purged_through(&self, index: u64) -> Result<bool, LogError> {
         Ok(table::load(&self.db)?.purged.is_some_and(|purged| purged.index >= index))
     }
 
@@ -228,8 +229,8 @@ impl LogStore {
 
     /// Returns the first index of the in-memory tail, which log compaction retains. Returns `None` until the
     /// tail is full.
-    pub(crate) fn newest_from(&self) -> Option<u64> {
-        self.memory.newest_from()
+    pub(crate) fn tail_start(&self) -> Option<u64> {
+        self.memory.tail_start()
     }
 
     /// Waits until everything queued so far is durable.

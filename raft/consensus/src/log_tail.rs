@@ -8,8 +8,8 @@ use trow_raft_state::lineage::LogEnd;
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{Command, Envelope, Member, NodeId, codec};
 
-use super::log_store::LogStore;
-use super::types::{Entry, LogId};
+use crate::log_store::LogStore;
+use crate::types::{Entry, LogId};
 
 /// The number of entries read per batch.
 const WINDOW: u64 = 64;

@@ -14,35 +14,35 @@ mod applied;
 mod boot;
 mod bootstrap;
 mod caught_up;
-mod complaints;
+mod compaction;
 mod controller;
-mod cut;
 mod error;
-mod forget;
-mod gate;
-mod handover;
 mod join;
+mod join_handler;
 mod leader_client;
 mod leader_role;
+mod leadership_transfer;
 mod level;
 mod liveness;
+mod log_limiter;
+mod maintenance;
 mod metrics;
-mod newcomers;
-mod numbers;
 mod open;
-mod own_row;
+mod own_member;
 mod propose;
+mod purge;
 mod quorum;
 mod raft_status;
 mod reads;
 mod repair_log;
 mod scrub;
+mod sequence;
 mod service;
 mod settings;
 mod snapshot;
 mod successor;
 mod tasks;
-mod upkeep;
+mod validator;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -54,16 +54,15 @@ use tokio::sync::watch;
 
 pub use crate::fork::Fork;
 pub use crate::network::{Connect, ConnectError, Direct, DirectConnection};
+pub use crate::recovery::SuccessorError;
 pub use crate::saved::SavedMetadata;
-pub use crate::successor::SuccessorError;
 pub use abstention::LogProblem;
 pub use error::{InitializeError, JoinError, OpenError, ProposeError, Unconfirmed};
 pub(crate) use liveness::Liveness;
 pub use metrics::Metrics;
 pub use quorum::Leadership;
-pub use scrub::CHECKING_THREAD;
 pub use service::Service;
-pub use settings::{Annotate, Find, PeerId, Settings, Silence};
+pub use settings::{Annotate, DiscoverPeers, PeerId, Settings, SinceContact};
 pub use successor::RecoveryDraft;
 pub use trow_raft_state::View;
 pub use trow_raft_state::successor::Losses;
@@ -74,14 +73,14 @@ use trow_raft_types::{Applied, ClusterId, Command, Member, NodeId, TagPatterns};
 use crate::Raft;
 use crate::changes::Changes;
 use crate::log_store::LogStore;
-use crate::machine::Machine;
 use crate::proto::raft::raft_server::RaftServer;
+use crate::state_machine::Machine;
 
 /// A handle to the replicated metadata. Cheap to clone.
 #[derive(Clone)]
-pub struct Metadata(Arc<Parts>);
+pub struct Metadata(Arc<Components>);
 
-struct Parts {
+struct Components {
     settings: Settings,
     abstention: Arc<abstention::Abstention>,
     raft: Raft,
@@ -95,7 +94,7 @@ struct Parts {
     proposer: propose::Proposer,
     reads: Arc<reads::Reads>,
     caught_up: Arc<caught_up::CaughtUp>,
-    handover: handover::Handover,
+    handover: leadership_transfer::LeadershipTransfer,
     service: Service,
     meter: metrics::Meter,
 }
@@ -144,7 +143,7 @@ impl Metadata {
 
     /// Updates this member's weight if it differs by more than 10%. Waits indefinitely for a quorum.
     pub async fn set_weight(&self, weight: u32) {
-        own_row::set_weight(self, weight).await;
+        own_member::set_weight(self, weight).await;
     }
 
     /// Returns this node's ID.
@@ -164,8 +163,8 @@ impl Metadata {
     }
 
     /// Returns how long a member may be unreachable before its partitions are reassigned.
-    pub fn grace(&self) -> Duration {
-        self.0.settings.grace
+    pub fn repair_grace(&self) -> Duration {
+        self.0.settings.repair_grace
     }
 
     /// Returns the tonic service for the peer listener, which must insert [`PeerId`] into requests.
@@ -202,14 +201,14 @@ impl Metadata {
     /// # Errors
     /// See [`ProposeError`].
     pub async fn propose(&self, actor: &str, command: Command) -> Result<Applied, ProposeError> {
-        self.propose_keeping(actor, command, TagPatterns::default()).await
+        self.propose_with_immutable_tags(actor, command, TagPatterns::default()).await
     }
 
     /// Like [`Metadata::propose`], but rejects the command if it would move or delete one of the `fixed` tags.
     ///
     /// # Errors
     /// See [`ProposeError`].
-    pub async fn propose_keeping(
+    pub async fn propose_with_immutable_tags(
         &self,
         actor: &str,
         command: Command,
@@ -268,7 +267,7 @@ impl Metadata {
     ///
     /// # Errors
     /// Fails if the node is still behind after `wait`.
-    pub async fn caught_up(&self, wait: Duration) -> Result<(), Unconfirmed> {
+    pub async fn wait_caught_up(&self, wait: Duration) -> Result<(), Unconfirmed> {
         self.0.caught_up.wait(wait).await
     }
 
@@ -277,7 +276,7 @@ impl Metadata {
     /// # Errors
     /// See [`Metadata::wait_caught_up`].
     pub async fn digest_view(&self, wait: Duration) -> Result<View, Unconfirmed> {
-        self.caught_up(wait).await?;
+        self.wait_caught_up(wait).await?;
         Ok(self.local())
     }
 }
@@ -298,8 +297,8 @@ impl Metadata {
     /// Waits up to `limit` for every reachable member to apply `index`. Returns the members that did not
     /// confirm it.
     pub async fn wait_applied_everywhere(&self, index: u64, limit: Duration) -> Vec<NodeId> {
-        let Parts { status, machine, settings, .. } = &*self.0;
-        applied::everywhere(settings.id, status, machine, &settings.connect, index, limit).await
+        let Components { status, machine, settings, .. } = &*self.0;
+        applied::wait_for_all(settings.id, status, machine, &settings.connect, index, limit).await
     }
 
     /// Returns the tracker of the blobs and partitions affected by applied entries.
@@ -314,8 +313,8 @@ impl Metadata {
 
     /// Subscribes to the number of installed snapshots. Each installation invalidates all data derived from
     /// the metadata store.
-    pub fn installed(&self) -> watch::Receiver<u64> {
-        self.0.machine.installed()
+    pub fn snapshot_installs(&self) -> watch::Receiver<u64> {
+        self.0.machine.snapshot_installs()
     }
 
     /// Returns this node's view of the leader and the quorum.
@@ -364,8 +363,8 @@ impl Metadata {
     }
 
     /// Returns whether a voter that is not draining could take over leadership now.
-    pub(crate) fn has_lasting_successor(&self) -> bool {
-        self.0.handover.has_lasting_successor()
+    pub(crate) fn has_non_draining_successor(&self) -> bool {
+        self.0.handover.has_non_draining_successor()
     }
 
     /// Returns the liveness of the members, or `None` if this node is not the leader.

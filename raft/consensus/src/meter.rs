@@ -16,7 +16,7 @@ pub(crate) struct Meter {
     snapshot_bytes: Family<DirectionLabel, Counter>,
     checkpoint_seconds: Histogram,
     /// The number of this node's snapshots that peers did not accept.
-    pub(crate) refusals: Counter,
+    pub(crate) rejections: Counter,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -42,7 +42,7 @@ impl Default for Meter {
         let meter = Meter {
             snapshots: Family::default(),
             snapshot_bytes: Family::default(),
-            refusals: Counter::default(),
+            rejections: Counter::default(),
             // 1 ms to about 33 s.
             checkpoint_seconds: Histogram::new(exponential_buckets(0.001, 2.0, 16)),
         };
@@ -57,17 +57,17 @@ impl Default for Meter {
 
 impl Meter {
     /// Records snapshot bytes sent or received.
-    pub(crate) fn snapshot_bytes(&self, direction: Direction, bytes: usize) {
+    pub(crate) fn record_snapshot_bytes(&self, direction: Direction, bytes: usize) {
         self.snapshot_bytes.get_or_create(&direction.label()).inc_by(bytes as u64);
     }
 
     /// Records a snapshot that was transferred and installed.
-    pub(crate) fn snapshot(&self, direction: Direction) {
+    pub(crate) fn record_snapshot(&self, direction: Direction) {
         self.snapshots.get_or_create(&direction.label()).inc();
     }
 
     /// Records the duration of a checkpoint.
-    pub(crate) fn checkpoint(&self, took: Duration) {
+    pub(crate) fn record_checkpoint(&self, took: Duration) {
         self.checkpoint_seconds.observe(took.as_secs_f64());
     }
 

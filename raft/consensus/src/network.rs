@@ -19,22 +19,22 @@ use tonic::{Code, Status};
 use trow_raft_types::NodeId;
 use trow_raft_types::limits::RPC_MAX;
 
-use super::fork::Terms;
-use super::incoming::{self, Forged};
-use super::meter::Meter;
-use super::snapshot::SnapshotData;
-use super::types::{LogId, TypeConfig, Vote};
-use super::wire::{self, WireError};
+use crate::fork::TermHistory;
+use crate::meter::Meter;
 use crate::proto::raft as pb;
 use crate::proto::raft::raft_client::RaftClient;
+use crate::snapshot::SnapshotData;
+use crate::types::{LogId, TypeConfig, Vote};
+use crate::validation::{self, InvalidMessage};
+use crate::wire::{self, WireError};
 
-mod acknowledged;
-mod calls;
+mod ack_tracker;
 mod send_snapshot;
+mod transport;
 
-pub(crate) use acknowledged::Acknowledged;
-pub(crate) use calls::Transports;
-pub use calls::{Direct, DirectConnection};
+pub(crate) use ack_tracker::AckTracker;
+pub(crate) use transport::Transports;
+pub use transport::{Direct, DirectConnection};
 
 type C = TypeConfig;
 type Snapshot = openraft::alias::SnapshotOf<C, SnapshotData>;
@@ -64,8 +64,8 @@ pub(crate) struct Network {
     pub me: NodeId,
     pub transports: Transports,
     pub meter: Meter,
-    pub terms: Arc<Terms>,
-    pub acknowledged: Acknowledged,
+    pub terms: Arc<TermHistory>,
+    pub acknowledged: AckTracker,
 }
 
 impl RaftNetworkFactory<C> for Network {
@@ -79,7 +79,7 @@ impl RaftNetworkFactory<C> for Network {
             meter: self.meter.clone(),
             acknowledged: self.acknowledged.clone(),
             terms: self.terms.clone(),
-            failed: 0,
+            snapshot_failures: 0,
         }
     }
 }
@@ -90,10 +90,10 @@ pub(crate) struct Peer {
     target: NodeId,
     transports: Transports,
     meter: Meter,
-    terms: Arc<Terms>,
-    acknowledged: Acknowledged,
+    terms: Arc<TermHistory>,
+    acknowledged: AckTracker,
     /// The number of consecutive snapshots that were rejected or interrupted.
-    failed: u32,
+    snapshot_failures: u32,
 }
 
 impl Peer {
@@ -107,10 +107,10 @@ impl Peer {
         F: Future<Output = Result<tonic::Response<T>, Status>>,
     {
         let work = async { call(client(&self.transports.connect, self.target).await?).await };
-        self.within(action, limit, work).await.map(tonic::Response::into_inner)
+        self.with_timeout(action, limit, work).await.map(tonic::Response::into_inner)
     }
 
-    async fn within<T>(
+    async fn with_timeout<T>(
         &self,
         action: RPCTypes,
         limit: Duration,
@@ -138,7 +138,7 @@ fn rpc_error(status: &Status) -> RPCError<C> {
     }
 }
 
-fn malformed(error: Forged) -> RPCError<C> {
+fn malformed(error: InvalidMessage) -> RPCError<C> {
     NetworkError::new(&error).into()
 }
 
@@ -150,9 +150,9 @@ pub(crate) fn vote_reply_to(reply: &VoteResponse<C>) -> pb::VoteReply {
     }
 }
 
-pub(crate) fn vote_reply_from(reply: pb::VoteReply, sent: &Vote) -> Result<VoteResponse<C>, Forged> {
+pub(crate) fn vote_reply_from(reply: pb::VoteReply, sent: &Vote) -> Result<VoteResponse<C>, InvalidMessage> {
     let last: Option<LogId> = reply.last_log_id.map(wire::log_id_from);
-    Ok(VoteResponse::new(incoming::seen_vote(reply.vote, sent)?, last, reply.granted))
+    Ok(VoteResponse::new(validation::response_vote(reply.vote, sent)?, last, reply.granted))
 }
 
 pub(crate) fn vote_request_to(rpc: &VoteRequest<C>) -> pb::VoteRequest {
@@ -179,7 +179,7 @@ pub(crate) fn append_reply_to(reply: &AppendEntriesResponse<C>) -> pb::AppendRep
 fn append_reply_from(
     reply: pb::AppendReply,
     sent: &AppendEntriesRequest<C>,
-) -> Result<AppendEntriesResponse<C>, Forged> {
+) -> Result<AppendEntriesResponse<C>, InvalidMessage> {
     use pb::append_reply::Result as R;
     Ok(match reply.result.ok_or(WireError::Missing("result"))? {
         R::Success(_) => AppendEntriesResponse::Success,
@@ -187,15 +187,15 @@ fn append_reply_from(
             let stored: Option<LogId> = id.log_id.map(wire::log_id_from);
             let sent = sent.entries.iter().map(|entry| Some(entry.log_id)).chain([sent.prev_log_id]);
             if !sent.into_iter().any(|id| id == stored) {
-                return Err(Forged::Order);
+                return Err(InvalidMessage::NotConsecutive);
             }
             AppendEntriesResponse::PartialSuccess(stored)
         }
         // Without a previous entry, there can be no conflict.
-        R::Conflict(_) if sent.prev_log_id.is_none() => return Err(Forged::Order),
+        R::Conflict(_) if sent.prev_log_id.is_none() => return Err(InvalidMessage::NotConsecutive),
         R::Conflict(_) => AppendEntriesResponse::Conflict,
         R::HigherVote(vote) => {
-            AppendEntriesResponse::HigherVote(incoming::seen_vote(Some(vote), &sent.vote)?)
+            AppendEntriesResponse::HigherVote(validation::response_vote(Some(vote), &sent.vote)?)
         }
     })
 }
@@ -214,15 +214,15 @@ impl RaftNetworkV2<C> for Peer {
             entries: rpc.entries.iter().map(wire::encode_entry).collect(),
             commit: rpc.leader_commit.as_ref().map(wire::log_id_to),
         };
-        let call = async { self.transports.to(self.target).await?.append(request).await };
+        let call = async { self.transports.select(self.target).await?.append(request).await };
         // A batch of large entries may take longer than a heartbeat.
         let limit = if rpc.entries.is_empty() {
             option.hard_ttl()
         } else {
             option.hard_ttl().max(Duration::from_secs(5))
         };
-        let before = self.acknowledged.upto(self.target, &rpc.vote);
-        let reply = self.within(RPCTypes::AppendEntries, limit, call).await?;
+        let before = self.acknowledged.last_acked(self.target, &rpc.vote);
+        let reply = self.with_timeout(RPCTypes::AppendEntries, limit, call).await?;
         let abstains = reply.abstains;
         let answer = append_reply_from(reply, &rpc).map_err(malformed)?;
         if abstains && matches!(answer, AppendEntriesResponse::Conflict) {
@@ -230,7 +230,7 @@ impl RaftNetworkV2<C> for Peer {
             return Ok(answer);
         }
         self.acknowledged
-            .judge(self.target, &rpc, before, &answer)
+            .record_response(self.target, &rpc, before, &answer)
             .map_err(|lost| Unreachable::new(&lost))?;
         Ok(answer)
     }

@@ -17,13 +17,12 @@ use trow_raft_state::View;
 use trow_raft_state::prefetch::prefetch;
 use trow_raft_types::codec;
 
-use super::machine::Machine;
-use super::types::{Encoded, Entry};
+use crate::types::{Encoded, Entry};
 
 /// The maximum number of queued appends. [`QUEUE_BYTES`] limits their total size. A single append can be
 /// as large as `limits::BATCH_MAX`.
-const WAITING: usize = 64;
-const WAITING_BYTES: usize = 4 << 20;
+const QUEUE_LEN: usize = 64;
+const QUEUE_BYTES: usize = 4 << 20;
 
 /// The prefetcher for one log. Its thread exits when it is dropped.
 #[derive(Debug)]
@@ -42,14 +41,9 @@ struct Appended {
 }
 
 impl Prefetcher {
-    /// Starts a prefetcher for the entries that `machine` will apply.
-    pub(crate) fn start(machine: &Machine) -> io::Result<Prefetcher> {
-        Prefetcher::reading(machine.views())
-    }
-
     /// Starts a thread that reads from the views returned by `view`, until that returns `None`.
-    fn reading(view: impl Fn() -> Option<View> + Send + 'static) -> io::Result<Prefetcher> {
-        let (queue, appended) = sync_channel(WAITING);
+    pub(crate) fn spawn(view: impl Fn() -> Option<View> + Send + 'static) -> io::Result<Prefetcher> {
+        let (queue, appended) = sync_channel(QUEUE_LEN);
         let bytes = Arc::new(AtomicUsize::new(0));
         let waiting = bytes.clone();
         thread::Builder::new().name("raft-prefetch".into()).spawn(move || run(&appended, &waiting, view))?;
@@ -62,7 +56,7 @@ impl Prefetcher {
         let envelopes: Vec<_> = entries.iter().filter_map(with_index).collect();
         let bytes: usize = envelopes.iter().map(|(_, envelope)| envelope.0.len()).sum();
         // Only one thread appends, so the total cannot grow between this check and the addition.
-        if envelopes.is_empty() || self.bytes.load(Ordering::Relaxed) + bytes > WAITING_BYTES {
+        if envelopes.is_empty() || self.bytes.load(Ordering::Relaxed) + bytes > QUEUE_BYTES {
             return;
         }
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -117,7 +111,7 @@ mod tests {
         let state = State::open(&dir.path().join("state.redb"), Default::default()).unwrap();
         let (asked, asks) = channel();
         let (go_on, goes_on) = channel::<()>();
-        let prefetcher = Prefetcher::reading(move || {
+        let prefetcher = Prefetcher::spawn(move || {
             asked.send(()).ok()?;
             // Ends with the test if nobody says that it may go on.
             goes_on.recv().ok()?;
@@ -129,11 +123,11 @@ mod tests {
         asks.recv_timeout(soon).unwrap();
         // The thread waits now.
         for index in 0..10 {
-            prefetcher.prefetch(&[entry_of(index, vec![0; WAITING_BYTES / 4].into())]);
+            prefetcher.prefetch(&[entry_of(index, vec![0; QUEUE_BYTES / 4].into())]);
         }
         let waiting = prefetcher.bytes.load(Ordering::Relaxed);
-        assert!((WAITING_BYTES / 4..=WAITING_BYTES).contains(&waiting), "{waiting} bytes wait");
-        for index in 0..3 * WAITING as u64 {
+        assert!((QUEUE_BYTES / 4..=QUEUE_BYTES).contains(&waiting), "{waiting} bytes wait");
+        for index in 0..3 * QUEUE_LEN as u64 {
             prefetcher.prefetch(&[entry(index)]);
         }
         go_on.send(()).unwrap();
@@ -144,7 +138,7 @@ mod tests {
     #[test]
     fn it_ends_with_the_machine_and_with_the_log() {
         let (asked, asks) = channel();
-        let prefetcher = Prefetcher::reading(move || asked.send(()).ok().and(None)).unwrap();
+        let prefetcher = Prefetcher::spawn(move || asked.send(()).ok().and(None)).unwrap();
         prefetcher.prefetch(&[entry(1)]);
         let soon = Duration::from_secs(60);
         asks.recv_timeout(soon).unwrap();
@@ -152,7 +146,7 @@ mod tests {
         assert_eq!(asks.recv_timeout(soon), Err(RecvTimeoutError::Disconnected));
         prefetcher.prefetch(&[entry(2)]);
         let (kept, gone) = channel::<()>();
-        let prefetcher = Prefetcher::reading(move || kept.send(()).ok().and(None)).unwrap();
+        let prefetcher = Prefetcher::spawn(move || kept.send(()).ok().and(None)).unwrap();
         drop(prefetcher);
         assert_eq!(gone.recv_timeout(soon), Err(RecvTimeoutError::Disconnected));
     }

@@ -61,7 +61,7 @@ impl Probe {
     ///
     /// # Errors
     /// Fails if the log cannot be written.
-    pub async fn append_ahead(&mut self) -> Result<(), Error> {
+    pub async fn append_to_wal(&mut self) -> Result<(), Error> {
         self.log.use_wal();
         self.log.flush().await?;
         self.append().await

@@ -9,9 +9,9 @@ use trow_raft_disk::reserve::Reserve;
 use trow_raft_state::{State, View};
 use trow_raft_types::Planted;
 
-use super::log_store::LogStore;
-use super::machine::replay;
-use super::state_files::StateFiles;
+use crate::log_store::LogStore;
+use crate::state_files::StateFiles;
+use crate::state_machine::replay;
 
 /// The metadata read from a stopped node's disk.
 pub struct SavedMetadata {

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use trow_raft_state::View;
 
-use super::export::Export;
-use super::types::{LogId, SnapshotMeta};
-use super::wire;
+use crate::export::Export;
+use crate::types::{LogId, SnapshotMeta};
+use crate::wire;
 
 /// The content of a snapshot.
 pub(crate) enum SnapshotData {

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustix::fs::statvfs;
 use trow_raft_disk::atomic_file;
-use trow_raft_disk::reserve::RESERVE;
+use trow_raft_disk::reserve::RESERVE_SIZE;
 use trow_raft_state::{FileOptions, State, StateError};
 use trow_raft_types::Planted;
 
@@ -38,23 +38,24 @@ impl StateFiles {
         let (number, state) = match fs::read_to_string(dir.join(CURRENT)) {
             Ok(name) => {
                 let name = name.trim();
-                let number = number_of(name).ok_or_else(|| damaged(dir, format!("it contains {name:?}")))?;
+                let number =
+                    number_of(name).ok_or_else(|| invalid_current(dir, format!("it contains {name:?}")))?;
                 // Opening the database would create a missing file and initialise an empty one.
                 match fs::metadata(dir.join(name)) {
                     Ok(found) if found.is_file() && found.len() > 0 => {}
-                    Ok(_) => return Err(damaged(dir, format!("{name} is empty"))),
-                    Err(error) => return Err(damaged(dir, format!("{name}: {error}"))),
+                    Ok(_) => return Err(invalid_current(dir, format!("{name} is empty"))),
+                    Err(error) => return Err(invalid_current(dir, format!("{name}: {error}"))),
                 }
                 (number, files.state(name, planted)?)
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 if let Some(name) = files.states()?.into_iter().find(|name| name != FIRST) {
-                    return Err(damaged(dir, format!("it is missing, but {name} exists")));
+                    return Err(invalid_current(dir, format!("it is missing, but {name} exists")));
                 }
                 // A file with this name is complete, and may be the only copy of the metadata.
                 if !dir.join(FIRST).try_exists()? {
-                    files.delete_scratch()?;
-                    let fresh = files.scratch("first");
+                    files.delete_temp_files()?;
+                    let fresh = files.temp_path("first");
                     drop(files.open_at(&fresh, planted)?);
                     fs::rename(&fresh, dir.join(FIRST))?;
                 }
@@ -64,7 +65,7 @@ impl StateFiles {
             Err(error) => return Err(error.into()),
         };
         files.next.store(number + 1, Ordering::Relaxed);
-        files.delete_scratch()?;
+        files.delete_temp_files()?;
         files.delete_others(&state_name(number))?;
         Ok((files, state))
     }
@@ -80,7 +81,8 @@ impl StateFiles {
     /// Returns the path of the file named by `CURRENT` in `dir`.
     pub(crate) fn current(dir: &Path) -> io::Result<PathBuf> {
         let name = fs::read_to_string(dir.join(CURRENT))?;
-        let number = number_of(name.trim()).ok_or_else(|| damaged(dir, format!("it contains {name:?}")))?;
+        let number =
+            number_of(name.trim()).ok_or_else(|| invalid_current(dir, format!("it contains {name:?}")))?;
         Ok(dir.join(state_name(number)))
     }
 
@@ -90,16 +92,16 @@ impl StateFiles {
     }
 
     /// Returns an unused path for a temporary file.
-    pub(crate) fn scratch(&self, kind: &str) -> PathBuf {
+    pub(crate) fn temp_path(&self, kind: &str) -> PathBuf {
         self.dir.join(format!("{kind}-{}.tmp", self.next.fetch_add(1, Ordering::Relaxed)))
     }
 
     /// Returns whether the disk has space for `bytes` plus headroom: the size of the reserve, or a quarter of a
     /// small disk. Returns `true` if the free space is unknown, in which case writes may fail.
-    pub(crate) fn has_room(&self, bytes: u64) -> bool {
+    pub(crate) fn has_free_space(&self, bytes: u64) -> bool {
         statvfs(&self.dir).map_or(true, |disk| {
             let (total, free) = (disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize);
-            free >= bytes.saturating_add(RESERVE.min(total / 4))
+            free >= bytes.saturating_add(RESERVE_SIZE.min(total / 4))
         })
     }
 
@@ -158,7 +160,7 @@ impl StateFiles {
     }
 
     /// Deletes all temporary files. Only safe at startup, because they may be in use later.
-    fn delete_scratch(&self) -> io::Result<()> {
+    fn delete_temp_files(&self) -> io::Result<()> {
         let mut names = self.names()?;
         names.retain(|name| name.ends_with(".tmp"));
         names.iter().try_for_each(|name| self.delete(name))
@@ -188,7 +190,7 @@ fn number_of(name: &str) -> Option<u64> {
     (state_name(number) == name).then_some(number)
 }
 
-fn damaged(dir: &Path, why: String) -> FilesError {
+fn invalid_current(dir: &Path, why: String) -> FilesError {
     FilesError::Current { path: dir.join(CURRENT), why }
 }
 

@@ -26,9 +26,9 @@ use trow_raft_disk::reserve::Reserve;
 use trow_raft_types::command::LEVEL;
 use trow_raft_types::{Command, Envelope, NodeId, Planted, codec};
 
-use super::log_store::LogStore;
-use super::machine::Machine;
-use super::types::{Encoded, Entry, LogId, Membership, Payload, TypeConfig, Vote};
+use crate::log_store::LogStore;
+use crate::state_machine::Machine;
+use crate::types::{Encoded, Entry, LogId, Membership, Payload, TypeConfig, Vote};
 
 fn log_id(term: u64, index: u64) -> LogId {
     LogId { leader_id: openraft::alias::LeaderIdOf::<TypeConfig>::new(term, term).to_committed(), index }

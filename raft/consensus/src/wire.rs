@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use prost::Message;
 
-use super::types::{Encoded, Entry, LogId, Membership, Payload, StoredMembership, Vote};
 use crate::proto::raft as pb;
+use crate::types::{Encoded, Entry, LogId, Membership, Payload, StoredMembership, Vote};
 use openraft::vote::RaftLeaderId;
 
 type LeaderId = openraft::alias::LeaderIdOf<super::types::TypeConfig>;

@@ -14,7 +14,7 @@ use std::path::Path;
 /// # Errors
 /// After an error, the file has either its old or its new content.
 pub fn write(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
-    write_as(dir, name, bytes, 0o666)
+    write_with_mode(dir, name, bytes, 0o666)
 }
 
 /// Like [`write()`], but the file is readable only by its owner.
@@ -22,7 +22,7 @@ pub fn write(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
 /// # Errors
 /// See [`write()`].
 pub fn write_secret(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
-    write_as(dir, name, bytes, 0o600)
+    write_with_mode(dir, name, bytes, 0o600)
 }
 
 /// Like [`write()`], but overwrites an existing file in place if the disk has no free block or inode.
@@ -55,11 +55,11 @@ pub fn is_disk_full(error: &io::Error) -> bool {
 pub fn remove(dir: &Path, name: &str) -> io::Result<()> {
     match fs::remove_file(dir.join(name)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed.and_then(|()| sync_names(dir)),
+        removed => removed.and_then(|()| sync_dir(dir)),
     }
 }
 
-fn write_as(dir: &Path, name: &str, bytes: &[u8], mode: u32) -> io::Result<()> {
+fn write_with_mode(dir: &Path, name: &str, bytes: &[u8], mode: u32) -> io::Result<()> {
     let temporary = dir.join(format!("{name}.tmp"));
     // A temporary file left by an interrupted call would keep its old mode.
     match fs::remove_file(&temporary) {
@@ -71,10 +71,10 @@ fn write_as(dir: &Path, name: &str, bytes: &[u8], mode: u32) -> io::Result<()> {
     // Sync before the rename, or a power failure could leave the new name without its content.
     file.sync_all()?;
     fs::rename(&temporary, dir.join(name))?;
-    sync_names(dir)
+    sync_dir(dir)
 }
 
-fn sync_names(dir: &Path) -> io::Result<()> {
+fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 

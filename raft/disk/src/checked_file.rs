@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::checksum::crc64;
 
-use super::atomic_file;
+use crate::atomic_file;
 
 /// Durably replaces the file, in place if the disk is full. Blocks.
 ///

@@ -16,11 +16,11 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use redb::StorageBackend;
 use rustix::fs::{FallocateFlags, fallocate};
 
-use super::fatal;
-use super::reserve::Reserve;
+use crate::fatal;
+use crate::reserve::Reserve;
 
 /// Space is allocated in chunks of this many bytes.
-const STEP: u64 = 1 << 20;
+const ALLOCATION_CHUNK: u64 = 1 << 20;
 
 /// Locks `file`, retrying for a second: a child process that another thread has just forked keeps the lock of
 /// a closed file until it calls exec.
@@ -56,13 +56,19 @@ impl DatabaseFile {
 
     fn allocate(&self, offset: u64, bytes: usize) -> io::Result<()> {
         let mut allocated = self.allocated.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-        for step in offset / STEP..=(offset + bytes.max(1) as u64 - 1) / STEP {
+        for step in offset / ALLOCATION_CHUNK..=(offset + bytes.max(1) as u64 - 1) / ALLOCATION_CHUNK {
             if allocated.contains(&step) {
                 continue;
             }
             loop {
-                match fallocate(&self.file, FallocateFlags::KEEP_SIZE, step * STEP, STEP) {
-                    Err(rustix::io::Errno::NOSPC | rustix::io::Errno::DQUOT) if self.reserve.give(STEP) => {}
+                match fallocate(
+                    &self.file,
+                    FallocateFlags::KEEP_SIZE,
+                    step * ALLOCATION_CHUNK,
+                    ALLOCATION_CHUNK,
+                ) {
+                    Err(rustix::io::Errno::NOSPC | rustix::io::Errno::DQUOT)
+                        if self.reserve.release(ALLOCATION_CHUNK) => {}
                     Err(rustix::io::Errno::NOSPC) => return Err(rustix::io::Errno::NOSPC.into()),
                     // If the file system does not support fallocate, the write itself allocates.
                     Err(_) | Ok(()) => break,
@@ -88,7 +94,7 @@ impl StorageBackend for DatabaseFile {
         self.allocated
             .lock()
             .unwrap_or_else(|poisoned| poisoned.into_inner())
-            .retain(|step| (step + 1) * STEP <= len);
+            .retain(|step| (step + 1) * ALLOCATION_CHUNK <= len);
         self.file.set_len(len)
     }
 
@@ -104,7 +110,7 @@ impl StorageBackend for DatabaseFile {
 
 /// Fsync metrics, and the flag with which a planted bug skips fsyncs.
 #[derive(Clone, Debug)]
-pub struct Syncs {
+pub struct FsyncStats {
     /// The number of fsyncs.
     pub count: Arc<AtomicU64>,
     /// The duration of each fsync.
@@ -113,24 +119,24 @@ pub struct Syncs {
     pub skip: Arc<AtomicBool>,
 }
 
-impl Default for Syncs {
+impl Default for FsyncStats {
     fn default() -> Self {
         // 100 µs to about 3 s.
         let seconds = Histogram::new(exponential_buckets(0.0001, 2.0, 16));
-        Syncs { count: Arc::default(), seconds, skip: Arc::default() }
+        FsyncStats { count: Arc::default(), seconds, skip: Arc::default() }
     }
 }
 
 /// A backend that counts its fsyncs and exits the process if one fails.
 #[derive(Debug)]
-pub struct Synced<B> {
+pub struct SyncedBackend<B> {
     /// The wrapped backend.
     pub inner: B,
     /// The fsync statistics of this backend.
-    pub syncs: Syncs,
+    pub syncs: FsyncStats,
 }
 
-impl<B: StorageBackend> StorageBackend for Synced<B> {
+impl<B: StorageBackend> StorageBackend for SyncedBackend<B> {
     fn len(&self) -> io::Result<u64> {
         self.inner.len()
     }

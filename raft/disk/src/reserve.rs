@@ -11,7 +11,7 @@ use std::sync::Mutex;
 use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
 
 /// Size of the reserve in bytes.
-pub const RESERVE: u64 = 64 << 20;
+pub const RESERVE_SIZE: u64 = 64 << 20;
 
 /// The reserve of one directory.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ impl Reserve {
     }
 
     /// Releases `bytes` or more, up to the size of the reserve. Returns `false` if the reserve is exhausted.
-    pub fn give(&self, bytes: u64) -> bool {
+    pub fn release(&self, bytes: u64) -> bool {
         let file = self.lock();
         let held = file.metadata().map(|meta| meta.len()).unwrap_or(0);
         if held == 0 {
@@ -43,12 +43,14 @@ impl Reserve {
     /// Grows the reserve back to its full size if there is enough free space.
     pub fn refill(&self) {
         let file = self.lock();
-        let held = file.metadata().map(|meta| meta.len()).unwrap_or(RESERVE);
+        let held = file.metadata().map(|meta| meta.len()).unwrap_or(RESERVE_SIZE);
         // A failed attempt would briefly consume all free space and make other writes fail.
         let fits = fstatvfs(&*file).map_or(true, |disk| {
-            disk.f_blocks == 0 || disk.f_bfree.saturating_mul(disk.f_frsize) >= RESERVE.saturating_sub(held)
+            disk.f_blocks == 0
+                || disk.f_bfree.saturating_mul(disk.f_frsize) >= RESERVE_SIZE.saturating_sub(held)
         });
-        if held < RESERVE && fits && fallocate(&*file, FallocateFlags::empty(), 0, RESERVE).is_err() {
+        if held < RESERVE_SIZE && fits && fallocate(&*file, FallocateFlags::empty(), 0, RESERVE_SIZE).is_err()
+        {
             // Release the partial allocation.
             let _ = file.set_len(held);
         }

@@ -13,9 +13,9 @@ pub struct WriteTimes(Arc<Mutex<Inner>>);
 
 #[derive(Default)]
 struct Inner {
-    begun: u64,
+    started: u64,
     /// The start time of each write in progress, by sequence number.
-    under_way: BTreeMap<u64, Instant>,
+    in_progress: BTreeMap<u64, Instant>,
     recent: VecDeque<Duration>,
     last_ended: Option<Instant>,
 }
@@ -24,13 +24,13 @@ impl WriteTimes {
     /// Runs `write` and records its duration.
     pub fn time<T>(&self, write: impl FnOnce() -> T) -> T {
         let (mut inner, began) = (self.lock(), Instant::now());
-        inner.begun += 1;
-        let number = inner.begun;
-        inner.under_way.insert(number, began);
+        inner.started += 1;
+        let number = inner.started;
+        inner.in_progress.insert(number, began);
         drop(inner);
         let written = write();
         let mut inner = self.lock();
-        inner.under_way.remove(&number);
+        inner.in_progress.remove(&number);
         if inner.recent.len() == RECENT {
             inner.recent.pop_front();
         }
@@ -40,21 +40,21 @@ impl WriteTimes {
     }
 
     /// Returns the median duration of recent writes, or zero if there are none.
-    pub fn usual(&self) -> Duration {
+    pub fn median(&self) -> Duration {
         let mut recent: Vec<Duration> = self.lock().recent.iter().copied().collect();
         recent.sort_unstable();
         recent.get(recent.len().saturating_sub(1) / 2).copied().unwrap_or_default()
     }
 
     /// Returns the elapsed time of the oldest write in progress, or zero if there is none.
-    pub fn waiting(&self) -> Duration {
-        self.lock().under_way.values().next().map_or(Duration::ZERO, Instant::elapsed)
+    pub fn longest_in_progress(&self) -> Duration {
+        self.lock().in_progress.values().next().map_or(Duration::ZERO, Instant::elapsed)
     }
 
     /// Returns whether no write is in progress and none has finished within `time`.
     pub fn is_idle_for(&self, time: Duration) -> bool {
         let inner = self.lock();
-        inner.under_way.is_empty() && inner.last_ended.is_none_or(|ended| ended.elapsed() >= time)
+        inner.in_progress.is_empty() && inner.last_ended.is_none_or(|ended| ended.elapsed() >= time)
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -73,10 +73,10 @@ mod tests {
         let times = WriteTimes::default();
         times.time(|| {
             std::thread::sleep(LONG);
-            times.time(|| assert!(times.waiting() >= LONG, "the oldest counts"));
+            times.time(|| assert!(times.longest_in_progress() >= LONG, "the oldest counts"));
             assert!(!times.is_idle_for(Duration::ZERO));
         });
-        assert_eq!(times.waiting(), Duration::ZERO);
+        assert_eq!(times.longest_in_progress(), Duration::ZERO);
         assert!(times.is_idle_for(Duration::ZERO) && !times.is_idle_for(Duration::MAX));
     }
 
@@ -85,8 +85,8 @@ mod tests {
         let (times, hour) = (WriteTimes::default(), Duration::from_secs(3600));
         times.lock().recent = [hour; RECENT].into();
         (0..2).for_each(|_| times.time(|| ()));
-        assert_eq!(times.usual(), hour);
+        assert_eq!(times.median(), hour);
         times.time(|| ());
-        assert!(times.usual() < hour);
+        assert!(times.median() < hour);
     }
 }

@@ -32,7 +32,7 @@ impl Cluster<'_> {
     fn join(&mut self) {
         let name = format!("n{}", self.members.len() + 1);
         self.members.push(Member {
-            id: NodeId::of_key(name.as_bytes()),
+            id: NodeId::from_public_key(name.as_bytes()),
             name,
             zone: String::new(),
             state: MemberState::Active,

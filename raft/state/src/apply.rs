@@ -8,10 +8,12 @@ mod access;
 mod backup;
 mod blobs;
 mod cached;
+mod dedup;
 mod document;
 mod evidence;
-mod fixed_tags;
 mod foreign_layers;
+mod gc;
+mod immutable_tags;
 mod links;
 mod manifests;
 mod members;
@@ -19,9 +21,7 @@ mod partitions;
 mod pins;
 mod policy;
 mod purge;
-pub(super) mod recent;
-mod reclaim;
-pub(super) mod record;
+mod record;
 mod restore;
 mod retention;
 mod sealed;
@@ -29,20 +29,34 @@ pub(super) mod successor;
 mod tags;
 mod undo;
 
+use bytes::Bytes;
 use trow_raft_types::command::{BACKUP_LEVEL, DATA_SAFETY_LEVEL, RECLAIM_LEVEL, max_level};
-use trow_raft_types::{Applied, Command, Envelope, Outcome, Planted, PushOrder, Refusal, SourceOrder};
+use trow_raft_types::{Applied, Command, Envelope, Outcome, Planted, PushOrder, Rejection, SourceOrder};
 
-use super::key::{Table, meta};
-use super::overlay::Overlay;
-use super::pending::Pending;
-use super::rows::Rows;
-use super::versions::Versions;
-use super::writer::Writer;
-use super::{ApplyEntry, StateError};
+use crate::StateError;
 use crate::journal::Record;
+use crate::key::{Table, meta};
+use crate::overlay::Overlay;
+use crate::pending::Pending;
+use crate::rows::Rows;
+use crate::versions::Versions;
+use crate::writer::Writer;
+
+/// A committed log entry.
+#[derive(Clone, Debug)]
+pub struct ApplyEntry {
+    /// The log index.
+    pub index: u64,
+    /// The log ID, encoded by the consensus layer and opaque to the store.
+    pub log_id: Bytes,
+    /// The entry's command, if any.
+    pub envelope: Option<Envelope>,
+    /// The entry's membership, if any, encoded by the consensus layer and opaque to the store.
+    pub membership: Option<Bytes>,
+}
 
 /// The log index at which the command took effect, or the reason it was rejected.
-type Effect = Result<Result<u64, Refusal>, StateError>;
+type Effect = Result<Result<u64, Rejection>, StateError>;
 
 /// The inputs that a command may depend on besides the rows.
 struct Context<'e> {
@@ -62,7 +76,7 @@ struct Context<'e> {
 impl Context<'_> {
     /// Returns whether to write the garbage collection, undo and retention rows, which builds at lower feature
     /// levels do not support.
-    fn reclaims(&self) -> bool {
+    fn supports_gc(&self) -> bool {
         self.level >= RECLAIM_LEVEL
     }
 
@@ -89,13 +103,13 @@ pub(super) fn batch(
     let mut writer = Writer::open(before, versions, first)?;
     let mut outcomes = Vec::with_capacity(entries.len());
     for entry in entries {
-        outcomes.push(one(&mut writer, entry, planted)?);
+        outcomes.push(apply_entry(&mut writer, entry, planted)?);
     }
     let records = std::mem::take(&mut writer.records);
     Ok((outcomes, writer.finish()?, records))
 }
 
-fn one(writer: &mut Writer<'_>, entry: &ApplyEntry, planted: Planted) -> Result<Applied, StateError> {
+fn apply_entry(writer: &mut Writer<'_>, entry: &ApplyEntry, planted: Planted) -> Result<Applied, StateError> {
     let applied = writer.applied()?;
     let begun = writer.has(Table::Consensus, meta::LOG_ID)?;
     if begun && entry.index <= applied {
@@ -106,14 +120,14 @@ fn one(writer: &mut Writer<'_>, entry: &ApplyEntry, planted: Planted) -> Result<
     }
     let outcome = match &entry.envelope {
         None => Applied { index: entry.index, outcome: Outcome::Done },
-        Some(envelope) => once(writer, entry.index, envelope, planted)?,
+        Some(envelope) => apply_once(writer, entry.index, envelope, planted)?,
     };
     writer.advance(entry.index, &entry.log_id)?;
     Ok(outcome)
 }
 
 /// Applies a command unless it is a duplicate.
-fn once(
+fn apply_once(
     writer: &mut Writer<'_>,
     index: u64,
     envelope: &Envelope,
@@ -122,12 +136,12 @@ fn once(
     if envelope.level > max_level() {
         return Err(StateError::Level { level: envelope.level });
     }
-    let refused = |refusal| Applied { index, outcome: Outcome::Refused(refusal) };
-    match recent::look(writer, envelope, planted)? {
-        recent::Seen::Removed => return Ok(refused(Refusal::Removed)),
-        recent::Seen::Forgotten => return Ok(refused(Refusal::StaleSequence)),
-        recent::Seen::Before(applied) => return Ok(applied),
-        recent::Seen::New => {}
+    let refused = |refusal| Applied { index, outcome: Outcome::Rejected(refusal) };
+    match dedup::lookup(writer, envelope, planted)? {
+        dedup::Seen::Removed => return Ok(refused(Rejection::Removed)),
+        dedup::Seen::Expired => return Ok(refused(Rejection::StaleSequence)),
+        dedup::Seen::Duplicate(applied) => return Ok(applied),
+        dedup::Seen::New => {}
     }
     let agreed = writer.number(Table::Meta, meta::LEVEL)?;
     let context = Context {
@@ -142,11 +156,13 @@ fn once(
     let level = envelope.level.max(envelope.command.level());
     let above = u64::from(level) > agreed.max(1);
     let effect = match above {
-        true => Err(Refusal::LevelUnsupported),
-        false => match fixed_tags::refusal(writer, &envelope.request.fixed_tags, &envelope.command)? {
-            Some(refusal) => Err(refusal),
-            None => command(writer, &context, &envelope.command)?,
-        },
+        true => Err(Rejection::LevelUnsupported),
+        false => {
+            match immutable_tags::rejection(writer, &envelope.request.immutable_tags, &envelope.command)? {
+                Some(refusal) => Err(refusal),
+                None => dispatch(writer, &context, &envelope.command)?,
+            }
+        }
     };
     let record = record::take(writer, index, envelope, effect.as_ref().ok().copied())?;
     writer.records.extend(record);
@@ -154,23 +170,23 @@ fn once(
         Ok(index) => Applied { index, outcome: Outcome::Done },
         Err(refusal) => refused(refusal),
     };
-    recent::remember(writer, envelope, &applied)?;
+    dedup::record_outcome(writer, envelope, &applied)?;
     Ok(applied)
 }
 
-fn command(writer: &mut Writer<'_>, cx: &Context<'_>, command: &Command) -> Effect {
+fn dispatch(writer: &mut Writer<'_>, cx: &Context<'_>, command: &Command) -> Effect {
     match command {
         _ if cx.level >= BACKUP_LEVEL && backup::must_wait_for_restore(writer, command)? => {
-            Ok(Err(Refusal::Restoring))
+            Ok(Err(Rejection::Restoring))
         }
         Command::Bootstrap { cluster, rf, level } => members::bootstrap(writer, cx, *cluster, *rf, *level),
         Command::CommitBlob { repo, .. }
         | Command::MountBlob { to: repo, .. }
         | Command::PutManifest { repo, .. }
         | Command::Restore { repo, .. }
-            if cached::is_closed(writer, repo)? =>
+            if cached::is_read_only(writer, repo)? =>
         {
-            Ok(Err(Refusal::Invalid))
+            Ok(Err(Rejection::Invalid))
         }
         Command::CommitBlob { repo, digest, size, evidence } => {
             blobs::commit(writer, cx, repo, digest, *size, evidence)
@@ -184,7 +200,7 @@ fn command(writer: &mut Writer<'_>, cx: &Context<'_>, command: &Command) -> Effe
         }
         Command::DeleteManifest { repo, digest } => manifests::delete(writer, cx, repo, digest),
         Command::DeleteTag { repo, tag, condition } => tags::delete(writer, cx, repo, tag, *condition),
-        Command::Reclaim { links, blobs, before } => reclaim::reclaim(writer, cx, links, blobs, *before),
+        Command::Reclaim { links, blobs, before } => gc::reclaim(writer, cx, links, blobs, *before),
         Command::Tick { elapsed } => {
             writer.set_number(Table::Meta, meta::TIME, cx.time.saturating_add(*elapsed))?;
             Ok(Ok(cx.index))
@@ -215,18 +231,18 @@ fn command(writer: &mut Writer<'_>, cx: &Context<'_>, command: &Command) -> Effe
             policy::put_verdict(writer, cx, digest, *revision, signed_by)
         }
         Command::PutSealed { name, base, ciphertext } => sealed::put(writer, cx, name, *base, ciphertext),
-        Command::IndexUnused { links, blobs, is_last } => reclaim::index(writer, cx, links, blobs, *is_last),
+        Command::IndexUnused { links, blobs, is_last } => gc::index(writer, cx, links, blobs, *is_last),
         Command::DeleteMany { repo, manifests, links } => {
             manifests::delete_many(writer, cx, repo, manifests, links)
         }
         Command::Restore { repo, manifests, tags } => restore::restore(writer, cx, repo, manifests, tags),
-        Command::GiveUpUndo { through } => undo::give_up(writer, cx, *through),
+        Command::GiveUpUndo { through } => undo::expire(writer, cx, *through),
         Command::Purge { manifests, blobs } => purge::purge(writer, cx, manifests, blobs),
         Command::PurgeDone { node, index } => purge::done(writer, cx, *node, *index),
         Command::SetRetention { base, document } => {
             document::set(writer, cx, document::RETENTION, *base, document)
         }
-        Command::NotePulls { digests, all } => retention::note_pulls(writer, cx, digests, *all),
+        Command::NotePulls { digests, all } => retention::record_pulls(writer, cx, digests, *all),
         Command::SetRunning { set, remove, is_complete } => {
             retention::set_running(writer, cx, set, remove, *is_complete)
         }

@@ -6,13 +6,10 @@ use std::io::Write;
 
 use trow_raft_types::{ClusterId, Digest, PushOrder, RepoName, Tag};
 
-use super::incoming::{ImportError, IncomingRows};
-use super::key::{self, Table, meta};
-use super::row::{BlobRow, ManifestRow, Row as _, TagRow};
-use super::{StateError, View, export, successor};
-
-/// The staging repository that receives a backup's blobs before its metadata replaces the cluster's.
-pub const STAGING_REPO: &str = "trow-restore";
+use crate::incoming::{ImportError, IncomingRows};
+use crate::key::{self, Table, meta};
+use crate::row::{BlobRow, ManifestRow, Row as _, TagRow};
+use crate::{StateError, View, export, successor};
 
 /// Writes the rows of `view` that belong in a backup. Blocks.
 ///
@@ -54,20 +51,20 @@ pub enum Item<'r> {
 
 /// An error reading a backup's metadata.
 #[derive(Debug, thiserror::Error)]
-pub enum Unreadable {
+pub enum BackupReadError {
     /// The metadata is corrupt or incomplete.
     #[error("{0}")]
-    Damaged(String),
+    Corrupt(String),
     /// The metadata was written by a newer version, at this feature level.
     #[error("it requires feature level {0}, which this version does not support; upgrade Trow")]
-    Newer(u32),
+    UnsupportedLevel(u32),
 }
 
-impl From<ImportError> for Unreadable {
+impl From<ImportError> for BackupReadError {
     fn from(error: ImportError) -> Self {
         match error {
-            ImportError::State(StateError::Level { level }) => Unreadable::Newer(level),
-            other => Unreadable::Damaged(other.to_string()),
+            ImportError::State(StateError::Level { level }) => BackupReadError::UnsupportedLevel(level),
+            other => BackupReadError::Corrupt(other.to_string()),
         }
     }
 }
@@ -81,7 +78,7 @@ impl Reader {
     ///
     /// # Errors
     /// See [`BackupReadError`].
-    pub fn push(&mut self, bytes: &[u8], mut see: impl FnMut(Item<'_>)) -> Result<(), Unreadable> {
+    pub fn push(&mut self, bytes: &[u8], mut see: impl FnMut(Item<'_>)) -> Result<(), BackupReadError> {
         let take = |table, key: &[u8], value: &[u8]| {
             item(table, key, value).map(&mut see);
             Ok(())
@@ -93,7 +90,7 @@ impl Reader {
     ///
     /// # Errors
     /// See [`BackupReadError`].
-    pub fn finish(self) -> Result<(), Unreadable> {
+    pub fn finish(self) -> Result<(), BackupReadError> {
         Ok(self.0.finish()?)
     }
 }

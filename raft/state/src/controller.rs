@@ -14,14 +14,14 @@ use std::time::Duration;
 use trow_raft_types::limits::VOTERS_MAX;
 use trow_raft_types::{Command, Member, MemberState, NodeId, Partition};
 
-use crate::level_rise::Noted;
+use crate::level_rise::StoredWindow;
 use crate::placement;
 
 /// The maximum lag, in entries, at which a member counts as caught up.
-pub const CAUGHT_UP: u64 = 100;
+pub const CAUGHT_UP_MAX_LAG: u64 = 100;
 
 /// A member counts as up if it has responded within this time.
-pub const UP: Duration = Duration::from_secs(2);
+pub const LIVENESS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The leader's view of the cluster, which is the input to [`decide`].
 pub struct Observed<'a> {
@@ -38,7 +38,7 @@ pub struct Observed<'a> {
     /// Draining members that store an away replica of any blob.
     pub away: &'a BTreeSet<NodeId>,
     /// The time since the last contact with each member. Absent if this process has never had contact.
-    pub silence: &'a BTreeMap<NodeId, Duration>,
+    pub since_last_contact: &'a BTreeMap<NodeId, Duration>,
     /// The replication lag of each member, in entries. Absent if unknown.
     pub lag: &'a BTreeMap<NodeId, u64>,
     /// How long a member may be unreachable before its partitions are reassigned.
@@ -50,7 +50,7 @@ pub struct Observed<'a> {
     /// The highest feature level that the leader's binary supports, which may differ from its member row.
     pub supported: u32,
     /// The stored rollback window for the next feature level.
-    pub noted: &'a Noted,
+    pub rollback_window: &'a StoredWindow,
     /// The delay between the last node's upgrade and raising the feature level, in milliseconds.
     pub level_delay: u64,
     /// Cluster time in milliseconds, including the time since the last tick.
@@ -67,25 +67,26 @@ pub struct Step {
 }
 
 impl Step {
-    fn state(command: Command) -> Option<Step> {
+    fn from_command(command: Command) -> Option<Step> {
         Some(Step { command: Some(command), voters: None })
     }
 }
 
 impl Observed<'_> {
     fn is_up(&self, node: NodeId) -> bool {
-        node == self.me || self.silence.get(&node).is_some_and(|silent| *silent < UP)
+        node == self.me || self.since_last_contact.get(&node).is_some_and(|silent| *silent < LIVENESS_TIMEOUT)
     }
 
     /// Returns whether `node` has been unreachable for longer than the grace period. If this process has never
     /// had contact with a member, the caller reports the time since startup in `since_last_contact`. Returns
     /// `false` for a node without an entry.
-    fn is_gone(&self, node: NodeId) -> bool {
-        node != self.me && self.silence.get(&node).is_some_and(|silent| *silent >= self.grace)
+    fn is_past_grace(&self, node: NodeId) -> bool {
+        node != self.me && self.since_last_contact.get(&node).is_some_and(|silent| *silent >= self.grace)
     }
 
     fn is_caught_up(&self, node: NodeId) -> bool {
-        node == self.me || (self.is_up(node) && self.lag.get(&node).is_some_and(|lag| *lag <= CAUGHT_UP))
+        node == self.me
+            || (self.is_up(node) && self.lag.get(&node).is_some_and(|lag| *lag <= CAUGHT_UP_MAX_LAG))
     }
 
     fn in_state(&self, state: MemberState) -> impl Iterator<Item = &Member> {
@@ -93,7 +94,7 @@ impl Observed<'_> {
     }
 
     /// Returns a learner that can be promoted to voter now.
-    fn spare(&self) -> Option<NodeId> {
+    fn promotable_learner(&self) -> Option<NodeId> {
         let free = |member: &&Member| !self.voters.contains(&member.id) && self.is_caught_up(member.id);
         self.in_state(MemberState::Active).find(free).map(|member| member.id)
     }
@@ -107,7 +108,7 @@ impl Observed<'_> {
     }
 
     /// Returns whether a majority of the voters other than `node` is up.
-    fn survives_without(&self, node: NodeId) -> bool {
+    fn has_quorum_without(&self, node: NodeId) -> bool {
         let stay: Vec<NodeId> = self.voters.iter().copied().filter(|voter| *voter != node).collect();
         stay.iter().filter(|voter| self.is_up(**voter)).count() * 2 > stay.len()
     }
@@ -119,7 +120,7 @@ impl Observed<'_> {
     }
 
     fn live(&self) -> BTreeSet<NodeId> {
-        self.members.iter().map(|member| member.id).filter(|id| !self.is_gone(*id)).collect()
+        self.members.iter().map(|member| member.id).filter(|id| !self.is_past_grace(*id)).collect()
     }
 }
 
@@ -127,13 +128,13 @@ impl Observed<'_> {
 ///
 /// Voter changes take priority over placement, because a missing voter reduces availability immediately.
 pub fn decide(seen: &Observed<'_>) -> Option<Step> {
-    leader_returns(seen)
+    reactivate_leader(seen)
         .or_else(|| finish_swap(seen))
         .or_else(|| activate(seen))
         .or_else(|| promote(seen))
         .or_else(|| begin_swap(seen))
-        .or_else(|| retire_or_return(seen))
-        .or_else(|| leave(seen))
+        .or_else(|| retire_or_reactivate(seen))
+        .or_else(|| finish_drain(seen))
         .or_else(|| level::raise(seen))
         .or_else(|| place(seen))
 }
@@ -141,9 +142,9 @@ pub fn decide(seen: &Observed<'_>) -> Option<Step> {
 /// Reactivates the leader if it is a retired voter that returned and was elected. This step comes first,
 /// because a swap for it would never end: the leader keeps its vote, so another voter would be demoted and
 /// promoted repeatedly.
-fn leader_returns(seen: &Observed<'_>) -> Option<Step> {
+fn reactivate_leader(seen: &Observed<'_>) -> Option<Step> {
     let me = seen.in_state(MemberState::Retired).find(|member| member.id == seen.me)?;
-    Step::state(Command::SetMemberState { node: me.id, state: MemberState::Active })
+    Step::from_command(Command::SetMemberState { node: me.id, state: MemberState::Active })
 }
 
 /// Completes a voter swap by demoting the outgoing voter to a learner.
@@ -163,7 +164,7 @@ fn finish_swap(seen: &Observed<'_>) -> Option<Step> {
         return None;
     }
     let rank = |id: &NodeId| {
-        let silent = seen.silence.get(id).copied().unwrap_or_default();
+        let silent = seen.since_last_contact.get(id).copied().unwrap_or_default();
         (
             state(id) != Some(MemberState::Retired),
             state(id) == Some(MemberState::Active),
@@ -171,7 +172,7 @@ fn finish_swap(seen: &Observed<'_>) -> Option<Step> {
         )
     };
     let goes = seen.voters.iter().copied().filter(|id| *id != seen.me).min_by_key(rank)?;
-    seen.survives_without(goes).then(|| Step { command: None, voters: seen.without_voter(goes) })
+    seen.has_quorum_without(goes).then(|| Step { command: None, voters: seen.without_voter(goes) })
 }
 
 /// Makes a caught-up joining learner a full member, and also a voter if the voter limit allows.
@@ -184,7 +185,7 @@ fn activate(seen: &Observed<'_>) -> Option<Step> {
 
 /// Promotes a caught-up learner if there are fewer voters than the limit.
 fn promote(seen: &Observed<'_>) -> Option<Step> {
-    let spare = seen.spare().filter(|_| seen.voters.len() < VOTERS_MAX)?;
+    let spare = seen.promotable_learner().filter(|_| seen.voters.len() < VOTERS_MAX)?;
     Some(Step { command: None, voters: seen.with_voter(spare) })
 }
 
@@ -193,15 +194,15 @@ fn promote(seen: &Observed<'_>) -> Option<Step> {
 fn begin_swap(seen: &Observed<'_>) -> Option<Step> {
     let leaving = |member: &&Member| matches!(member.state, MemberState::Retired | MemberState::Draining);
     seen.members.iter().filter(leaving).find(|member| seen.voters.contains(&member.id))?;
-    let spare = seen.spare()?;
+    let spare = seen.promotable_learner()?;
     Some(Step { command: None, voters: seen.with_voter(spare) })
 }
 
 /// Retires a member that has been unreachable for longer than the grace period, so that it loses its
 /// partitions, or reactivates a retired member that has caught up.
-fn retire_or_return(seen: &Observed<'_>) -> Option<Step> {
-    let to = |node, state| Step::state(Command::SetMemberState { node, state });
-    if let Some(gone) = seen.in_state(MemberState::Active).find(|member| seen.is_gone(member.id)) {
+fn retire_or_reactivate(seen: &Observed<'_>) -> Option<Step> {
+    let to = |node, state| Step::from_command(Command::SetMemberState { node, state });
+    if let Some(gone) = seen.in_state(MemberState::Active).find(|member| seen.is_past_grace(member.id)) {
         return to(gone.id, MemberState::Retired);
     }
     let back = seen.in_state(MemberState::Retired).find(|member| seen.is_caught_up(member.id))?;
@@ -209,7 +210,7 @@ fn retire_or_return(seen: &Observed<'_>) -> Option<Step> {
 }
 
 /// The feature level that introduced [`Command::EndDrain`].
-const END_DRAIN: u32 = 4;
+const END_DRAIN_LEVEL: u32 = 4;
 
 /// Removes a draining member on which no blob depends. If it is a voter, a majority of the other voters must
 /// be up.
@@ -218,14 +219,14 @@ const END_DRAIN: u32 = 4;
 /// rejected, but a voter change in it would still take effect. A removed member also exits immediately, so it
 /// must not be a voter by then. The leader never removes itself. It transfers leadership, and its successor
 /// removes it.
-fn leave(seen: &Observed<'_>) -> Option<Step> {
-    let safe = |id: NodeId| !seen.voters.contains(&id) || seen.survives_without(id);
+fn finish_drain(seen: &Observed<'_>) -> Option<Step> {
+    let safe = |id: NodeId| !seen.voters.contains(&id) || seen.has_quorum_without(id);
     let free = |member: &&Member| member.id != seen.me && safe(member.id) && !seen.is_needed(member.id);
     let leaver = seen.in_state(MemberState::Draining).find(free)?;
     let votes = seen.voters.contains(&leaver.id) && seen.voters.len() > 1;
     let voters = if votes { seen.without_voter(leaver.id) } else { None };
     let command = match seen.level {
-        ..END_DRAIN => Some(Command::RemoveMember { node: leaver.id }),
+        ..END_DRAIN_LEVEL => Some(Command::RemoveMember { node: leaver.id }),
         _ if votes => None,
         _ => Some(Command::EndDrain { node: leaver.id }),
     };
@@ -237,7 +238,7 @@ fn place(seen: &Observed<'_>) -> Option<Step> {
     if owners.is_empty() {
         return None;
     }
-    Step::state(Command::SetPartitions { owners, base: seen.base })
+    Step::from_command(Command::SetPartitions { owners, base: seen.base })
 }
 
 #[cfg(test)]

@@ -44,7 +44,7 @@ pub enum StateError {
 
 impl StateError {
     /// Returns whether the data requires a newer version of Trow.
-    pub fn is_too_old(&self) -> bool {
+    pub fn requires_upgrade(&self) -> bool {
         match self {
             StateError::Level { .. } => true,
             StateError::Entry(error) => error.is_newer(),

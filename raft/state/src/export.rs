@@ -7,18 +7,27 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
-use trow_raft_types::{Algorithm, Hasher};
+use trow_raft_types::{Algorithm, Digest, Hasher};
 
-use super::key::Table;
-use super::rows::Rows as _;
-use super::{Exported, StateError, View};
+use crate::key::Table;
+use crate::rows::Rows as _;
+use crate::{StateError, View};
 
 /// The format version. Any change to the format requires a new version.
 pub const FORMAT: u32 = 1;
 /// The length in bytes of the header that precedes each row's key.
-pub(super) const HEAD: usize = 9;
+pub(super) const HEADER_LEN: usize = 9;
 /// The approximate number of bytes between calls to `go_on`.
-const STEP: u64 = 1 << 20;
+const PROGRESS_INTERVAL: u64 = 1 << 20;
+
+/// The digest and size of a file written by [`State::export`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Exported {
+    /// SHA-256 of the file.
+    pub digest: Digest,
+    /// The file's length in bytes.
+    pub len: u64,
+}
 
 /// See [`super::State::export`].
 pub(super) fn to_file(
@@ -50,8 +59,8 @@ pub(super) fn write(
             }
             to.write_all(key)?;
             to.write_all(value)?;
-            written += (HEAD + key.len() + value.len()) as u64;
-            if written - asked >= STEP {
+            written += (HEADER_LEN + key.len() + value.len()) as u64;
+            if written - asked >= PROGRESS_INTERVAL {
                 asked = written;
                 go_on(written)?;
             }

@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use redb::backends::FileBackend;
 use redb::{Builder, Database, ReadableDatabase as _, StorageBackend};
-use trow_raft_disk::database_file::{DatabaseFile, Synced, Syncs};
+use trow_raft_disk::database_file::{DatabaseFile, FsyncStats, SyncedBackend};
 use trow_raft_disk::reserve::Reserve;
 use trow_raft_types::{Planted, Variant};
 
-use super::StateError;
-use super::key::Table;
-use super::pending::Pending;
+use crate::StateError;
+use crate::key::Table;
+use crate::pending::Pending;
 
 /// The page cache size of temporary copies, which are read or written once in key order.
 const TEMP_CACHE_SIZE: usize = 12 << 20;
@@ -39,7 +39,7 @@ pub(super) fn create(file: &Path) -> Result<Database, StateError> {
     let inner = FileBackend::new(OpenOptions::new().read(true).write(true).create_new(true).open(file)?)?;
     let mut builder = Builder::new();
     builder.set_cache_size(TEMP_CACHE_SIZE);
-    let database = builder.create_with_backend(Synced { inner, syncs: Syncs::default() })?;
+    let database = builder.create_with_backend(SyncedBackend { inner, syncs: FsyncStats::default() })?;
     make_tables(&database)?;
     sync_directory_of(file)?;
     Ok(database)
@@ -55,7 +55,7 @@ pub(super) fn open(file: &Path, planted: Planted, options: &FileOptions) -> Resu
         builder.create_with_backend(Unsynced(FileBackend::new(inner)?))?
     } else if let Some(reserve) = &options.reserve {
         let inner = DatabaseFile::open(file, reserve.clone())?;
-        builder.create_with_backend(Synced { inner, syncs: Syncs::default() })?
+        builder.create_with_backend(SyncedBackend { inner, syncs: FsyncStats::default() })?
     } else {
         builder.create(file)?
     };
@@ -97,7 +97,7 @@ pub(super) fn write(database: &Database, rows: &Pending) -> Result<(), StateErro
             continue;
         }
         let mut open = transaction.open_table(table.definition())?;
-        rows.last(*table, |key, value| {
+        rows.for_each_latest(*table, |key, value| {
             match value {
                 Some(value) => drop(open.insert(key, value)?),
                 None => drop(open.remove(key)?),
@@ -119,7 +119,7 @@ pub(super) fn in_memory() -> Result<Database, StateError> {
 
 /// Creates a database on `backend` with `cache` bytes of page cache, for tests that count reads.
 #[cfg(test)]
-pub(super) fn on(backend: impl StorageBackend, cache: usize) -> Result<Database, StateError> {
+pub(super) fn with_backend(backend: impl StorageBackend, cache: usize) -> Result<Database, StateError> {
     let database = Builder::new().set_cache_size(cache).create_with_backend(backend)?;
     make_tables(&database)?;
     Ok(database)

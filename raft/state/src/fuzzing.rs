@@ -16,8 +16,8 @@ use trow_raft_types::{
     Reference, RepoName,
 };
 
-use super::apply::batch;
-use super::{ApplyEntry, State, key};
+use crate::apply::batch;
+use crate::{ApplyEntry, State, key};
 
 /// A repository name and a tag: exactly the spec's grammar, in one spelling.
 pub fn names(bytes: &[u8]) -> bool {
@@ -66,7 +66,7 @@ pub fn commands(bytes: &[u8]) -> bool {
     }
     let envelope = match codec::decode_envelope(bytes.clone()) {
         Ok(envelope) => envelope,
-        Err(CodecError::Damaged(_)) => {
+        Err(CodecError::Corrupt(_)) => {
             assert!(trow_raft_types::proto::Envelope::decode(bytes).is_err());
             return false;
         }

@@ -6,14 +6,14 @@
 
 use trow_raft_types::{Algorithm, Hasher};
 
-use super::StateError;
-use super::key::{Table, meta};
-use super::row::Row;
-use super::rows::Rows;
+use crate::StateError;
+use crate::key::{Table, meta};
 use crate::proto;
+use crate::row::Row;
+use crate::rows::Rows;
 
 /// Hashes are compared at log indexes that are a multiple of this.
-pub(super) const EVERY: u64 = 16;
+pub(super) const COMPARE_INTERVAL: u64 = 16;
 
 /// Returns one row's contribution to the state hash.
 pub(super) fn of_row(table: Table, key: &[u8], value: &[u8]) -> u64 {
@@ -23,7 +23,7 @@ pub(super) fn of_row(table: Table, key: &[u8], value: &[u8]) -> u64 {
     hasher.update(&(key.len() as u64).to_be_bytes());
     hasher.update(key);
     hasher.update(value);
-    hasher.finish().number()
+    hasher.finish().prefix_u64()
 }
 
 /// A state hash and the log index at which it was taken.

@@ -8,9 +8,9 @@ use std::path::Path;
 
 use redb::Database;
 
-use super::incoming::{ImportError, IncomingRows};
-use super::key::Table;
-use super::{StateError, View, export, file};
+use crate::incoming::{ImportError, IncomingRows};
+use crate::key::Table;
+use crate::{StateError, View, export, file};
 
 /// The approximate size in bytes of each durable transaction. Batching bounds redb's memory use, and avoids
 /// one long final fsync that would stall the log.
@@ -39,7 +39,7 @@ impl Import {
     /// Copies the rows of `view` into a new file at `path`.
     pub fn copy(view: &View, path: &Path) -> Result<(), ImportError> {
         let mut import = Import::create(path)?;
-        export::write(view, &mut Taking(&mut import), &mut |_| Ok(()))?;
+        export::write(view, &mut ImportWriter(&mut import), &mut |_| Ok(()))?;
         import.finish()
     }
 
@@ -82,9 +82,9 @@ impl NewRows {
 }
 
 /// Adapts an [`Import`] to [`Write`].
-struct Taking<'i>(&'i mut Import);
+struct ImportWriter<'i>(&'i mut Import);
 
-impl Write for Taking<'_> {
+impl Write for ImportWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.push(bytes).map_err(io::Error::other)?;
         Ok(bytes.len())

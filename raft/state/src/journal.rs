@@ -61,7 +61,7 @@ pub enum Change {
     /// A pin was removed.
     Unpinned(RepoName, Reference),
     /// A policy was replaced. Its new revision is the entry's index.
-    Document(Document),
+    Document(PolicyKind),
     /// All tokens were revoked.
     LoggedOut,
     /// The robot account with this name changed.
@@ -100,7 +100,7 @@ pub enum ImageAction {
 
 /// The kind of a replicated policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Document {
+pub enum PolicyKind {
     /// The access policy.
     Access,
     /// The access rules derived from Kubernetes Roles.
@@ -131,4 +131,22 @@ pub enum MemberAction {
     Draining,
     /// The member was removed.
     Removed,
+}
+
+/// The changes collected while applying one entry.
+#[derive(Default)]
+pub(crate) struct EntryChanges {
+    /// Tags and manifests that were added or removed. The command determines which.
+    pub(crate) images: Vec<Image>,
+    pub(crate) others: Vec<Change>,
+}
+
+impl EntryChanges {
+    pub(crate) fn image(&mut self, repo: &RepoName, tag: Option<&Tag>, digest: &Digest) {
+        self.images.push(Image { repo: repo.clone(), tag: tag.cloned(), digest: *digest });
+    }
+
+    pub(crate) fn other(&mut self, change: Change) {
+        self.others.push(change);
+    }
 }

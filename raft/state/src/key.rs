@@ -122,12 +122,12 @@ impl Table {
     }
 
     /// Returns whether the table's rows are included in the state hash.
-    pub(super) const fn is_agreed(self) -> bool {
+    pub(super) const fn is_hashed(self) -> bool {
         !matches!(self, Table::Consensus)
     }
 
     /// Returns whether the table is specific to one cluster's nodes. Backups include all other tables.
-    pub(super) const fn is_about_nodes(self) -> bool {
+    pub(super) const fn is_node_state(self) -> bool {
         use Table::{Away, Backup, Delivered, Member, Partition, Proposer, Purged, Recent, Removed, Sealed};
         matches!(
             self,

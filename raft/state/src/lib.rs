@@ -47,18 +47,19 @@ mod proto {
     include!(concat!(env!("OUT_DIR"), "/trow.state.v1.rs"));
 }
 
+pub use apply::ApplyEntry;
 pub use error::StateError;
-pub use export::FORMAT;
+pub use export::{Exported, FORMAT};
 pub use file::FileOptions;
 pub use import::Import;
 pub use incoming::ImportError;
 pub use level_rise::LevelRise;
 pub use row::{
-    BlobRow, DeletedManifest, Ending, FormerTag, LinkRow, ManifestRow, Moment, PolicyRow, RobotRow,
+    BlobRow, ChangeInfo, DeletedManifest, FormerTag, LinkRow, ManifestRow, Moment, PolicyRow, RobotRow,
     SealedRow, TagMove, TagRow,
 };
-pub use store::{ApplyEntry, Exported, State};
+pub use store::State;
 pub use versions::Stamp;
 pub use view::{
-    AccessVersions, Cached, Page, Position, SeeReferrer, Undoable, UnlinkedBlob, UnusedLink, View,
+    AccessVersions, Cached, Page, Position, ReferrerVisitor, Undoable, UnlinkedBlob, UnusedLink, View,
 };

@@ -28,7 +28,7 @@ pub struct Ancestor {
 
 impl Ancestor {
     /// Returns the index up to which two successors of the same cluster are known to have identical entries.
-    fn agrees_until(&self, other: &Ancestor) -> u64 {
+    fn common_prefix_end(&self, other: &Ancestor) -> u64 {
         let has_same_leader = (self.end.term, self.end.leader) == (other.end.term, other.end.leader);
         if has_same_leader {
             self.end.index.min(other.end.index)
@@ -76,7 +76,7 @@ impl History {
             }
             // Log indexes continue across recoveries, so the latest common ancestor has the highest.
             None => {
-                let common = |ours: &Ancestor| Some(ours.agrees_until(find(ours.cluster)?));
+                let common = |ours: &Ancestor| Some(ours.common_prefix_end(find(ours.cluster)?));
                 self.ancestors.iter().filter_map(common).max().unwrap_or(0)
             }
         };

@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use redb::{Database, ReadOnlyTable, ReadableDatabase as _};
 
-use super::StateError;
-use super::key::Table;
-use super::pending::Pending;
-use super::rows::{Rows, Visit};
+use crate::StateError;
+use crate::key::Table;
+use crate::pending::Pending;
+use crate::rows::{Rows, Visit};
 
 type Tables = Vec<ReadOnlyTable<&'static [u8], &'static [u8]>>;
 

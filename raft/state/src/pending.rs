@@ -13,14 +13,14 @@ use std::ops::Bound;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
-use super::key::Table;
+use crate::key::Table;
 
 const TABLES: usize = Table::ALL.len();
 /// The approximate memory overhead of a version in bytes, excluding its key and value.
 const OVERHEAD: usize = 120;
 /// The initial and maximum number of keys that a range scan copies at a time.
-const FIRST: usize = 4;
-const MOST: usize = 512;
+const PAGE_INITIAL: usize = 4;
+const PAGE_MAX: usize = 512;
 
 /// A row's bytes, or `None` for a tombstone.
 pub(super) type Value = Option<Arc<[u8]>>;
@@ -64,7 +64,7 @@ impl Pending {
 
     /// Returns the row as of `batch`, or `None` if no batch up to that one changed it.
     pub(super) fn get(&self, table: Table, key: &[u8], batch: u64) -> Option<Value> {
-        seen(self.rows(table).get(key)?, batch)
+        visible_version(self.rows(table).get(key)?, batch)
     }
 
     /// Writes the row in `batch`, which must not precede any batch that already changed it.
@@ -111,7 +111,7 @@ impl Pending {
     }
 
     /// Calls `see` with the latest version of each row in `table`, in key order.
-    pub(super) fn last<E>(
+    pub(super) fn for_each_latest<E>(
         &self,
         table: Table,
         mut see: impl FnMut(&[u8], Option<&[u8]>) -> Result<(), E>,
@@ -133,14 +133,15 @@ impl Pending {
         batch: u64,
     ) -> Range<'p> {
         let from = Bound::Included(from.into());
-        let mut range = Range { pending: self, table, from, to, batch, page: FIRST, rows: VecDeque::new() };
+        let mut range =
+            Range { pending: self, table, from, to, batch, page: PAGE_INITIAL, rows: VecDeque::new() };
         range.fill();
         range
     }
 }
 
 /// Returns the version of a row that is visible as of `batch`.
-fn seen(versions: &[Version], batch: u64) -> Option<Value> {
+fn visible_version(versions: &[Version], batch: u64) -> Option<Value> {
     let last = versions.iter().rev().find(|version| version.batch <= batch);
     last.map(|version| version.value.clone())
 }
@@ -189,13 +190,13 @@ impl Range<'_> {
             let rows = self.pending.rows(self.table);
             let mut last = None;
             for (key, versions) in rows.range::<[u8], _>((from, to)).take(self.page) {
-                if let Some(value) = seen(versions, self.batch) {
+                if let Some(value) = visible_version(versions, self.batch) {
                     self.rows.push_back((key.clone(), value));
                 }
                 last = Some(key);
             }
             self.from = last.map_or(Bound::Unbounded, |key| Bound::Excluded(key.clone()));
-            self.page = (self.page * 4).min(MOST);
+            self.page = (self.page * 4).min(PAGE_MAX);
         }
     }
 }

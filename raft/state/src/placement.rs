@@ -12,9 +12,9 @@
 //!   a small zone then own more than their share.
 
 mod balance;
-mod board;
-pub mod newcomer;
+mod planner;
 mod quota;
+pub mod readiness;
 #[cfg(test)]
 mod tests;
 
@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 
 use trow_raft_types::{Member, NodeId, Partition, PartitionId};
 
-use board::Board;
+use planner::Planner;
 
 /// Returns the partitions whose owners should change, each with its new owners in order of preference. The
 /// result is empty if no change is needed.
@@ -38,14 +38,15 @@ pub fn plan(
     rf: u32,
     live: &BTreeSet<NodeId>,
 ) -> Vec<(PartitionId, Vec<NodeId>)> {
-    let mut eligible: Vec<&Member> = members.iter().filter(|member| member.state.may_own()).collect();
+    let mut eligible: Vec<&Member> =
+        members.iter().filter(|member| member.state.may_own_partitions()).collect();
     eligible.sort_by_key(|member| member.id);
     let copies = (rf as usize).min(eligible.len());
     if copies == 0 {
         return Vec::new();
     }
     let quotas = quota::quotas(&eligible, copies, current.len());
-    let mut board = Board::new(&eligible, &quotas, current, copies, live);
+    let mut board = Planner::new(&eligible, &quotas, current, copies, live);
     board.fill();
     board.spread();
     balance::balance(&mut board);

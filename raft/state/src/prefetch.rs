@@ -2,9 +2,9 @@
 
 use trow_raft_types::Command;
 
-use super::key::{self, Table};
-use super::rows::Rows as _;
-use super::{StateError, View};
+use crate::key::{self, Table};
+use crate::rows::Rows as _;
+use crate::{StateError, View};
 
 /// Reads the rows that applying `command` will read, to bring their pages into memory.
 ///

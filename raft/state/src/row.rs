@@ -2,6 +2,7 @@
 //!
 //! A row must encode to the same bytes on every node, because the state hash is computed from them.
 
+mod proposer;
 mod retention;
 mod robot;
 mod undo;
@@ -14,11 +15,12 @@ use trow_raft_types::{
     ClusterId, Digest, Generation, Member, MemberState, NodeId, Owner, Partition, PushOrder, SourceOrder,
 };
 
-use super::StateError;
+use crate::StateError;
 use crate::proto;
+pub(crate) use proposer::Proposer;
 pub use retention::Moment;
 pub use robot::RobotRow;
-pub use undo::{DeletedManifest, Ending, FormerTag};
+pub use undo::{ChangeInfo, DeletedManifest, FormerTag};
 
 /// A durable blob.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,9 +74,9 @@ pub struct ManifestRow {
 }
 
 /// The estimated size in bytes of a cached manifest's tag in the store.
-pub(super) const TAG: u64 = 1 << 10;
+pub(super) const TAG_WEIGHT: u64 = 1 << 10;
 /// The estimated size in bytes of a manifest's row, and of each reference to a blob or child.
-const EDGE: u64 = 256;
+const EDGE_WEIGHT: u64 = 256;
 
 impl ManifestRow {
     /// Returns every blob that the manifest references, whether or not it was pushed.
@@ -99,7 +101,7 @@ impl ManifestRow {
 }
 
 fn weight(size: u64, blobs: &[Digest], children: &[Digest]) -> u64 {
-    size + EDGE * (1 + blobs.len() + children.len()) as u64
+    size + EDGE_WEIGHT * (1 + blobs.len() + children.len()) as u64
 }
 
 /// A tag's current target and history.

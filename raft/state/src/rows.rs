@@ -4,13 +4,13 @@
 
 use std::collections::BTreeSet;
 
-use trow_raft_types::member::{counted, write_quorum};
+use trow_raft_types::member::{write_quorum, write_quorum_members};
 use trow_raft_types::{BackupId, Digest, Member, NodeId, Partition, PartitionId, RepoName, Tag};
 
-use super::StateError;
-use super::key::{self, Table, after_prefix, meta};
-use super::row::{self, BlobRow, LinkRow, ManifestRow, Row, TagRow};
-use crate::backup::STAGING_REPO;
+use crate::StateError;
+use crate::key::{self, Table, after_prefix, meta};
+use crate::row::{self, BlobRow, LinkRow, ManifestRow, Row, TagRow};
+use trow_raft_types::name::STAGING_REPO;
 
 /// A callback that receives each key and value, and returns whether to continue.
 pub(super) type Visit<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> Result<bool, StateError>;
@@ -70,7 +70,7 @@ pub(super) trait Rows {
     }
 
     /// Returns the manifests that reference the blob, in repositories that link it or among deleted manifests.
-    fn users_of(&self, blob: &Digest) -> Result<Vec<(RepoName, Digest)>, StateError>
+    fn manifests_referencing(&self, blob: &Digest) -> Result<Vec<(RepoName, Digest)>, StateError>
     where
         Self: Sized,
     {
@@ -166,11 +166,11 @@ pub(super) trait Rows {
 
     /// Returns the members that count towards W at the current feature level. See [`counted`].
     fn counted(&self) -> Result<BTreeSet<NodeId>, StateError> {
-        Ok(counted(&self.members()?, self.number(Table::Meta, meta::LEVEL)? as u32))
+        Ok(write_quorum_members(&self.members()?, self.number(Table::Meta, meta::LEVEL)? as u32))
     }
 
     /// Returns the write quorum W for the current members and replication factor.
-    fn needed(&self) -> Result<usize, StateError> {
+    fn write_quorum(&self) -> Result<usize, StateError> {
         Ok(write_quorum(self.number(Table::Meta, meta::RF)? as u32, self.counted()?.len()))
     }
 

@@ -7,14 +7,12 @@
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use bytes::Bytes;
-
-use trow_raft_types::{Applied, Digest, Envelope, Planted};
+use trow_raft_types::{Applied, Planted};
 
 use crate::journal::Record;
 use crate::overlay::{Base, Overlay};
 use crate::pending::Pending;
-use crate::{FileOptions, StateError, View, apply, export, file, versions};
+use crate::{ApplyEntry, Exported, FileOptions, StateError, View, apply, export, file, versions};
 
 /// A node's metadata store. See the module documentation.
 #[derive(Debug)]
@@ -23,14 +21,14 @@ pub struct State {
     database: Arc<redb::Database>,
     planted: Planted,
     pub(crate) versions: Arc<versions::Versions>,
-    shown: RwLock<Shown>,
+    published: RwLock<Published>,
     /// Held while entries are applied.
     applying: Mutex<()>,
 }
 
 /// The layers from which new views are created.
 #[derive(Debug)]
-struct Shown {
+struct Published {
     base: Arc<Base>,
     /// Changes that a checkpoint is flushing to the file.
     frozen: Option<Arc<Pending>>,
@@ -38,28 +36,6 @@ struct Shown {
     active: Arc<Pending>,
     /// The number of the last published batch, counted from process start.
     batch: u64,
-}
-
-/// A committed log entry.
-#[derive(Clone, Debug)]
-pub struct ApplyEntry {
-    /// The log index.
-    pub index: u64,
-    /// The log ID, encoded by the consensus layer and opaque to the store.
-    pub log_id: Bytes,
-    /// The entry's command, if any.
-    pub envelope: Option<Envelope>,
-    /// The entry's membership, if any, encoded by the consensus layer and opaque to the store.
-    pub membership: Option<Bytes>,
-}
-
-/// The digest and size of a file written by [`State::export`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Exported {
-    /// SHA-256 of the file.
-    pub digest: Digest,
-    /// The file's length in bytes.
-    pub len: u64,
 }
 
 impl State {
@@ -74,36 +50,36 @@ impl State {
     /// Creates an empty in-memory store.
     #[cfg(any(test, feature = "fuzzing"))]
     pub(crate) fn in_memory() -> Result<State, StateError> {
-        State::on(file::in_memory()?, Planted::NONE)
+        State::from_database(file::in_memory()?, Planted::NONE)
     }
 
     /// Like [`State::open`], with a custom cache size or reserved disk space.
     pub fn open_with(file: &Path, planted: Planted, options: &FileOptions) -> Result<State, StateError> {
-        let state = State::on(file::open(file, planted, options)?, planted)?;
+        let state = State::from_database(file::open(file, planted, options)?, planted)?;
         match state.view()?.level()? {
             level if level > trow_raft_types::command::max_level() => Err(StateError::Level { level }),
             _ => Ok(state),
         }
     }
 
-    pub(crate) fn on(database: redb::Database, planted: Planted) -> Result<State, StateError> {
+    pub(crate) fn from_database(database: redb::Database, planted: Planted) -> Result<State, StateError> {
         let database = Arc::new(database);
         let base = Arc::new(Base::open(&database)?);
-        let shown = Shown { base, frozen: None, active: Arc::default(), batch: 0 };
+        let shown = Published { base, frozen: None, active: Arc::default(), batch: 0 };
         let (versions, shown) = (Arc::default(), RwLock::new(shown));
-        Ok(State { database, planted, versions, shown, applying: Mutex::new(()) })
+        Ok(State { database, planted, versions, published: shown, applying: Mutex::new(()) })
     }
 
-    fn shown(&self) -> RwLockReadGuard<'_, Shown> {
-        self.shown.read().unwrap_or_else(PoisonError::into_inner)
+    fn published(&self) -> RwLockReadGuard<'_, Published> {
+        self.published.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn shown_mut(&self) -> RwLockWriteGuard<'_, Shown> {
-        self.shown.write().unwrap_or_else(PoisonError::into_inner)
+    fn published_mut(&self) -> RwLockWriteGuard<'_, Published> {
+        self.published.write().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn overlay(&self) -> Overlay {
-        let shown = self.shown();
+        let shown = self.published();
         let layers = std::iter::once(&shown.active).chain(&shown.frozen).cloned().collect();
         Overlay { layers, batch: shown.batch, base: shown.base.clone() }
     }
@@ -135,21 +111,21 @@ impl State {
 
     /// Adds `changes` to the overlay. They become visible when the batch number is incremented.
     pub(crate) fn publish(&self, changes: Pending) {
-        let active = self.shown().active.clone();
+        let active = self.published().active.clone();
         active.absorb(changes);
-        self.shown_mut().batch += 1;
+        self.published_mut().batch += 1;
     }
 
     /// Returns the approximate size in bytes of the changes not yet frozen for a checkpoint.
-    pub fn pending(&self) -> usize {
-        self.shown().active.bytes()
+    pub fn pending_bytes(&self) -> usize {
+        self.published().active.bytes()
     }
 
     /// Starts a checkpoint of all applied changes, which [`State::save`] completes. Returns whether there is
     /// anything to write. If an earlier checkpoint is unfinished, `save` completes that one instead.
     pub fn freeze(&self) -> bool {
         let _applying = self.applying.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut shown = self.shown_mut();
+        let mut shown = self.published_mut();
         if shown.frozen.is_none() && shown.active.bytes() > 0 {
             shown.frozen = Some(std::mem::take(&mut shown.active));
         }
@@ -162,11 +138,11 @@ impl State {
     /// # Errors
     /// On error, the process must exit. A failed fsync is never retried.
     pub fn save(&self) -> Result<View, StateError> {
-        let frozen = self.shown().frozen.clone();
+        let frozen = self.published().frozen.clone();
         if let Some(frozen) = frozen {
             file::write(&self.database, &frozen)?;
             let base = Arc::new(Base::open(&self.database)?);
-            let mut shown = self.shown_mut();
+            let mut shown = self.published_mut();
             (shown.base, shown.frozen) = (base, None);
         }
         Ok(self.saved())
@@ -174,7 +150,7 @@ impl State {
 
     /// Returns a view of the last checkpoint on disk.
     pub fn saved(&self) -> View {
-        let shown = self.shown();
+        let shown = self.published();
         let saved = Overlay { layers: Vec::new(), batch: shown.batch, base: shown.base.clone() };
         View::new(saved, self.versions.clone())
     }

@@ -2,32 +2,32 @@
 
 use std::sync::Arc;
 
-use super::apply::successor;
-pub use super::apply::successor::Beginning;
 pub use super::apply::successor::Losses;
+pub use super::apply::successor::SuccessorBootstrap;
+use crate::apply::successor;
 use trow_raft_types::{BackupId, Digest};
 
-use super::hash::EVERY;
-use super::overlay::Overlay;
-use super::versions::Versions;
-use super::writer::Writer;
-use super::{State, StateError, View};
+use crate::hash::COMPARE_INTERVAL;
+use crate::overlay::Overlay;
+use crate::versions::Versions;
+use crate::writer::Writer;
+use crate::{State, StateError, View};
 
 /// Returns the first log index of a cluster whose rows refer to indexes up to `last`. It is always an index
 /// at which state hashes are compared.
 pub fn first_index_after(last: u64) -> u64 {
-    (last / EVERY).saturating_add(1).saturating_mul(EVERY)
+    (last / COMPARE_INTERVAL).saturating_add(1).saturating_mul(COMPARE_INTERVAL)
 }
 
 /// Durably converts a copy of a survivor's metadata into a new cluster's initial metadata.
-pub fn recover(copy: &State, beginning: &Beginning, losses: &Losses) -> Result<(), StateError> {
+pub fn recover(copy: &State, beginning: &SuccessorBootstrap, losses: &Losses) -> Result<(), StateError> {
     edit(copy, |writer| successor::recover(writer, beginning, losses))
 }
 
 /// Durably converts a backup's metadata into the initial metadata of a new cluster with the members of `nodes`.
 pub fn restore(
     copy: &State,
-    beginning: &Beginning,
+    beginning: &SuccessorBootstrap,
     backup: BackupId,
     nodes: &View,
     lost: &[Digest],
@@ -50,8 +50,8 @@ pub(super) fn for_backup(view: &View) -> Result<View, StateError> {
     let Overlay { layers, batch, base } = view.rows();
     let rows = || Overlay { layers: layers.clone(), batch: *batch, base: base.clone() };
     let versions = Arc::<Versions>::default();
-    let mut writer = Writer::beside(rows(), &versions, 0)?;
-    successor::without_nodes(&mut writer)?;
+    let mut writer = Writer::detached(rows(), &versions, 0)?;
+    successor::strip_node_state(&mut writer)?;
     let mut edited = rows();
     edited.layers.insert(0, Arc::new(writer.finish()?));
     Ok(View::new(edited, versions))

@@ -5,16 +5,16 @@
 use bytes::Bytes;
 use prost::Message as _;
 use trow_raft_types::codec::decode_applied;
-use trow_raft_types::command::Running;
+use trow_raft_types::command::RunningImage;
 use trow_raft_types::{Digest, NodeId, Partition, PartitionId, Tag};
 
-use super::hash::HashAt;
-use super::key::{self, Table, meta, migration, only_digest as digest};
-use super::row::{
+use crate::hash::HashAt;
+use crate::key::{self, Table, meta, migration, only_digest as digest};
+use crate::proto;
+use crate::row::{
     self, BlobRow, DeletedManifest, FormerTag, LinkRow, ManifestRow, Moment, RobotRow, Row, SealedRow,
     TagRow, VerdictRow,
 };
-use crate::proto;
 
 /// Returns whether `key` and `value` form a valid row of `table`. A manifest body must match its digest.
 pub(super) fn row(table: Table, key: &[u8], value: &[u8]) -> bool {
@@ -60,7 +60,7 @@ pub(super) fn row(table: Table, key: &[u8], value: &[u8]) -> bool {
         Table::Purged => after_number(key).and_then(after_number).and_then(digest).is_some(),
         Table::Pulled => (key.is_empty() || digest(key).is_some()) && Moment::decode(value).is_some(),
         Table::Running => {
-            Running::decode(value).is_some_and(|row| key::running(&row.digest, &row.via) == key)
+            RunningImage::decode(value).is_some_and(|row| key::running(&row.digest, &row.via) == key)
         }
         Table::Due => key::split_pin(key).is_some() && Moment::decode(value).is_some(),
         Table::Backup => number(key).is_some() && number(value).is_some(),

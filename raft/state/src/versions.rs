@@ -15,7 +15,7 @@ use std::hash::BuildHasher as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use super::key::Table;
+use crate::key::Table;
 
 /// The number of slots. About one write in this many invalidates the stamp of an unchanged row.
 const SLOTS: usize = 1 << 14;
@@ -42,7 +42,7 @@ impl Default for Versions {
 impl Versions {
     /// Records that the batch starting at `index` changes the row. Must be called before the change is visible to
     /// any view.
-    pub(super) fn changes(&self, table: Table, key: &[u8], index: u64) {
+    pub(super) fn record_change(&self, table: Table, key: &[u8], index: u64) {
         if matches!(table, Table::Tag | Table::Manifest) {
             self.slots[self.slot(table, key)].fetch_max(index, Ordering::AcqRel);
             let repo = key.split(|byte| *byte == 0).next().unwrap_or_default();
@@ -85,7 +85,7 @@ impl Stamp {
     }
 
     /// Returns whether the rows are known to be unchanged.
-    pub fn holds(&self) -> bool {
+    pub fn is_valid(&self) -> bool {
         let changed = |slot: &usize| self.versions.slots[*slot].load(Ordering::Acquire) > self.at;
         // Index 0 can also mean the state before the first entry.
         self.at > 0 && !self.versions.retired.load(Ordering::Acquire) && !self.slots.iter().any(changed)

@@ -20,15 +20,15 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use trow_raft_types::name::CACHED;
+use trow_raft_types::name::CACHED_PREFIX;
 use trow_raft_types::{Algorithm, ClusterId, Digest, Member, NodeId, Partition, PartitionId, RepoName, Tag};
 
-use super::key::{self, Table, meta};
-use super::overlay::Overlay;
-use super::row::{BlobRow, LinkRow, ManifestRow, Row, TagRow};
-use super::rows::Rows;
-use super::versions::{Stamp, Versions};
-use super::{StateError, hash};
+use crate::key::{self, Table, meta};
+use crate::overlay::Overlay;
+use crate::row::{BlobRow, LinkRow, ManifestRow, Proposer, Row, TagRow};
+use crate::rows::Rows;
+use crate::versions::{Stamp, Versions};
+use crate::{StateError, hash};
 
 pub use access::AccessVersions;
 pub use cached::Cached;
@@ -49,7 +49,7 @@ impl fmt::Debug for View {
 }
 
 /// A callback that receives each referrer and its descriptor, and returns whether to continue.
-pub type SeeReferrer<'s> = &'s mut dyn FnMut(Digest, &[u8]) -> Result<bool, StateError>;
+pub type ReferrerVisitor<'s> = &'s mut dyn FnMut(Digest, &[u8]) -> Result<bool, StateError>;
 
 fn unreadable(table: Table) -> StateError {
     StateError::Row { table: table.name() }
@@ -67,7 +67,7 @@ fn resume(prefix: &[u8], after: Option<&[u8]>) -> Vec<u8> {
 
 /// Returns `name 0x01`, which sorts after all keys of repository `name`. One seek then finds the next
 /// repository, regardless of how many rows this one has.
-fn past(name: &str) -> Vec<u8> {
+fn after_repo(name: &str) -> Vec<u8> {
     [name.as_bytes(), &[1]].concat()
 }
 
@@ -129,7 +129,8 @@ impl View {
 
     /// Returns the latest boot number of `node` whose proposals were applied.
     pub fn boot_of(&self, node: NodeId) -> Result<Option<u64>, StateError> {
-        super::apply::recent::boot_of(&self.rows, node)
+        let row: Option<Proposer> = self.rows.row(Table::Proposer, &key::node(node))?;
+        Ok(row.map(|row| row.boot))
     }
 
     /// Returns whether the node was removed from the cluster.
@@ -144,7 +145,7 @@ impl View {
 
     /// Returns W, the number of members that must store a blob before it is committed.
     pub fn write_quorum(&self) -> Result<usize, StateError> {
-        self.rows.needed()
+        self.rows.write_quorum()
     }
 
     /// Returns a partition's owners and sources.
@@ -314,10 +315,10 @@ impl View {
     /// Returns the first repository after `after` that starts with `prefix`, excluding cached repositories.
     pub fn next_repo(&self, prefix: &str, after: Option<&str>) -> Result<Option<RepoName>, StateError> {
         let first = |from: &[u8]| self.first_repo(&[Table::Link, Table::Manifest], from, None);
-        let mut name = first(&after.map(past).unwrap_or_default().max(prefix.into()))?;
+        let mut name = first(&after.map(after_repo).unwrap_or_default().max(prefix.into()))?;
         // A single seek skips all cached repositories.
         if name.as_ref().is_some_and(RepoName::is_cached) {
-            name = key::after_prefix(CACHED.as_bytes()).map_or(Ok(None), |after| first(&after))?;
+            name = key::after_prefix(CACHED_PREFIX.as_bytes()).map_or(Ok(None), |after| first(&after))?;
         }
         Ok(name.filter(|name| name.as_str().starts_with(prefix)))
     }
@@ -365,7 +366,7 @@ impl View {
         repo: &RepoName,
         subject: &Digest,
         from: Option<&Digest>,
-        see: SeeReferrer<'_>,
+        see: ReferrerVisitor<'_>,
     ) -> Result<(), StateError> {
         let prefix = key::repo_digest(repo, subject);
         let from = from.map_or_else(|| prefix.clone(), |from| key::edge(repo, subject, from));

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use trow_raft_types::command::RECLAIM_LEVEL;
 use trow_raft_types::{Digest, RepoName};
 
-use super::apply::record::Notes;
-use super::key::{self, Table, meta};
-use super::overlay::Overlay;
-use super::pending::Pending;
-use super::row::{BlobRow, Row};
-use super::rows::{Rows, Visit};
-use super::versions::Versions;
-use super::{StateError, hash};
+use crate::journal::EntryChanges;
 use crate::journal::Record;
+use crate::key::{self, Table, meta};
+use crate::overlay::Overlay;
+use crate::pending::Pending;
+use crate::row::{BlobRow, Row};
+use crate::rows::{Rows, Visit};
+use crate::versions::Versions;
+use crate::{StateError, hash};
 
 /// The rows before a batch, overlaid with the batch's changes so far.
 pub(super) struct Writer<'t> {
@@ -26,7 +26,7 @@ pub(super) struct Writer<'t> {
     /// Index of the batch's first entry.
     first: u64,
     /// The changes made so far by the current entry.
-    pub(super) notes: Notes,
+    pub(super) entry_changes: EntryChanges,
     /// The journal records of the batch's earlier entries.
     pub(super) records: Vec<Record>,
 }
@@ -65,11 +65,11 @@ impl<'t> Writer<'t> {
     /// Creates a writer on top of `before` for the batch that starts at log index `first`.
     pub(super) fn open(mut before: Overlay, versions: &'t Versions, first: u64) -> Result<Self, StateError> {
         before.batch += 1;
-        Writer::beside(before, versions, first)
+        Writer::detached(before, versions, first)
     }
 
     /// Creates a writer whose changes are never published. It does not see a batch applied concurrently.
-    pub(super) fn beside(
+    pub(super) fn detached(
         mut before: Overlay,
         versions: &'t Versions,
         first: u64,
@@ -83,7 +83,7 @@ impl<'t> Writer<'t> {
             hash,
             versions,
             first,
-            notes: Notes::default(),
+            entry_changes: EntryChanges::default(),
             records: Vec::new(),
         })
     }
@@ -94,7 +94,7 @@ impl<'t> Writer<'t> {
     }
 
     pub(super) fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StateError> {
-        if table.is_agreed()
+        if table.is_hashed()
             && let Some(old) = self.rows.get(table, key)?
         {
             self.hash = self.hash.wrapping_sub(hash::of_row(table, key, &old));
@@ -115,8 +115,8 @@ impl<'t> Writer<'t> {
     }
 
     fn write(&mut self, table: Table, key: &[u8], value: &[u8]) {
-        self.versions.changes(table, key, self.first);
-        if table.is_agreed() {
+        self.versions.record_change(table, key, self.first);
+        if table.is_hashed() {
             self.hash = self.hash.wrapping_add(hash::of_row(table, key, value));
         }
         self.changes.put(table, key, Some(value.into()), self.rows.batch);
@@ -127,8 +127,8 @@ impl<'t> Writer<'t> {
         let Some(old) = self.rows.get(table, key)? else {
             return Ok(false);
         };
-        self.versions.changes(table, key, self.first);
-        if table.is_agreed() {
+        self.versions.record_change(table, key, self.first);
+        if table.is_hashed() {
             self.hash = self.hash.wrapping_sub(hash::of_row(table, key, &old));
         }
         self.changes.put(table, key, None, self.rows.batch);
@@ -216,7 +216,7 @@ impl<'t> Writer<'t> {
     pub(super) fn advance(&mut self, index: u64, log_id: &[u8]) -> Result<(), StateError> {
         self.set_number(Table::Consensus, meta::APPLIED, index)?;
         self.put(Table::Consensus, meta::LOG_ID, log_id)?;
-        if index.is_multiple_of(hash::EVERY) {
+        if index.is_multiple_of(hash::COMPARE_INTERVAL) {
             let row = hash::HashAt { hash: self.hash, at: index };
             self.put_row(Table::Consensus, meta::HASH_AT, &row)?;
         }

@@ -4,7 +4,7 @@
 
 pub mod decode;
 pub mod encode;
-mod refusal;
+mod rejection;
 #[cfg(test)]
 mod tests;
 
@@ -22,7 +22,7 @@ use crate::request::{ClientRequest, TagPatterns};
 pub enum CodecError {
     /// The bytes are not valid protobuf.
     #[error("corrupt data: {0}")]
-    Damaged(#[from] prost::DecodeError),
+    Corrupt(#[from] prost::DecodeError),
     /// The message contains a field or command from a later version.
     #[error("it contains {what} that this version does not support; upgrade Trow")]
     Unknown {
@@ -73,7 +73,7 @@ pub fn encode_envelope(envelope: &Envelope) -> Bytes {
         actor: envelope.actor.clone(),
         level: envelope.level,
         origin: encode::origin(&envelope.request.origin),
-        fixed_tags: envelope.request.fixed_tags.0.clone(),
+        fixed_tags: envelope.request.immutable_tags.0.clone(),
         command: Some(encode::command(&envelope.command)),
     }
     .encode_to_vec()
@@ -85,7 +85,7 @@ pub fn encode_envelope(envelope: &Envelope) -> Bytes {
 /// # Errors
 /// See [`CodecError`]. If the entry is committed, the process must exit.
 pub fn decode_envelope(bytes: Bytes) -> Result<Envelope, CodecError> {
-    let envelope: proto::Envelope = exactly(bytes, "a field")?;
+    let envelope: proto::Envelope = decode_strict(bytes, "a field")?;
     if envelope.level > max_level() {
         return Err(CodecError::Level { level: envelope.level });
     }
@@ -100,7 +100,7 @@ pub fn decode_envelope(bytes: Bytes) -> Result<Envelope, CodecError> {
         command: decode::command(command)?,
         request: ClientRequest {
             origin: envelope.origin.map(decode::origin).unwrap_or_default(),
-            fixed_tags: TagPatterns(envelope.fixed_tags),
+            immutable_tags: TagPatterns(envelope.fixed_tags),
         },
     })
 }
@@ -109,7 +109,7 @@ pub fn decode_envelope(bytes: Bytes) -> Result<Envelope, CodecError> {
 pub fn encode_applied(applied: &Applied) -> Bytes {
     let refusal = match &applied.outcome {
         Outcome::Done => None,
-        Outcome::Refused(refusal) => Some(refusal::encode(refusal)),
+        Outcome::Rejected(refusal) => Some(rejection::encode(refusal)),
     };
     proto::Applied { index: applied.index, refusal }.encode_to_vec().into()
 }
@@ -119,10 +119,10 @@ pub fn encode_applied(applied: &Applied) -> Bytes {
 /// # Errors
 /// See [`CodecError`].
 pub fn decode_applied(bytes: Bytes) -> Result<Applied, CodecError> {
-    let applied: proto::Applied = exactly(bytes, "a field")?;
+    let applied: proto::Applied = decode_strict(bytes, "a field")?;
     let outcome = match applied.refusal {
         None => Outcome::Done,
-        Some(refusal) => Outcome::Refused(refusal::decode(refusal)?),
+        Some(refusal) => Outcome::Rejected(rejection::decode(refusal)?),
     };
     Ok(Applied { index: applied.index, outcome })
 }
@@ -131,7 +131,7 @@ pub fn decode_applied(bytes: Bytes) -> Result<Applied, CodecError> {
 ///
 /// prost ignores unknown fields, but its encoding is deterministic. A message whose re-encoded length is
 /// shorter than the input therefore had unknown fields.
-fn exactly<M: Message + Default>(bytes: Bytes, what: &'static str) -> Result<M, CodecError> {
+fn decode_strict<M: Message + Default>(bytes: Bytes, what: &'static str) -> Result<M, CodecError> {
     let len = bytes.len();
     let message = M::decode(bytes)?;
     if message.encoded_len() == len { Ok(message) } else { Err(CodecError::Unknown { what }) }

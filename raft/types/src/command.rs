@@ -127,7 +127,7 @@ pub enum ScanProgress {
 
 /// A manifest that a Kubernetes workload runs or is configured to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Running {
+pub struct RunningImage {
     /// The manifest's digest, regardless of repository.
     pub digest: Digest,
     /// The `repository:tag` by which the workloads reference it. Empty if they reference it by digest.
@@ -254,7 +254,7 @@ pub enum Command {
     /// counts as pulled.
     NotePulls { digests: Vec<Digest>, all: bool },
     /// Updates the list of running images. `is_complete` means that the list is up to date after this change.
-    SetRunning { set: Vec<Running>, remove: Vec<Running>, is_complete: bool },
+    SetRunning { set: Vec<RunningImage>, remove: Vec<RunningImage>, is_complete: bool },
     /// Starts and ends the notice period of tags and manifests that are due for deletion by retention.
     SetDue { add: Vec<(RepoName, Reference)>, remove: Vec<(RepoName, Reference)> },
     /// Deletes tags, then untagged manifests, whose notice period has ended. Keeps any that is running, or was
@@ -358,7 +358,7 @@ pub enum Outcome {
     /// The command took effect, or the metadata was already in the requested state.
     Done,
     /// The command was rejected and changed nothing.
-    Refused(Refusal),
+    Rejected(Rejection),
 }
 
 /// The reason why a command was rejected.
@@ -367,7 +367,7 @@ pub enum Outcome {
 /// response of a member that may run a different version.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[allow(missing_docs, reason = "the message says it")]
-pub enum Refusal {
+pub enum Rejection {
     #[error("fewer than {needed} nodes have a current confirmation for the blob")]
     StaleEvidence { needed: u32 },
     #[error("the blob already exists with {known} bytes")]

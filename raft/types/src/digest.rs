@@ -118,7 +118,7 @@ impl Digest {
     }
 
     /// Returns the first 64 bits. Every algorithm produces more than that.
-    pub fn number(&self) -> u64 {
+    pub fn prefix_u64(&self) -> u64 {
         self.as_bytes().iter().take(8).fold(0, |number, byte| (number << 8) | u64::from(*byte))
     }
 

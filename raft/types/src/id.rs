@@ -57,8 +57,8 @@ pub struct InvalidId;
 
 impl NodeId {
     /// Derives a node ID from the DER-encoded SubjectPublicKeyInfo of the node's key.
-    pub fn of_key(spki: &[u8]) -> Self {
-        NodeId(Digest::sha256(spki).number())
+    pub fn from_public_key(spki: &[u8]) -> Self {
+        NodeId(Digest::sha256(spki).prefix_u64())
     }
 }
 

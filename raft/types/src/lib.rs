@@ -23,7 +23,7 @@ pub mod proto {
     include!(concat!(env!("OUT_DIR"), "/trow.entry.v1.rs"));
 }
 
-pub use command::{Applied, Command, Envelope, Outcome, Refusal};
+pub use command::{Applied, Command, Envelope, Outcome, Rejection};
 pub use digest::{Algorithm, Digest, Hasher, PartitionId};
 pub use id::{BackupId, ClusterId, Generation, NodeId};
 pub use member::{Evidence, Member, MemberState, Owner, Partition};

@@ -17,7 +17,7 @@ pub const RPC_MAX: usize = 16 << 20;
 /// Maximum total size of one node's in-flight proposals, in bytes.
 pub const PROPOSALS_IN_FLIGHT: usize = 64 << 20;
 /// Number of outcomes kept per proposer, which also limits its number of in-flight proposals.
-pub const OUTCOMES: u64 = 1024;
+pub const OUTCOMES_PER_PROPOSER: u64 = 1024;
 /// Number of previous digests kept in a tag's history.
 pub const TAG_HISTORY: usize = 10;
 /// Maximum number of links, blobs or manifests that one entry collects, deletes or restores. Pushes wait
@@ -32,7 +32,7 @@ pub const CACHED_MAX: u64 = if cfg!(test) { 1 << 20 } else { 1 << 30 };
 /// Maximum number of tags of one cached manifest. They are all removed with it in one step.
 pub const CACHED_TAGS_MAX: u64 = if cfg!(test) { 20 } else { 1000 };
 /// Number of removed tags after which a `ReclaimCached` stops and leaves the rest to the next one.
-pub const RECLAIMED_TAGS: u64 = 10 * CACHED_TAGS_MAX;
+pub const RECLAIMED_TAGS_MAX: u64 = 10 * CACHED_TAGS_MAX;
 /// Largest policy document, in bytes.
 pub const POLICY_MAX: usize = 1 << 20;
 /// Maximum number of stored signature verification results.
@@ -40,7 +40,7 @@ pub const VERDICTS_MAX: u64 = 10_000;
 /// Maximum number of keys in one signature verification result.
 pub const SIGNERS_MAX: usize = 256;
 /// Maximum length of a signing key's name, in bytes.
-pub const SIGNER_MAX: usize = 256;
+pub const SIGNER_NAME_MAX: usize = 256;
 /// Maximum number of sealed secrets in the cluster.
 pub const SEALED_COUNT_MAX: u64 = 16;
 /// Maximum length of a sealed secret's name, in bytes.
@@ -55,6 +55,6 @@ pub const BACKUPS_MAX: u64 = 64;
 /// Maximum number of robot accounts in the cluster.
 pub const ROBOTS_MAX: u64 = if cfg!(test) { 5 } else { 10_000 };
 /// Maximum number of event sinks.
-pub const RECEIVERS_MAX: usize = 256;
+pub const EVENT_SINKS_MAX: usize = 256;
 /// Maximum number of voters. Additional members are learners, which also store all metadata.
 pub const VOTERS_MAX: usize = 5;

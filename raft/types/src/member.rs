@@ -67,30 +67,34 @@ impl MemberState {
     }
 
     /// Returns whether the member may be assigned partitions.
-    pub fn may_own(self) -> bool {
+    pub fn may_own_partitions(self) -> bool {
         self == MemberState::Active
     }
 
     /// Returns whether the member has finished joining. See [`write_quorum_members`] for the members that count
     /// towards W.
-    pub fn counts(self) -> bool {
+    pub fn has_joined(self) -> bool {
         self != MemberState::Joining
     }
 }
 
 /// The feature level from which draining members do not count towards W.
-const LEAVERS: u32 = 4;
+const EXCLUDE_DRAINING_LEVEL: u32 = 4;
 
 /// Returns the members that count towards W and may store new blobs, in a cluster at feature `level`.
 ///
 /// Draining members are excluded, because a blob could otherwise be acknowledged with a replica that is about
 /// to be removed. If all members are draining, they all count, so that the cluster stays available until
 /// another node joins.
-pub fn counted(members: &[Member], level: u32) -> BTreeSet<NodeId> {
-    let full = || members.iter().filter(|member| member.state.counts());
+pub fn write_quorum_members(members: &[Member], level: u32) -> BTreeSet<NodeId> {
+    let full = || members.iter().filter(|member| member.state.has_joined());
     let stay: BTreeSet<NodeId> =
         full().filter(|member| member.state != MemberState::Draining).map(|member| member.id).collect();
-    if level < LEAVERS || stay.is_empty() { full().map(|member| member.id).collect() } else { stay }
+    if level < EXCLUDE_DRAINING_LEVEL || stay.is_empty() {
+        full().map(|member| member.id).collect()
+    } else {
+        stay
+    }
 }
 
 /// A node's confirmation that it has verified and fsynced a blob in this generation of its blob store.

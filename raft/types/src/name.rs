@@ -12,7 +12,9 @@ use crate::digest::{Digest, InvalidDigest};
 /// The maximum length of a repository name, in bytes. Clients limit host and name together to 255.
 pub const REPO_NAME_MAX: usize = 255;
 /// The name prefix reserved for pull-through cache repositories.
-pub const CACHED: &str = "f/";
+pub const CACHED_PREFIX: &str = "f/";
+/// The staging repository that receives a backup's blobs before its metadata replaces the cluster's.
+pub const STAGING_REPO: &str = "trow-restore";
 /// The maximum length of a tag, in bytes.
 pub const TAG_MAX: usize = 128;
 
@@ -67,7 +69,7 @@ impl RepoName {
 
     /// Returns whether the repository is a pull-through cache of an upstream repository.
     pub fn is_cached(&self) -> bool {
-        self.0.starts_with(CACHED)
+        self.0.starts_with(CACHED_PREFIX)
     }
 }
 

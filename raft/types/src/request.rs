@@ -14,7 +14,7 @@ pub struct ClientRequest {
     /// The request's origin, for the audit log.
     pub origin: Origin,
     /// Immutable tags, which the command must not move or delete.
-    pub fixed_tags: TagPatterns,
+    pub immutable_tags: TagPatterns,
 }
 
 /// The origin of a request. Unknown fields are empty.
@@ -69,14 +69,14 @@ impl TagPatterns {
 
     /// Returns whether any pattern matches `tag`.
     pub fn contains(&self, tag: &Tag) -> bool {
-        self.0.iter().any(|pattern| within(pattern, tag.as_str()))
+        self.0.iter().any(|pattern| wildcard_match(pattern, tag.as_str()))
     }
 }
 
 /// Returns whether `pattern`, in which `*` is a wildcard, matches all of `text`.
 ///
 /// The state machine depends on this function, so its results must never change.
-pub fn within(pattern: &str, text: &str) -> bool {
+pub fn wildcard_match(pattern: &str, text: &str) -> bool {
     let mut parts = pattern.split('*');
     let Some(mut rest) = parts.next().and_then(|first| text.strip_prefix(first)) else { return false };
     let Some(last) = parts.next_back() else { return rest.is_empty() };

@@ -12,7 +12,7 @@ pub struct Robot {
     /// The secret before the last rotation.
     pub previous: Option<RobotSecret>,
     /// The lifetime of a new secret in milliseconds, or `None` if secrets do not expire.
-    pub life: Option<u64>,
+    pub secret_lifetime: Option<u64>,
     /// The creation time.
     pub created_at: u64,
     /// The actor that created the account.

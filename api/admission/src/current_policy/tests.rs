@@ -6,7 +6,7 @@ use bytes::Bytes;
 use trow_raft_consensus::Settings;
 use trow_raft_types::{Command, Generation, Member, MemberState, NodeId, Outcome};
 
-use super::super::pause::PAUSE;
+use super::super::pause::PAUSE_THRESHOLD;
 use super::super::pause::tests::TestClock;
 use super::*;
 
@@ -30,7 +30,7 @@ struct World {
 impl World {
     async fn born() -> World {
         let (dir, me, clock) = (tempfile::tempdir().unwrap(), NodeId(1), TestClock::default());
-        let metadata = Metadata::open(Settings::alone(me, dir.path())).await.unwrap();
+        let metadata = Metadata::open(Settings::single_node(me, dir.path())).await.unwrap();
         metadata.initialize(BTreeSet::from([me])).await.unwrap();
         let member = Member {
             id: me,
@@ -46,7 +46,7 @@ impl World {
         tokio::time::timeout(BOUND, metadata.bootstrap(1, vec![member])).await.unwrap();
         let current = CurrentPolicy {
             after_pause_wait: BOUND,
-            ..CurrentPolicy::with(clock.detector(), metadata, HOUR)
+            ..CurrentPolicy::with_pause_detector(clock.detector(), metadata, HOUR)
         };
         let world = World { dir, clock, current };
         world.set(OLD).await;
@@ -64,7 +64,7 @@ impl World {
         let snapshot = async {
             loop {
                 if let Ok(snapshot) = self.current.snapshot(later()).await
-                    && snapshot.in_force.stale.is_none()
+                    && snapshot.active.stale.is_none()
                 {
                     return snapshot;
                 }
@@ -78,19 +78,17 @@ impl World {
 async fn what_was_seen_before_a_pause_or_another_policy_is_not_decided_by() {
     let world = World::born().await;
     let snapshot = world.confirmed().await;
-    world.clock.pass(PAUSE - Duration::from_millis(1));
+    world.clock.pass(PAUSE_THRESHOLD - Duration::from_millis(1));
     assert!(world.current.is_still_current(&snapshot).unwrap(), "a busy machine is no pause");
-    world.clock.pass(PAUSE);
+    world.clock.pass(PAUSE_THRESHOLD);
     assert!(!world.current.is_still_current(&snapshot).unwrap(), "somebody may have set a policy meanwhile");
     let again = world.confirmed().await;
     assert!(world.current.is_still_current(&again).unwrap(), "it was asked for after the pause");
-    assert_eq!(again.in_force.revision, snapshot.in_force.revision);
+    assert_eq!(again.active.revision, snapshot.active.revision);
     world.set(NEW).await;
     assert!(!world.current.is_still_current(&again).unwrap(), "another policy is here");
     let last = world.confirmed().await;
-    assert!(
-        last.in_force.revision > again.in_force.revision && world.current.is_still_current(&last).unwrap()
-    );
+    assert!(last.active.revision > again.active.revision && world.current.is_still_current(&last).unwrap());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -98,19 +96,19 @@ async fn how_old_a_policy_may_be_is_measured_from_the_question_and_again_after_t
     let mut world = World::born().await;
     world.confirmed().await;
     world.current.metadata.shutdown().await;
-    for _ in 0..(HOUR.as_millis() / PAUSE.as_millis()) {
-        world.clock.pass(PAUSE - Duration::from_millis(1));
+    for _ in 0..(HOUR.as_millis() / PAUSE_THRESHOLD.as_millis()) {
+        world.clock.pass(PAUSE_THRESHOLD - Duration::from_millis(1));
         world.current.pauses.now();
     }
     let snapshot = world.current.snapshot(later()).await.unwrap();
-    let age = snapshot.in_force.stale.expect("nobody confirmed it");
+    let age = snapshot.active.stale.expect("nobody confirmed it");
     assert!(age > HOUR - Duration::from_secs(30) && age < HOUR, "{age:?}");
     assert!(world.current.is_still_current(&snapshot).unwrap());
     while world.current.staleness().is_ok() {
-        world.clock.pass(PAUSE / 2);
+        world.clock.pass(PAUSE_THRESHOLD / 2);
         world.current.pauses.now();
     }
-    let Err(NoPolicy::Because(why)) = world.current.is_still_current(&snapshot) else {
+    let Err(PolicyError::Unavailable(why)) = world.current.is_still_current(&snapshot) else {
         panic!("it is too old by now")
     };
     assert!(why.contains("3600 s, longer than webhook.max_staleness"), "{why}");
@@ -120,7 +118,7 @@ async fn how_old_a_policy_may_be_is_measured_from_the_question_and_again_after_t
     world.current.after_pause_wait = Duration::ZERO;
     assert!(world.current.snapshot(later()).await.is_ok());
     world.clock.pass(HOUR);
-    assert!(matches!(world.current.snapshot(later()).await, Err(NoPolicy::Because(_))));
+    assert!(matches!(world.current.snapshot(later()).await, Err(PolicyError::Unavailable(_))));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -130,14 +128,16 @@ async fn after_a_pause_it_is_waited_for_a_quorum_and_without_one_only_for_a_whil
     let CurrentPolicy { metadata, .. } = current;
     drop(metadata);
     // The node starts again as a member. The election takes longer than a review usually waits.
-    let metadata = Metadata::open(Settings::alone(NodeId(1), dir.path())).await.unwrap();
-    let mut current =
-        CurrentPolicy { after_pause_wait: BOUND, ..CurrentPolicy::with(clock.detector(), metadata, HOUR) };
+    let metadata = Metadata::open(Settings::single_node(NodeId(1), dir.path())).await.unwrap();
+    let mut current = CurrentPolicy {
+        after_pause_wait: BOUND,
+        ..CurrentPolicy::with_pause_detector(clock.detector(), metadata, HOUR)
+    };
     *current.confirmed.get_mut().unwrap() = Some(current.pauses.now());
-    clock.pass(2 * PAUSE);
+    clock.pass(2 * PAUSE_THRESHOLD);
     assert_eq!(current.confirm_wait(later()), BOUND);
     let snapshot = current.snapshot(later()).await.unwrap();
-    assert_eq!(snapshot.in_force.stale, None, "it decides by what it had before the pause");
+    assert_eq!(snapshot.active.stale, None, "it decides by what it had before the pause");
 
     current.after_pause_wait = AFTER_PAUSE_WAIT;
     assert_eq!(current.confirm_wait(later()), AFTER_PAUSE_WAIT);

@@ -12,15 +12,16 @@ use trow_raft_types::RepoName;
 pub(crate) struct LocalName {
     pub(crate) name: ImageName,
     /// Number of leading segments that identify the upstream, including this registry's hostname.
-    below: usize,
+    prefix_segments: usize,
 }
 
 impl LocalName {
     /// Returns whether `pattern` targets this specific upstream, as `trow.example.com/f/docker.io/**` does.
     /// `trow.example.com/**` and `trow.example.com/f/**` do not.
-    pub(crate) fn is_meant_by(&self, pattern: &str) -> bool {
+    pub(crate) fn is_targeted_by(&self, pattern: &str) -> bool {
         let segments: Vec<&str> = pattern.split('/').collect();
-        let Some(first) = segments.get(..self.below).filter(|first| first.len() < segments.len()) else {
+        let Some(first) = segments.get(..self.prefix_segments).filter(|first| first.len() < segments.len())
+        else {
             return false;
         };
         !first.contains(&"**") && first.get(1).is_some_and(|root| !root.contains('*'))
@@ -42,7 +43,7 @@ pub(super) fn names(resolver: &RepositoryResolver, hosts: &[Host], image: &Image
             // A name that is too long cannot be requested.
             let Ok(path) = format!("{root}/{path}").parse::<RepoName>() else { continue };
             let at = |host: &Host| ImageName { host: host.clone(), path: path.clone(), ..image.clone() };
-            names.extend(hosts.iter().map(|host| LocalName { name: at(host), below }));
+            names.extend(hosts.iter().map(|host| LocalName { name: at(host), prefix_segments: below }));
         }
     }
     names

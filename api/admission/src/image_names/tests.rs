@@ -2,10 +2,10 @@
 
 use super::*;
 
-fn names() -> ImageNames {
+fn names() -> ImageNameResolver {
     let hostnames = ["trow.example.com".to_owned(), "trow.test:5000".to_owned()];
     let prefixes = Prefixes::from([("hub".parse().unwrap(), "docker.io".parse().unwrap())]);
-    ImageNames::new(&hostnames, &prefixes)
+    ImageNameResolver::new(&hostnames, &prefixes)
 }
 
 fn resolved(image: &str) -> ResolvedImage {
@@ -56,8 +56,8 @@ fn tags_and_digests_stay() {
 fn other_spellings_are_known() {
     let spelled = |image: &str, other: &str| {
         let (resolved, other) = (resolved(image), other.parse().unwrap());
-        assert!(resolved.spellings.contains(&other), "{image}: {:?} without {other:?}", resolved.spellings);
-        assert!(!resolved.spellings.contains(&resolved.name));
+        assert!(resolved.aliases.contains(&other), "{image}: {:?} without {other:?}", resolved.aliases);
+        assert!(!resolved.aliases.contains(&resolved.name));
     };
     spelled("trow.example.com/app:1", "trow.test:5000/app:1");
     spelled("trow.test:5000/app:1", "trow.example.com/app:1");
@@ -70,7 +70,7 @@ fn other_spellings_are_known() {
     spelled("trow.example.com:31000/f/quay.io/a:1", "trow.test:5000/f/quay.io/a:1");
     spelled("trow.example.com:31000/f/10.0.0.1__5000/app:1", "trow.test:5000/app:1");
     spelled("trow.example.com:31000/app:1", "trow.test:5000/app:1");
-    assert_eq!(resolved("quay.io/a:1").spellings, []);
+    assert_eq!(resolved("quay.io/a:1").aliases, []);
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn a_pattern_for_an_upstream_is_told_from_one_for_whatever_is_here() {
         ("hub/nginx", "trow.example.com/**", false),
     ] {
         let here = resolved.local_names.iter().find(|here| here.name.path.as_str() == path).unwrap();
-        assert_eq!(here.is_meant_by(pattern), is_meant, "{path} {pattern}");
+        assert_eq!(here.is_targeted_by(pattern), is_meant, "{path} {pattern}");
     }
 }
 
@@ -175,7 +175,10 @@ fn the_port_of_https_hides_no_name_however_long_it_is() {
 
 #[test]
 fn whose_it_is_says_where_it_comes_from() {
-    assert_eq!(resolved("trow.example.com/app:1").repository, Some(Repository::Own("app".parse().unwrap())));
+    assert_eq!(
+        resolved("trow.example.com/app:1").repository,
+        Some(Repository::Local("app".parse().unwrap()))
+    );
     for image in ["nginx:1", "trow.example.com/f/docker.io/nginx:1", "trow.test:5000/hub/nginx"] {
         let Some(Repository::Upstream(name)) = resolved(image).repository else { panic!("{image} is ours") };
         assert_eq!(name.as_stored().as_str(), "f/docker.io/library/nginx");

@@ -18,9 +18,9 @@ fn pod(spec: Value) -> Value {
 }
 
 fn found(request: Value) -> Vec<String> {
-    match images_to_judge(&asked(request)).unwrap() {
-        ToJudge::Nothing => Vec::new(),
-        ToJudge::Images { images, .. } => {
+    match images_to_evaluate(&asked(request)).unwrap() {
+        ToEvaluate::Nothing => Vec::new(),
+        ToEvaluate::Images { images, .. } => {
             images.iter().map(|named| format!("{} {} {}", named.name, named.image, named.pointer)).collect()
         }
     }
@@ -42,21 +42,21 @@ fn full() -> Value {
 #[test]
 fn ephemeral_containers_of_an_unknown_kind_are_not_let_in() {
     let debugged = json!({ "kind": { "kind": "EphemeralContainers" }, "subResource": "ephemeralcontainers", "object": {} });
-    let why = images_to_judge(&asked(debugged.clone())).unwrap_err();
+    let why = images_to_evaluate(&asked(debugged.clone())).unwrap_err();
     assert!(why.contains("unknown kind \"EphemeralContainers\""), "{why}");
     let mut deleted = debugged.clone();
     deleted["operation"] = "DELETE".into();
-    assert_eq!(images_to_judge(&asked(deleted)), Ok(ToJudge::Nothing));
+    assert_eq!(images_to_evaluate(&asked(deleted)), Ok(ToEvaluate::Nothing));
     let mut other = debugged;
     other["subResource"] = "binding".into();
-    assert_eq!(images_to_judge(&asked(other)), Ok(ToJudge::Nothing));
+    assert_eq!(images_to_evaluate(&asked(other)), Ok(ToEvaluate::Nothing));
 }
 
 #[test]
 fn only_so_many_images_are_found() {
     let many = |count| pod(json!({ "containers": vec![json!({ "name": "a", "image": "i" }); count] }));
     assert_eq!(found(many(IMAGES_MAX)).len(), IMAGES_MAX);
-    assert!(images_to_judge(&asked(many(IMAGES_MAX + 1))).unwrap_err().contains("more than 1000 images"));
+    assert!(images_to_evaluate(&asked(many(IMAGES_MAX + 1))).unwrap_err().contains("more than 1000 images"));
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn every_kind_is_looked_into() {
         let all = found(request.clone());
         assert_eq!(all.len(), 5, "{kind}");
         assert!(all.iter().all(|one| one.contains(&format!(" {at}/"))), "{all:?}");
-        let ToJudge::Images { is_pod, .. } = images_to_judge(&asked(request)).unwrap() else {
+        let ToEvaluate::Images { is_pod, .. } = images_to_evaluate(&asked(request)).unwrap() else {
             panic!("{kind}")
         };
         assert!(!is_pod, "{kind}");
@@ -102,7 +102,7 @@ fn every_kind_is_looked_into() {
     for (group, kind) in [("", "Service"), ("example.com", "Pod"), ("autoscaling", "Scale"), ("", "Binding")]
     {
         let request = json!({ "kind": { "group": group, "kind": kind }, "object": { "spec": full() } });
-        assert_eq!(images_to_judge(&asked(request)), Ok(ToJudge::Nothing), "{group}/{kind}");
+        assert_eq!(images_to_evaluate(&asked(request)), Ok(ToEvaluate::Nothing), "{group}/{kind}");
     }
 }
 
@@ -149,7 +149,11 @@ fn deletes_connects_and_status_pass() {
         let mut request = pod(full());
         request["operation"] = operation.into();
         request["subResource"] = sub_resource.into();
-        assert_eq!(images_to_judge(&asked(request)), Ok(ToJudge::Nothing), "{operation} {sub_resource}");
+        assert_eq!(
+            images_to_evaluate(&asked(request)),
+            Ok(ToEvaluate::Nothing),
+            "{operation} {sub_resource}"
+        );
     }
     for sub_resource in ["", "ephemeralcontainers", "resize", "unheard-of"] {
         let mut request = pod(full());
@@ -176,17 +180,17 @@ fn what_is_not_understood_is_no_nothing() {
         json!("x"),
     ];
     for spec in pods {
-        assert!(images_to_judge(&asked(pod(spec.clone()))).is_err(), "{spec}");
+        assert!(images_to_evaluate(&asked(pod(spec.clone()))).is_err(), "{spec}");
     }
     let deployment =
         |object: Value| json!({ "kind": { "group": "apps", "kind": "Deployment" }, "object": object });
     for object in [json!(null), json!([]), json!({ "spec": 1 }), json!({ "spec": { "template": [] } })] {
-        assert!(images_to_judge(&asked(deployment(object.clone()))).is_err(), "{object}");
+        assert!(images_to_evaluate(&asked(deployment(object.clone()))).is_err(), "{object}");
     }
     // Without a namespace its rules could not be applied.
     let mut request = pod(full());
     request["namespace"] = "".into();
-    assert!(images_to_judge(&asked(request)).is_err());
+    assert!(images_to_evaluate(&asked(request)).is_err());
 }
 
 #[test]
@@ -208,7 +212,7 @@ fn templates_may_leave_images_open_and_pods_may_not() {
         ("batch", "CronJob", json!({ "jobTemplate": { "spec": template } })),
     ] {
         let request = json!({ "kind": { "group": group, "kind": kind }, "object": { "spec": spec } });
-        assert_eq!(images_to_judge(&asked(request)), Ok(ToJudge::Nothing), "{kind}");
+        assert_eq!(images_to_evaluate(&asked(request)), Ok(ToEvaluate::Nothing), "{kind}");
     }
     // Other images beside them are judged, and so are images that only look like them.
     let named = ["auto:1", "docker.io/library/auto", "autos", "x", "A B"];
@@ -219,7 +223,7 @@ fn templates_may_leave_images_open_and_pods_may_not() {
     assert_eq!(found(request).len(), named.len());
     let request =
         json!({ "kind": { "kind": "ReplicationController" }, "object": { "spec": { "replicas": 0 } } });
-    assert_eq!(images_to_judge(&asked(request)), Ok(ToJudge::Nothing));
+    assert_eq!(images_to_evaluate(&asked(request)), Ok(ToEvaluate::Nothing));
 }
 
 /// The entries of each list in a Pod's spec: names and images. The image may be missing.
@@ -238,7 +242,7 @@ fn spec_of(lists: &Lists) -> Value {
             PodPart::Volume => json!({ "name": name, "image": { "reference": image } }),
             _ => json!({ "name": name, "image": image, "env": [{ "name": "image", "value": "i" }] }),
         });
-        spec[part.list()] = entries.collect();
+        spec[part.field_name()] = entries.collect();
     }
     spec
 }
@@ -255,9 +259,9 @@ proptest! {
             let is_new = |one: &&(String, Option<String>)| !(update && old.contains(one));
             wanted.extend(new.iter().filter(is_new).map(|(name, image)| (list, name.clone(), image.clone().unwrap_or_default())));
         }
-        let found = match images_to_judge(&asked(request.clone())).unwrap() {
-            ToJudge::Nothing => Vec::new(),
-            ToJudge::Images { images, .. } => images,
+        let found = match images_to_evaluate(&asked(request.clone())).unwrap() {
+            ToEvaluate::Nothing => Vec::new(),
+            ToEvaluate::Images { images, .. } => images,
         };
         for named in &found {
             let at = request["object"].pointer(&named.pointer).and_then(Value::as_str).unwrap_or_default();
@@ -273,7 +277,7 @@ proptest! {
         let object = serde_json::from_str(&text).unwrap_or(Value::String(text));
         for spec in [object.clone(), json!({ "containers": object }), json!({ "containers": [object] })] {
             // It must not panic, and everything that is found must be an image.
-            if let Ok(ToJudge::Images { images, .. }) = images_to_judge(&asked(pod(spec))) {
+            if let Ok(ToEvaluate::Images { images, .. }) = images_to_evaluate(&asked(pod(spec))) {
                 prop_assert!(images.iter().all(|named| named.pointer.starts_with("/spec/")));
             }
         }

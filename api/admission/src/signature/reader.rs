@@ -10,10 +10,10 @@ use bytes::Bytes;
 use futures::StreamExt;
 use serde::Deserialize;
 use trow_api_oci::http::page::Page;
-use trow_api_oci::proxy::{PullError, Upstreams};
 use trow_api_oci::registry::referrers::{self, ReferrersPage};
+use trow_api_oci::upstreams::{PullError, Upstreams};
 use trow_api_oci::{Blobs, ByteStream};
-use trow_api_policy::signature::bundle::{BUNDLE, says_that_it_signs};
+use trow_api_policy::signature::bundle::{BUNDLE, is_annotated_as_signature};
 use trow_api_policy::signature::signed::{Descriptor, SIGNATURES_MAX};
 use trow_api_policy::signature::simple_signing::ARTIFACT;
 use trow_api_spec::UpstreamName;
@@ -53,7 +53,7 @@ pub(super) struct Referrers {
 struct ReferrerList {
     manifests: Vec<Referrer>,
     /// Whether the list has further entries.
-    more: bool,
+    truncated: bool,
     /// The reason why the list may be stale or incomplete, if any.
     stale: Option<ReadFailure>,
 }
@@ -75,7 +75,7 @@ struct Referrer {
 
 impl SignatureReader {
     /// Returns the manifest that `tag` points to, or `None` if the tag does not exist.
-    pub(super) async fn tagged(&self, tag: &Tag) -> Result<Option<Bytes>, ReadFailure> {
+    pub(super) async fn manifest_by_tag(&self, tag: &Tag) -> Result<Option<Bytes>, ReadFailure> {
         match self {
             SignatureReader::Own { metadata, repo, .. } => {
                 let row = metadata.local().tag(repo, tag).map_err(state_failure)?;
@@ -99,8 +99,8 @@ impl SignatureReader {
 
     /// Returns the image's referrers that may be signatures.
     pub(super) async fn referrers(&self, image: &Digest) -> Result<Referrers, ReadFailure> {
-        let ReferrerList { mut manifests, more, stale } = self.list(image, None).await?;
-        let mut incomplete = stale.or_else(|| more.then(too_many));
+        let ReferrerList { mut manifests, truncated: more, stale } = self.list(image, None).await?;
+        let mut incomplete = stale.or_else(|| more.then(too_many_signatures));
         if more {
             // The list was truncated and may have omitted signatures, so query them by artifact type.
             for kind in ARTIFACT_TYPES {
@@ -119,22 +119,22 @@ impl SignatureReader {
             SignatureReader::Own { metadata, repo, .. } => {
                 let page = Page { limit: REFERRERS_MAX, after: None };
                 let page = referrers::read_page(&metadata.local(), repo, image, kind, &page);
-                let ReferrersPage { shown, next } = page.map_err(state_failure)?;
+                let ReferrersPage { descriptors: shown, next } = page.map_err(state_failure)?;
                 let manifests = shown.iter().filter_map(|one| serde_json::from_slice(one).ok()).collect();
-                Ok(ReferrerList { manifests, more: next.is_some(), stale: None })
+                Ok(ReferrerList { manifests, truncated: next.is_some(), stale: None })
             }
             SignatureReader::Upstream { upstreams, name } => {
                 let relayed = match upstreams.referrers(name, image, kind).await {
                     Ok(relayed) => relayed,
                     Err(PullError::NotFound) => return Ok(ReferrerList::default()),
-                    Err(error) => return Err(failure(name, &error)),
+                    Err(error) => return Err(upstream_failure(name, &error)),
                 };
                 let index: Index = serde_json::from_slice(&relayed.json)
                     .map_err(|_| format!("failed to parse the signature list of {name}"))?;
                 let mut manifests = index.manifests;
                 let more = relayed.next.is_some() || manifests.len() > REFERRERS_MAX;
                 manifests.truncate(REFERRERS_MAX);
-                Ok(ReferrerList { manifests, more, stale: relayed.stale })
+                Ok(ReferrerList { manifests, truncated: more, stale: relayed.stale })
             }
         }
     }
@@ -161,11 +161,11 @@ impl SignatureReader {
                 match upstreams.blob(name, &descriptor.digest, &all).await {
                     Ok(content) => content.body,
                     Err(PullError::NotFound | PullError::Range { .. }) => return Ok(None),
-                    Err(error) => return Err(failure(name, &error)),
+                    Err(error) => return Err(upstream_failure(name, &error)),
                 }
             }
         };
-        whole(body, size).await
+        read_body(body, size).await
     }
 }
 
@@ -173,7 +173,7 @@ fn own_manifest(metadata: &Metadata, repo: &RepoName, digest: &Digest) -> Result
     let view = metadata.local();
     match view.manifest(repo, digest).map_err(state_failure)? {
         Some(row) if row.size <= MANIFEST_MAX => view.body(digest).map_err(state_failure),
-        Some(_) => Err(too_long()),
+        Some(_) => Err(manifest_too_large()),
         None => Ok(None),
     }
 }
@@ -184,10 +184,10 @@ async fn upstream_manifest(
     reference: Reference,
 ) -> Result<Option<Bytes>, ReadFailure> {
     match upstreams.manifest(name, &reference, false).await {
-        Ok(pulled) if pulled.size > MANIFEST_MAX => Err(too_long()),
+        Ok(pulled) if pulled.size > MANIFEST_MAX => Err(manifest_too_large()),
         Ok(pulled) => Ok(pulled.bytes),
         Err(PullError::NotFound) => Ok(None),
-        Err(error) => Err(failure(name, &error)),
+        Err(error) => Err(upstream_failure(name, &error)),
     }
 }
 
@@ -195,7 +195,7 @@ async fn upstream_manifest(
 /// type is unreliable: it depends on the tool that wrote the list, and cosign 3.0 uses the empty config's
 /// media type. Referrers of other types are therefore sorted last instead of being excluded.
 fn signature_candidates(list: &[Referrer]) -> Vec<Digest> {
-    let says = |one: &Referrer| one.annotations.as_ref().and_then(says_that_it_signs);
+    let says = |one: &Referrer| one.annotations.as_ref().and_then(is_annotated_as_signature);
     let unlikely = |one: &Referrer| match one.artifact_type.as_deref() {
         _ if says(one) == Some(true) => 0,
         Some(kind) if ARTIFACT_TYPES.contains(&kind) => 0,
@@ -210,7 +210,7 @@ fn signature_candidates(list: &[Referrer]) -> Vec<Digest> {
 }
 
 /// Reads the entire body. Returns `None` if its length is not `size`.
-async fn whole(mut body: ByteStream, size: u64) -> Result<Option<Bytes>, ReadFailure> {
+async fn read_body(mut body: ByteStream, size: u64) -> Result<Option<Bytes>, ReadFailure> {
     let mut whole = Vec::new();
     while let Some(chunk) = body.next().await {
         let chunk = chunk.map_err(|_| "a signature download was interrupted".to_owned())?;
@@ -222,15 +222,15 @@ async fn whole(mut body: ByteStream, size: u64) -> Result<Option<Bytes>, ReadFai
     Ok((whole.len() as u64 == size).then(|| whole.into()))
 }
 
-pub(super) fn too_many() -> ReadFailure {
+pub(super) fn too_many_signatures() -> ReadFailure {
     format!("the image exceeds the limit of {SIGNATURES_MAX} signatures")
 }
 
-fn too_long() -> ReadFailure {
+fn manifest_too_large() -> ReadFailure {
     "the signature manifest is too large".to_owned()
 }
 
-fn failure(name: &UpstreamName, error: &PullError) -> ReadFailure {
+fn upstream_failure(name: &UpstreamName, error: &PullError) -> ReadFailure {
     match error {
         PullError::Unavailable { why, .. } => why.clone(),
         error => format!("{name}: {error}"),

@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 
 use trow_api_policy::signature::key::PublicKey;
-use trow_api_policy::signature::signed::{Descriptor, NotASignature, SIGNATURES_MAX, Signed};
+use trow_api_policy::signature::signed::{Descriptor, NotASignature, SIGNATURES_MAX, UnverifiedSignature};
 use trow_api_policy::signature::{bundle, simple_signing};
 use trow_raft_types::Digest;
 
-use super::reader::{ReadFailure, SignatureReader, too_many};
+use super::reader::{ReadFailure, SignatureReader, too_many_signatures};
 
 /// Maximum total size of the payloads and bundles read from each location, in bytes.
 const BYTES_MAX: u64 = 2 << 20;
@@ -28,7 +28,7 @@ pub(super) async fn signed_by(
     keys: &Keys,
 ) -> Result<Vec<String>, ReadFailure> {
     let (mut by_tag, mut by_referrers) = (Search::new(image, keys), Search::new(image, keys));
-    let both = futures::future::join(by_tag.tagged(reader), by_referrers.referrers(reader)).await;
+    let both = futures::future::join(by_tag.check_tag(reader), by_referrers.check_referrers(reader)).await;
     let names: BTreeSet<_> = by_tag.names.into_iter().chain(by_referrers.names).collect();
     if names.is_empty() {
         both.0.and(both.1)?;
@@ -42,14 +42,14 @@ struct Search<'a> {
     keys: &'a Keys,
     names: BTreeSet<&'a str>,
     /// The remaining read budget, in bytes.
-    left: u64,
+    bytes_left: u64,
     /// The remaining number of signatures that may be verified.
-    checks: usize,
+    checks_left: usize,
 }
 
 impl<'a> Search<'a> {
     fn new(image: &'a Digest, keys: &'a Keys) -> Self {
-        Search { image, keys, names: BTreeSet::new(), left: BYTES_MAX, checks: SIGNATURES_MAX }
+        Search { image, keys, names: BTreeSet::new(), bytes_left: BYTES_MAX, checks_left: SIGNATURES_MAX }
     }
 
     fn is_complete(&self) -> bool {
@@ -57,27 +57,27 @@ impl<'a> Search<'a> {
     }
 
     /// Checks the manifest under the image's signature tag.
-    async fn tagged(&mut self, reader: &SignatureReader) -> Result<(), ReadFailure> {
+    async fn check_tag(&mut self, reader: &SignatureReader) -> Result<(), ReadFailure> {
         let Some(tag) = simple_signing::tag(self.image) else { return Ok(()) };
-        match reader.tagged(&tag).await? {
-            Some(manifest) => self.manifest(reader, &manifest).await,
+        match reader.manifest_by_tag(&tag).await? {
+            Some(manifest) => self.check_manifest(reader, &manifest).await,
             None => Ok(()),
         }
     }
 
     /// Checks the referrers of the image.
-    async fn referrers(&mut self, reader: &SignatureReader) -> Result<(), ReadFailure> {
+    async fn check_referrers(&mut self, reader: &SignatureReader) -> Result<(), ReadFailure> {
         let listed = reader.referrers(self.image).await?;
         let mut failure = listed.incomplete;
         if listed.digests.len() > SIGNATURES_MAX {
-            failure.get_or_insert_with(too_many);
+            failure.get_or_insert_with(too_many_signatures);
         }
         for digest in listed.digests.iter().take(SIGNATURES_MAX) {
             if self.is_complete() {
                 break;
             }
             let read = match reader.manifest(digest).await {
-                Ok(Some(manifest)) => self.manifest(reader, &manifest).await,
+                Ok(Some(manifest)) => self.check_manifest(reader, &manifest).await,
                 Ok(None) => Ok(()),
                 Err(why) => Err(why),
             };
@@ -90,15 +90,15 @@ impl<'a> Search<'a> {
     }
 
     /// Checks the signatures in a manifest. The format is detected from the content, regardless of the location.
-    async fn manifest(&mut self, reader: &SignatureReader, manifest: &[u8]) -> Result<(), ReadFailure> {
-        if let Ok(descriptor) = bundle::content(manifest) {
+    async fn check_manifest(&mut self, reader: &SignatureReader, manifest: &[u8]) -> Result<(), ReadFailure> {
+        if let Ok(descriptor) = bundle::bundle_descriptor(manifest) {
             if let Some(bundle) = self.read(reader, &descriptor).await? {
-                self.check(bundle::signed(&bundle, &descriptor, self.image))?;
+                self.check(bundle::extract_signature(&bundle, &descriptor, self.image))?;
             }
             return Ok(());
         }
         let Ok(listed) = simple_signing::signatures(manifest) else { return Ok(()) };
-        let mut failure = listed.more.then(too_many);
+        let mut failure = listed.truncated.then(too_many_signatures);
         // Signatures of the same image by different keys usually share a payload.
         let mut last: Option<(Digest, bytes::Bytes)> = None;
         for (descriptor, signature) in &listed.signatures {
@@ -111,7 +111,9 @@ impl<'a> Search<'a> {
             };
             match payload {
                 Ok(Some(payload)) => {
-                    self.check(simple_signing::signed(&payload, descriptor, signature, self.image))?;
+                    self.check(simple_signing::extract_signature(
+                        &payload, descriptor, signature, self.image,
+                    ))?;
                     last = Some((descriptor.digest, payload));
                 }
                 Ok(None) => {}
@@ -128,13 +130,13 @@ impl<'a> Search<'a> {
         reader: &SignatureReader,
         descriptor: &Descriptor,
     ) -> Result<Option<bytes::Bytes>, ReadFailure> {
-        let left = self.left.checked_sub(descriptor.size);
-        self.left = left.ok_or_else(|| "the signatures are too large to verify".to_owned())?;
+        let left = self.bytes_left.checked_sub(descriptor.size);
+        self.bytes_left = left.ok_or_else(|| "the signatures are too large to verify".to_owned())?;
         reader.blob(descriptor).await
     }
 
     /// Verifies a signature against all keys.
-    fn check(&mut self, signed: Result<Signed, NotASignature>) -> Result<(), ReadFailure> {
+    fn check(&mut self, signed: Result<UnverifiedSignature, NotASignature>) -> Result<(), ReadFailure> {
         let signed = match signed {
             Ok(signed) => signed,
             Err(why) => {
@@ -142,7 +144,7 @@ impl<'a> Search<'a> {
                 return Ok(());
             }
         };
-        self.checks = self.checks.checked_sub(1).ok_or_else(too_many)?;
+        self.checks_left = self.checks_left.checked_sub(1).ok_or_else(too_many_signatures)?;
         for (name, key) in self.keys {
             if !self.names.contains(name.as_str()) && key.verifies(&signed.message, &signed.signature) {
                 self.names.insert(name);

@@ -13,7 +13,7 @@ use futures::FutureExt;
 use futures::future::{self, BoxFuture, Shared};
 use tokio::sync::Semaphore;
 use trow_api_oci::Blobs;
-use trow_api_oci::proxy::Upstreams;
+use trow_api_oci::upstreams::Upstreams;
 use trow_api_policy::image_policy::Fact;
 use trow_api_policy::signature::key::PublicKey;
 use trow_api_spec::Repository;
@@ -26,15 +26,15 @@ use super::reader::SignatureReader;
 use super::search;
 
 /// Timeout for the signature search of one image. API servers time out webhook calls after 10 s by default.
-pub const SEARCH_TIME: Duration = Duration::from_secs(5);
+pub const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long "not signed" and "unknown" results are cached.
-pub const UNSIGNED_FOR: Duration = Duration::from_secs(3);
+pub const UNSIGNED_TTL: Duration = Duration::from_secs(3);
 /// How long a "signed" result is cached locally, in case it was not saved in the metadata store.
-const SIGNED_FOR: Duration = Duration::from_secs(60);
+const SIGNED_TTL: Duration = Duration::from_secs(60);
 /// Maximum number of concurrent searches per node.
-const AT_ONCE: usize = 32;
+const SEARCH_CONCURRENCY: usize = 32;
 /// Maximum number of cache entries, including searches in progress.
-const ANSWERS_MAX: usize = 4096;
+const CACHE_ENTRIES_MAX: usize = 4096;
 
 /// Determines which keys signed an image. Cheap to clone; clones share the cache.
 #[derive(Clone)]
@@ -46,12 +46,12 @@ struct Inner {
     metadata: Metadata,
     blobs: Arc<dyn Blobs>,
     upstreams: Arc<dyn Upstreams>,
-    at_once: Semaphore,
-    answers: Mutex<HashMap<Question, SharedSearch>>,
+    permits: Semaphore,
+    cache: Mutex<HashMap<SearchKey, SharedSearch>>,
 }
 
 /// A search in progress, or its result.
-type SharedSearch = Shared<BoxFuture<'static, Answer>>;
+type SharedSearch = Shared<BoxFuture<'static, SearchResult>>;
 
 /// The purpose of a verification, which determines whether its result is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -65,7 +65,7 @@ pub enum Purpose {
 /// The cache key of a search. It includes the purpose, so that a dry-run search is not reused when the result
 /// should be stored.
 #[derive(Clone, PartialEq, Eq, Hash)]
-struct Question {
+struct SearchKey {
     purpose: Purpose,
     repository: Repository,
     image: Digest,
@@ -74,27 +74,27 @@ struct Question {
 }
 
 #[derive(Clone)]
-struct Answer {
+struct SearchResult {
     at: Instant,
     names: Fact<Vec<String>>,
 }
 
-impl Answer {
-    fn now(names: Fact<Vec<String>>) -> Answer {
-        Answer { at: Instant::now(), names }
+impl SearchResult {
+    fn now(names: Fact<Vec<String>>) -> SearchResult {
+        SearchResult { at: Instant::now(), names }
     }
 
-    fn holds(&self) -> bool {
+    fn is_fresh(&self) -> bool {
         let signed = matches!(&self.names, Fact::Known(names) if !names.is_empty());
-        self.at.elapsed() < if signed { SIGNED_FOR } else { UNSIGNED_FOR }
+        self.at.elapsed() < if signed { SIGNED_TTL } else { UNSIGNED_TTL }
     }
 }
 
 impl Verifier {
     /// Creates a verifier that reads local repositories directly, and upstream repositories through `upstreams`.
     pub fn new(metadata: Metadata, blobs: Arc<dyn Blobs>, upstreams: Arc<dyn Upstreams>) -> Verifier {
-        let (at_once, answers) = (Semaphore::new(AT_ONCE), Mutex::default());
-        Verifier { inner: Arc::new(Inner { metadata, blobs, upstreams, at_once, answers }) }
+        let (at_once, answers) = (Semaphore::new(SEARCH_CONCURRENCY), Mutex::default());
+        Verifier { inner: Arc::new(Inner { metadata, blobs, upstreams, permits: at_once, cache: answers }) }
     }
 
     /// Returns the names of the `keys` that signed the manifest `image`, in ascending order. If several keys signed
@@ -110,7 +110,7 @@ impl Verifier {
         revision: u64,
         keys: &[(&str, &PublicKey)],
     ) -> Fact<Vec<String>> {
-        match self.inner.stored(image, revision, keys) {
+        match self.inner.stored_signers(image, revision, keys) {
             Ok(Some(names)) => return Fact::Known(names),
             Ok(None) => {}
             Err(error) => {
@@ -119,7 +119,7 @@ impl Verifier {
             }
         }
         let keys = keys.iter().map(|(name, key)| ((*name).to_owned(), (*key).clone())).collect();
-        let question = Question { purpose, repository: repository.clone(), image: *image, revision, keys };
+        let question = SearchKey { purpose, repository: repository.clone(), image: *image, revision, keys };
         let search = self.inner.search_once(question);
         search.await.names
     }
@@ -127,7 +127,7 @@ impl Verifier {
 
 impl Inner {
     /// Returns the `keys` that the metadata store records as signers of the image, or `None` if there are none.
-    fn stored(
+    fn stored_signers(
         &self,
         image: &Digest,
         revision: u64,
@@ -144,30 +144,30 @@ impl Inner {
     }
 
     /// Returns the search in progress or a fresh cached result, and otherwise starts a new search.
-    fn search_once(self: &Arc<Self>, question: Question) -> SharedSearch {
-        let mut answers = self.answers();
+    fn search_once(self: &Arc<Self>, question: SearchKey) -> SharedSearch {
+        let mut answers = self.lock_cache();
         if let Some(search) = answers.get(&question)
-            && search.peek().is_none_or(Answer::holds)
+            && search.peek().is_none_or(SearchResult::is_fresh)
         {
             return search.clone();
         }
-        if answers.len() >= ANSWERS_MAX {
-            answers.retain(|_, search| search.peek().is_none_or(Answer::holds));
+        if answers.len() >= CACHE_ENTRIES_MAX {
+            answers.retain(|_, search| search.peek().is_none_or(SearchResult::is_fresh));
         }
-        if answers.len() >= ANSWERS_MAX {
+        if answers.len() >= CACHE_ENTRIES_MAX {
             answers.retain(|_, search| search.peek().is_none());
         }
         // Searches continue after their callers have gone, so their number must be limited.
-        if answers.len() >= ANSWERS_MAX {
+        if answers.len() >= CACHE_ENTRIES_MAX {
             let why = "too many concurrent signature lookups; try again".to_owned();
-            return future::ready(Answer::now(Fact::Unknown(why))).boxed().shared();
+            return future::ready(SearchResult::now(Fact::Unknown(why))).boxed().shared();
         }
         // Run the search in its own task, because the first caller may be cancelled while others are still waiting.
         let task = tokio::spawn(self.clone().search(question.clone()));
         let search = async move {
             task.await.unwrap_or_else(|error| {
                 tracing::warn!(cause = %error, "signature lookup aborted");
-                Answer::now(Fact::Unknown("this node is shutting down".to_owned()))
+                SearchResult::now(Fact::Unknown("this node is shutting down".to_owned()))
             })
         };
         let search = search.boxed().shared();
@@ -175,10 +175,10 @@ impl Inner {
         search
     }
 
-    async fn search(self: Arc<Self>, question: Question) -> Answer {
-        let Question { purpose, repository, image, revision, keys } = question;
+    async fn search(self: Arc<Self>, question: SearchKey) -> SearchResult {
+        let SearchKey { purpose, repository, image, revision, keys } = question;
         let reader = match repository {
-            Repository::Own(repo) => {
+            Repository::Local(repo) => {
                 SignatureReader::Own { metadata: self.metadata.clone(), blobs: self.blobs.clone(), repo }
             }
             Repository::Upstream(name) => {
@@ -187,27 +187,27 @@ impl Inner {
         };
         let search = async {
             // The semaphore is never closed.
-            let _permit = self.at_once.acquire().await;
+            let _permit = self.permits.acquire().await;
             search::signed_by(&reader, &image, &keys).await
         };
-        let names = match tokio::time::timeout(SEARCH_TIME, search).await {
+        let names = match tokio::time::timeout(SEARCH_TIMEOUT, search).await {
             Ok(Ok(names)) => names,
-            Ok(Err(why)) => return Answer::now(Fact::Unknown(why)),
+            Ok(Err(why)) => return SearchResult::now(Fact::Unknown(why)),
             Err(_) => {
-                let why = format!("signature lookup timed out after {SEARCH_TIME:?}");
-                return Answer::now(Fact::Unknown(why));
+                let why = format!("signature lookup timed out after {SEARCH_TIMEOUT:?}");
+                return SearchResult::now(Fact::Unknown(why));
             }
         };
         tracing::debug!(%image, revision, ?names, "signature lookup finished");
         if purpose == Purpose::Run && !names.is_empty() {
             tokio::spawn(store(self.metadata.clone(), image, revision, names.clone()));
         }
-        Answer::now(Fact::Known(names))
+        SearchResult::now(Fact::Known(names))
     }
 
-    fn answers(&self) -> MutexGuard<'_, HashMap<Question, SharedSearch>> {
+    fn lock_cache(&self) -> MutexGuard<'_, HashMap<SearchKey, SharedSearch>> {
         // Poisoning is harmless, because no update under the lock leaves partial state.
-        self.answers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

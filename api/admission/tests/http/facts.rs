@@ -7,8 +7,8 @@ use std::time::Duration;
 use reqwest::Method;
 use serde_json::{Value, json};
 use trow_api_oci::Settings;
-use trow_api_oci::proxy::PullError;
 use trow_api_oci::proxy::fake::Repo;
+use trow_api_oci::upstreams::PullError;
 use trow_api_spec::UpstreamName;
 use trow_raft_types::Digest;
 
@@ -64,13 +64,13 @@ async fn an_image_must_exist_where_a_rule_says_so() {
         assert!(message.contains("denied by allow[0]") && message.contains("image not found"), "{message}");
     }
     // No blob was asked for, and nothing but what a HEAD tells.
-    assert!(registry.upstreams.asked().iter().all(|asked| asked.starts_with("head ")));
+    assert!(registry.upstreams.requests().iter().all(|asked| asked.starts_with("head ")));
 
     let fails =
         PullError::Unavailable { why: "docker.io does not answer".into(), retry: Duration::from_secs(5) };
     registry
         .upstreams
-        .put(upstream_name("docker.io", "nginx"), Repo { fails: Some(fails), ..Repo::default() });
+        .put(upstream_name("docker.io", "nginx"), Repo { error: Some(fails), ..Repo::default() });
     let message = webhook.validate(&reviews::of_image("nginx:1")).await.expect("what is not known is let in");
     assert!(message.contains("docker.io does not answer"), "{message}");
 }
@@ -92,7 +92,7 @@ async fn an_image_must_be_on_all_its_nodes_where_a_rule_says_so() {
     assert!(webhook.validate(&reviews::of_image("trow.test/app:2")).await.is_some());
     // For cached images there is no promise of copies.
     assert!(webhook.validate(&reviews::of_image("nginx:1")).await.is_some());
-    registry.blobs.damage(&Digest::sha256(b"layer"), None);
+    registry.blobs.corrupt(&Digest::sha256(b"layer"), None);
     let message = webhook.validate(&reviews::of_image("trow.test/app:1")).await.expect("a copy is missing");
     let why = "the image is not yet replicated to n1: try again shortly";
     assert!(message.contains("denied by allow[0]") && message.contains(why), "{message}");
@@ -151,7 +151,7 @@ async fn a_tag_gets_the_digest_that_a_pull_gets() {
     for untouched in ["trow.test/app:2", "bad:1", "Nginx", &format!("trow.test/app@{ours}")] {
         assert_eq!(webhook.mutate(&reviews::of_image(untouched)).await.1, 0, "{untouched}");
     }
-    assert!(!registry.upstreams.asked().iter().any(|asked| asked.contains("library/bad")));
+    assert!(!registry.upstreams.requests().iter().any(|asked| asked.contains("library/bad")));
 
     // Templates and mirror Pods are not rewritten.
     let deployment = reviews::all().remove("deployment-create").unwrap();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use serde_json::json;
 use tokio::sync::{Semaphore, mpsc};
-use trow_api_oci::proxy::{Content, PullError, Pulled, Relayed, Upstreams};
+use trow_api_oci::upstreams::{PullError, PulledBlob, PulledManifest, UpstreamList, Upstreams};
 use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, Evidence, Reference};
 
@@ -22,15 +22,15 @@ struct Slow {
 
 #[async_trait]
 impl Upstreams for Slow {
-    fn needs_user(&self, _: &UpstreamName) -> bool {
+    fn requires_auth(&self, _: &UpstreamName) -> bool {
         false
     }
 
-    async fn manifest(&self, _: &UpstreamName, _: &Reference, _: bool) -> Result<Pulled, PullError> {
+    async fn manifest(&self, _: &UpstreamName, _: &Reference, _: bool) -> Result<PulledManifest, PullError> {
         self.asked.send(()).expect("the test lasts longer");
         self.let_go.acquire().await.expect("it is never closed").forget();
         let digest = Digest::sha256(b"any");
-        Ok(Pulled { digest, media_type: IMAGE.into(), size: 3, bytes: None, index: 0, stale: None })
+        Ok(PulledManifest { digest, media_type: IMAGE.into(), size: 3, bytes: None, index: 0, stale: None })
     }
 
     async fn blob_size(&self, _: &UpstreamName, _: &Digest) -> Result<u64, PullError> {
@@ -42,19 +42,29 @@ impl Upstreams for Slow {
         _: &UpstreamName,
         _: &Digest,
         _: &(dyn for<'s> Fn(u64) -> Option<Range<u64>> + Send + Sync),
-    ) -> Result<Content, PullError> {
+    ) -> Result<PulledBlob, PullError> {
         Err(PullError::NotFound)
     }
 
-    async fn tags(&self, _: &UpstreamName, _: Option<usize>, _: Option<&str>) -> Result<Relayed, PullError> {
+    async fn tags(
+        &self,
+        _: &UpstreamName,
+        _: Option<usize>,
+        _: Option<&str>,
+    ) -> Result<UpstreamList, PullError> {
         Err(PullError::NotFound)
     }
 
-    async fn referrers(&self, _: &UpstreamName, _: &Digest, _: Option<&str>) -> Result<Relayed, PullError> {
+    async fn referrers(
+        &self,
+        _: &UpstreamName,
+        _: &Digest,
+        _: Option<&str>,
+    ) -> Result<UpstreamList, PullError> {
         Err(PullError::NotFound)
     }
 
-    async fn hold(&self, _: &UpstreamName, _: &Digest) -> Option<(u64, Vec<Evidence>)> {
+    async fn make_durable(&self, _: &UpstreamName, _: &Digest) -> Option<(u64, Vec<Evidence>)> {
         None
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::FutureExt;
 use trow_api_admission::signature::{Purpose, Verifier};
-use trow_api_oci::proxy::{Content, PullError, Pulled, Relayed, Upstreams};
+use trow_api_oci::upstreams::{PullError, PulledBlob, PulledManifest, UpstreamList, Upstreams};
 use trow_api_policy::image_policy::Fact;
 use trow_api_policy::signature::PublicKey;
 use trow_api_spec::{Repository, UpstreamName};
@@ -38,11 +38,11 @@ impl Drop for Waits<'_> {
 
 #[async_trait]
 impl Upstreams for Silent {
-    fn needs_user(&self, _: &UpstreamName) -> bool {
+    fn requires_auth(&self, _: &UpstreamName) -> bool {
         false
     }
 
-    async fn manifest(&self, _: &UpstreamName, _: &Reference, _: bool) -> Result<Pulled, PullError> {
+    async fn manifest(&self, _: &UpstreamName, _: &Reference, _: bool) -> Result<PulledManifest, PullError> {
         std::future::pending().await
     }
 
@@ -55,23 +55,33 @@ impl Upstreams for Silent {
         _: &UpstreamName,
         _: &Digest,
         _: &(dyn for<'s> Fn(u64) -> Option<Range<u64>> + Send + Sync),
-    ) -> Result<Content, PullError> {
+    ) -> Result<PulledBlob, PullError> {
         std::future::pending().await
     }
 
-    async fn tags(&self, _: &UpstreamName, _: Option<usize>, _: Option<&str>) -> Result<Relayed, PullError> {
+    async fn tags(
+        &self,
+        _: &UpstreamName,
+        _: Option<usize>,
+        _: Option<&str>,
+    ) -> Result<UpstreamList, PullError> {
         std::future::pending().await
     }
 
     /// Each search asks for this once.
-    async fn referrers(&self, _: &UpstreamName, _: &Digest, _: Option<&str>) -> Result<Relayed, PullError> {
+    async fn referrers(
+        &self,
+        _: &UpstreamName,
+        _: &Digest,
+        _: Option<&str>,
+    ) -> Result<UpstreamList, PullError> {
         let waiting = self.waiting.fetch_add(1, Ordering::SeqCst) + 1;
         self.most.fetch_max(waiting, Ordering::SeqCst);
         let _waits = Waits(self);
         std::future::pending().await
     }
 
-    async fn hold(&self, _: &UpstreamName, _: &Digest) -> Option<(u64, Vec<Evidence>)> {
+    async fn make_durable(&self, _: &UpstreamName, _: &Digest) -> Option<(u64, Vec<Evidence>)> {
         None
     }
 }

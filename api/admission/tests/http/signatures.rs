@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use trow_api_admission::signature::{Purpose, Verifier};
 use trow_api_oci::Settings;
 use trow_api_oci::proxy::fake::Repo;
-use trow_api_oci::proxy::{PullError, Relayed};
+use trow_api_oci::upstreams::{PullError, UpstreamList};
 use trow_api_policy::image_policy::Fact;
 use trow_api_policy::signature::PublicKey;
 use trow_api_spec::{Repository, UpstreamName};
@@ -64,7 +64,7 @@ fn why(fact: Fact<Vec<String>>) -> String {
 }
 
 fn own() -> Repository {
-    Repository::Own("acme/app".parse().unwrap())
+    Repository::Local("acme/app".parse().unwrap())
 }
 
 fn name() -> UpstreamName {
@@ -87,9 +87,9 @@ fn descriptor(manifest: &str, annotations: Value) -> Value {
     })
 }
 
-fn list(of: &[Value]) -> Relayed {
+fn list(of: &[Value]) -> UpstreamList {
     let json = json!({ "schemaVersion": 2, "manifests": of }).to_string().into();
-    Relayed { json, next: None, filtered: false, stale: None }
+    UpstreamList { json, next: None, filtered: false, stale: None }
 }
 
 fn with(repo: &mut Repo, manifest: &str, blob: &str) {
@@ -124,7 +124,7 @@ async fn an_image_counts_as_signed_soon_after_it_is() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     // Another repository has no signature, and another key made none.
-    let other = Repository::Own("acme/copy".parse().unwrap());
+    let other = Repository::Local("acme/copy".parse().unwrap());
     assert_eq!(by_both(&verifier, &other, 0).await, known(&[]));
     let stranger = key(cosign!("other-key.pub"));
     assert_eq!(
@@ -164,7 +164,7 @@ async fn many_who_ask_at_once_are_one_look() {
     let at = Repository::Upstream(name());
     let asked = futures::future::join_all((0..50).map(|_| by_both(&verifier, &at, 0))).await;
     assert!(asked.iter().all(|fact| *fact == known(&["ecdsa", "rsa"])));
-    let asked = registry.upstreams.asked();
+    let asked = registry.upstreams.requests();
     let lists = asked.iter().filter(|line| line.starts_with("referrers "));
     assert_eq!((lists.count(), asked.len()), (1, 5), "{asked:?}");
 }
@@ -174,18 +174,20 @@ async fn what_cannot_be_read_is_unknown_unless_a_signature_is_found() {
     let gone = PullError::Unavailable { why: "upstream is down".into(), retry: Duration::from_secs(5) };
     let (registry, verifier) = started().await;
     let at = Repository::Upstream(name());
-    registry.upstreams.put(name(), Repo { fails: Some(gone), ..upstream(true, true) });
+    registry.upstreams.put(name(), Repo { error: Some(gone), ..upstream(true, true) });
     assert_eq!(why(by_both(&verifier, &at, 0).await), "upstream is down");
     // An incomplete list, first without a signature on it and then with one.
     let stale = |repo: Repo| {
-        let listed = Relayed { stale: Some("upstream is old".into()), ..repo.referrers.clone().unwrap() };
+        let listed =
+            UpstreamList { stale: Some("upstream is old".into()), ..repo.referrers.clone().unwrap() };
         Repo { referrers: Some(listed), ..repo }
     };
     registry.upstreams.put(name(), stale(upstream(false, false)));
     assert_eq!(why(by_both(&verifier, &at, 1).await), "upstream is old");
     registry.upstreams.put(name(), stale(upstream(false, true)));
     assert_eq!(by_both(&verifier, &at, 2).await, known(&["ecdsa"]));
-    let broken = Repo { breaks: Some((10, Some(std::io::ErrorKind::TimedOut))), ..upstream(true, false) };
+    let broken =
+        Repo { truncate_after: Some((10, Some(std::io::ErrorKind::TimedOut))), ..upstream(true, false) };
     registry.upstreams.put(name(), broken);
     assert!(why(by_both(&verifier, &at, 3).await).contains("interrupted"));
     // A blob that is longer or shorter than it should be is no signature.
@@ -194,7 +196,7 @@ async fn what_cannot_be_read_is_unknown_unless_a_signature_is_found() {
     other.blobs.insert(bundle, Bytes::from_static(b"{}"));
     registry.upstreams.put(name(), other);
     assert_eq!(by_both(&verifier, &at, 4).await, known(&[]));
-    let garbage = Relayed { json: "[1]".into(), ..list(&[]) };
+    let garbage = UpstreamList { json: "[1]".into(), ..list(&[]) };
     registry.upstreams.put(name(), Repo { referrers: Some(garbage), ..upstream(false, false) });
     assert!(why(by_both(&verifier, &at, 5).await).contains("failed to parse"));
 }
@@ -215,7 +217,7 @@ async fn no_more_than_so_many_signatures_are_looked_at() {
     repo.referrers = Some(list(&last));
     registry.upstreams.put(name(), repo.clone());
     assert!(why(by_both(&verifier, &at, 0).await).contains("the limit of 64 signatures"));
-    let looked_at = registry.upstreams.asked().iter().filter(|line| line.starts_with("blob ")).count();
+    let looked_at = registry.upstreams.requests().iter().filter(|line| line.starts_with("blob ")).count();
     assert_eq!(looked_at, 64);
     // Referrers that say they are attestations do not count.
     let built = json!({ "dev.sigstore.bundle.predicateType": "https://example.com/built" });
@@ -298,12 +300,12 @@ async fn a_manifest_of_signatures_may_refer_to_the_image() {
 async fn a_signature_beyond_many_other_referrers_is_found_by_what_it_says_that_it_is() {
     let (registry, verifier) = started().await;
     let mut repo = upstream(false, true);
-    let first = Relayed { next: Some("sha256:1".into()), ..list(&[]) };
+    let first = UpstreamList { next: Some("sha256:1".into()), ..list(&[]) };
     let signed = repo.referrers.replace(first).unwrap();
     registry.upstreams.put(name(), repo.clone());
     let at = Repository::Upstream(name());
     assert!(why(by_both(&verifier, &at, 0).await).contains("exceeds the limit"));
-    repo.referrers_of.insert(BUNDLE.into(), signed);
+    repo.referrers_by_type.insert(BUNDLE.into(), signed);
     registry.upstreams.put(name(), repo);
     assert_eq!(by_both(&verifier, &at, 1).await, known(&["ecdsa"]));
 }
@@ -336,7 +338,7 @@ async fn a_signature_that_was_seen_stays_known_until_the_policy_changes() {
 
     // The upstream is gone and this verifier is new, so the answer can only come from the cluster's metadata.
     let gone = PullError::Unavailable { why: "upstream is down".into(), retry: Duration::from_secs(5) };
-    registry.upstreams.put(name(), Repo { fails: Some(gone), ..Repo::default() });
+    registry.upstreams.put(name(), Repo { error: Some(gone), ..Repo::default() });
     let late = Verifier::new(registry.metadata.clone(), registry.blobs.clone(), registry.upstreams.clone());
     assert_eq!(by_both(&late, &at, revision).await, known(&["ecdsa"]));
     // It does not count for other keys or another revision of the policy.

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use trow_api_admission::{Admission, AdmissionMetrics, Namespaces};
 use trow_api_oci::HttpMetrics;
-use trow_api_oci::proxy::Upstreams;
+use trow_api_oci::upstreams::Upstreams;
 use trow_api_policy::image_policy::Labels;
 use trow_api_spec::Prefixes;
 use trow_raft_types::Command;
@@ -44,7 +44,7 @@ impl Namespaces for FakeNamespaces {
         }
     }
 
-    fn unavailable(&self) -> Option<&str> {
+    fn unavailable_reason(&self) -> Option<&str> {
         None
     }
 }
@@ -80,7 +80,7 @@ impl Webhook {
             max_staleness,
             requests: HttpMetrics::register(&mut counters),
             metrics: AdmissionMetrics::register(&mut counters),
-            trail: Arc::new(trow_api_oci::audit::NoTrail),
+            audit_log: Arc::new(trow_api_oci::audit::NoopAuditSink),
             seen: Default::default(),
             adopt: |_, _| (),
         };

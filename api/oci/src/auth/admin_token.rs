@@ -21,7 +21,7 @@ impl AdminToken {
     }
 
     /// Returns whether `text` is the admin token, comparing in constant time.
-    pub(super) fn is(&self, text: &[u8]) -> bool {
+    pub(super) fn matches(&self, text: &[u8]) -> bool {
         let hash: [u8; 32] = Sha256::digest(text).into();
         self.0.ct_eq(&hash).into()
     }

@@ -9,18 +9,18 @@ use axum::response::Response;
 use http::header::WWW_AUTHENTICATE;
 use http::request::Parts;
 use http::{HeaderValue, StatusCode};
-use trow_api_policy::access::{Caller, Rights, Verb};
+use trow_api_policy::access::{Caller, Permissions, Verb};
 use trow_api_spec::{Error, Problem};
-use trow_raft_state::backup::STAGING_REPO;
 use trow_raft_types::RepoName;
+use trow_raft_types::name::STAGING_REPO;
 
-use super::challenge::{BASIC, LOG_IN, TokenError, bearer, unauthorized};
+use super::challenge::{AUTH_REQUIRED, BASIC, TokenError, bearer, unauthorized};
 use super::client::Client;
 use super::credentials::Credentials;
-use super::login::{Agreed, Auth};
+use super::login::{Auth, AuthState};
 use super::robot;
 use super::scope::{Resource, Scope};
-use super::sender::{Proof, Sender};
+use super::sender::{AuthMethod, Sender};
 use super::token_endpoint::admit_login;
 use crate::audit::{RequestEvent, RequestKind};
 use crate::http::headers;
@@ -37,12 +37,12 @@ pub(crate) struct Authenticator {
 
 /// The permission that a request requires.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Need {
+pub(crate) enum RequiredPermission {
     /// Permission on one repository, identified by its full name.
     Repo(Verb, RepoName),
     /// The request targets no single repository. Named callers are always allowed. Other callers need the
     /// permission on at least one repository with this prefix.
-    Below(Verb, String),
+    Prefix(Verb, String),
 }
 
 /// The token scope that a request requires.
@@ -60,34 +60,36 @@ pub(crate) enum RequiredScope {
 /// A request to be authorized.
 pub(crate) struct AccessRequest {
     pub(crate) client: Client,
-    pub(crate) need: Need,
+    pub(crate) permission: RequiredPermission,
     scope: RequiredScope,
-    agreed: Agreed,
+    agreed: AuthState,
 }
 
-impl Need {
+impl RequiredPermission {
     fn verb(&self) -> Verb {
         match self {
-            Need::Repo(verb, _) | Need::Below(verb, _) => *verb,
+            RequiredPermission::Repo(verb, _) | RequiredPermission::Prefix(verb, _) => *verb,
         }
     }
 
     pub(crate) fn repo(&self) -> Option<&RepoName> {
         match self {
-            Need::Repo(_, repo) => Some(repo),
-            Need::Below(..) => None,
+            RequiredPermission::Repo(_, repo) => Some(repo),
+            RequiredPermission::Prefix(..) => None,
         }
     }
 
-    fn is_met_by(&self, rights: &Rights) -> bool {
+    fn is_met_by(&self, rights: &Permissions) -> bool {
         match self {
-            Need::Repo(verb, repo) => rights.may(*verb, repo),
-            Need::Below(verb, prefix) => rights.has_name() || rights.may_below(*verb, prefix),
+            RequiredPermission::Repo(verb, repo) => rights.may(*verb, repo),
+            RequiredPermission::Prefix(verb, prefix) => {
+                rights.is_authenticated() || rights.may_below(*verb, prefix)
+            }
         }
     }
 
     /// Returns the message that explains why `who` is denied.
-    fn refusal(&self, who: &str) -> String {
+    fn denial_message(&self, who: &str) -> String {
         let what = match self.verb() {
             Verb::Pull => "pull from",
             Verb::Create | Verb::Push => "push to",
@@ -107,23 +109,23 @@ impl AccessRequest {
     fn is_covered_by(&self, sender: &Sender) -> bool {
         match &self.scope {
             RequiredScope::VersionCheck { .. } | RequiredScope::None => true,
-            RequiredScope::For(resource) => sender.covers(resource, self.need.verb()),
+            RequiredScope::For(resource) => sender.covers(resource, self.permission.verb()),
         }
     }
 
     /// Returns whether a request outside its token's scopes may proceed with anonymous permissions.
-    fn is_as_good_as_anonymous(&self, sender: &Sender, anonymous: &Rights) -> bool {
+    fn allows_anonymous_fallback(&self, sender: &Sender, anonymous: &Permissions) -> bool {
         // With an access policy, the anonymous catalog may be shorter than the caller's, who would not notice.
         let is_other_list = self.scope == RequiredScope::For(Resource::Catalog)
             && self.agreed.rules.revision().is_some()
-            && sender.rights.has_name();
-        self.need.verb() == Verb::Pull && self.need.is_met_by(anonymous) && !is_other_list
+            && sender.rights.is_authenticated();
+        self.permission.verb() == Verb::Pull && self.permission.is_met_by(anonymous) && !is_other_list
     }
 
     fn scope(&self) -> Option<Scope> {
         match &self.scope {
             RequiredScope::VersionCheck { .. } | RequiredScope::None => None,
-            RequiredScope::For(resource) => Some(Scope::needed(resource.clone(), self.need.verb())),
+            RequiredScope::For(resource) => Some(Scope::needed(resource.clone(), self.permission.verb())),
         }
     }
 }
@@ -137,10 +139,15 @@ impl Authenticator {
     pub(crate) fn access_request(
         &self,
         head: &Parts,
-        need: Need,
+        need: RequiredPermission,
         scope: RequiredScope,
     ) -> Result<AccessRequest, Error> {
-        Ok(AccessRequest { client: self.auth.client(head), need, scope, agreed: self.auth.agreed()? })
+        Ok(AccessRequest {
+            client: self.auth.client(head),
+            permission: need,
+            scope,
+            agreed: self.auth.state()?,
+        })
     }
 
     /// Authenticates and authorizes the request, and adds the caller's name to its span. `streams` is whether
@@ -155,91 +162,117 @@ impl Authenticator {
         head: &Parts,
         streams: bool,
     ) -> Result<Sender, Error> {
-        let mut sender = self.sender(request, head, streams).await?;
+        let mut sender = self.authenticate(request, head, streams).await?;
         if request.scope == (RequiredScope::VersionCheck { as_mirror: false }) {
             let has_tokens = self.realm(request).is_some();
-            match sender.proof {
+            match sender.method {
                 // Docker never sends credentials if an unauthenticated version check returns 200.
-                Proof::None if has_tokens => return Err(self.asking(request, None, unauthorized(LOG_IN))),
-                Proof::None => {}
-                Proof::Password => {
+                AuthMethod::None if has_tokens => {
+                    return Err(self.with_challenge(request, None, unauthorized(AUTH_REQUIRED)));
+                }
+                AuthMethod::None => {}
+                AuthMethod::Password => {
                     admit_login(&self.auth, &sender.rights, &request.client)
-                        .map_err(|error| self.asking(request, None, error))?;
+                        .map_err(|error| self.with_challenge(request, None, error))?;
                     return Ok(sender);
                 }
-                Proof::Token if has_tokens => return Ok(sender),
-                Proof::Token => {}
+                AuthMethod::Token if has_tokens => return Ok(sender),
+                AuthMethod::Token => {}
             }
         }
-        if !request.need.is_met_by(&sender.rights) {
-            return Err(self.refuse(request, &sender));
+        if !request.permission.is_met_by(&sender.rights) {
+            return Err(self.deny(request, &sender));
         }
         if !request.is_covered_by(&sender) {
-            let anonymous = request.agreed.rules.rights(Caller::Anonymous);
-            if !request.is_as_good_as_anonymous(&sender, &anonymous) {
+            let anonymous = request.agreed.rules.permissions(Caller::Anonymous);
+            if !request.allows_anonymous_fallback(&sender, &anonymous) {
                 let why =
                     "insufficient token scope: request a token with the scope in the WWW-Authenticate header";
-                return Err(self.asking(request, Some(TokenError::InsufficientScope), unauthorized(why)));
+                return Err(self.with_challenge(
+                    request,
+                    Some(TokenError::InsufficientScope),
+                    unauthorized(why),
+                ));
             }
             sender.rights = anonymous;
         }
         Ok(sender)
     }
 
-    async fn sender(&self, request: &AccessRequest, head: &Parts, streams: bool) -> Result<Sender, Error> {
+    async fn authenticate(
+        &self,
+        request: &AccessRequest,
+        head: &Parts,
+        streams: bool,
+    ) -> Result<Sender, Error> {
         let agreed = &request.agreed;
-        let (caller, proof, scopes) = match Credentials::of(&head.headers) {
+        let (caller, proof, scopes) = match Credentials::from_headers(&head.headers) {
             Credentials::Bearer(text) if self.auth.is_scoped(&text) => {
                 let Some((caller, scopes)) = self.auth.read_token(agreed, &text, streams)? else {
                     let why = "the token is invalid, expired or revoked: log in again";
-                    let event =
-                        RequestEvent { reason: Some(why), ..request.client.event(RequestKind::LoginFailed) };
-                    self.auth.parts().trail.record(&event);
-                    return Err(self.asking(request, Some(TokenError::InvalidToken), unauthorized(why)));
+                    let event = RequestEvent {
+                        reason: Some(why),
+                        ..request.client.audit_event(RequestKind::LoginFailed)
+                    };
+                    self.auth.parts().audit.record(&event);
+                    return Err(self.with_challenge(
+                        request,
+                        Some(TokenError::InvalidToken),
+                        unauthorized(why),
+                    ));
                 };
                 tracing::Span::current().record("caller", caller.name());
-                (caller, Proof::Token, scopes)
+                (caller, AuthMethod::Token, scopes)
             }
             credentials => {
                 let error = matches!(credentials, Credentials::Bearer(_)).then_some(TokenError::InvalidToken);
                 let login = self.auth.log_in(agreed, credentials, &request.client).await;
-                let caller = login.map_err(|refusal| self.asking(request, error, refusal))?.caller;
-                let proof = if caller == Caller::Anonymous { Proof::None } else { Proof::Password };
+                let caller = login.map_err(|refusal| self.with_challenge(request, error, refusal))?.caller;
+                let proof = if caller == Caller::Anonymous { AuthMethod::None } else { AuthMethod::Password };
                 (caller, proof, Vec::new())
             }
         };
-        Ok(Sender { name: caller.name().to_owned(), rights: agreed.rules.rights(caller), proof, scopes })
+        Ok(Sender {
+            name: caller.name().to_owned(),
+            rights: agreed.rules.permissions(caller),
+            method: proof,
+            scopes,
+        })
     }
 
     /// Builds the error for a caller that lacks the required permission.
-    fn refuse(&self, request: &AccessRequest, sender: &Sender) -> Error {
-        let why = request.need.refusal(&sender.name);
+    fn deny(&self, request: &AccessRequest, sender: &Sender) -> Error {
+        let why = request.permission.denial_message(&sender.name);
         // Clients first send a request without credentials to get a challenge. That is not audited as a denial.
-        if sender.proof != Proof::None {
-            self.record_refusal(request, sender, &why);
+        if sender.method != AuthMethod::None {
+            self.record_denial(request, sender, &why);
         }
         if *sender.rights.caller() != Caller::Anonymous {
             return Error::new(Problem::Denied, why);
         }
-        let how = match (request.need.verb(), request.agreed.rules.revision()) {
+        let how = match (request.permission.verb(), request.agreed.rules.revision()) {
             (Verb::Delete, None) => {
                 "admin token required: send it as a bearer token, or as the password of user admin"
             }
-            _ if request.agreed.has_logins => LOG_IN,
+            _ if request.agreed.has_logins => AUTH_REQUIRED,
             _ => {
                 "admin token required because no users are configured: send it as a bearer token, or as the \
                  password of user admin"
             }
         };
-        self.asking(request, sender.proof.error(), unauthorized(how))
+        self.with_challenge(request, sender.method.error(), unauthorized(how))
     }
 
     /// Records a denial in the audit log.
-    pub(crate) fn record_refusal(&self, request: &AccessRequest, sender: &Sender, why: &str) {
-        let (who, repository) = (Some(sender.name.as_str()), request.need.repo().map(RepoName::as_str));
-        let event =
-            RequestEvent { who, repository, reason: Some(why), ..request.client.event(RequestKind::Denied) };
-        self.auth.parts().trail.record(&event);
+    pub(crate) fn record_denial(&self, request: &AccessRequest, sender: &Sender, why: &str) {
+        let (who, repository) = (Some(sender.name.as_str()), request.permission.repo().map(RepoName::as_str));
+        let event = RequestEvent {
+            actor: who,
+            repository,
+            reason: Some(why),
+            ..request.client.audit_event(RequestKind::Denied)
+        };
+        self.auth.parts().audit.record(&event);
     }
 
     /// Adds an authentication challenge if the client needs one, and a warning if a robot account's secret
@@ -247,11 +280,11 @@ impl Authenticator {
     pub(crate) fn add_headers(&self, request: &AccessRequest, sender: &Sender, response: &mut Response) {
         headers::warning(response, robot::warning(sender.rights.caller()));
         let challenge = match response.status() {
-            StatusCode::UNAUTHORIZED => self.challenge(request, sender.proof.error()),
+            StatusCode::UNAUTHORIZED => self.challenge(request, sender.method.error()),
             // podman, buildah and skopeo only send credentials later if this response has a challenge.
             StatusCode::OK
                 if matches!(request.scope, RequiredScope::VersionCheck { .. })
-                    && sender.proof == Proof::None
+                    && sender.method == AuthMethod::None
                     && self.realm(request).is_none() =>
             {
                 BASIC
@@ -271,7 +304,7 @@ impl Authenticator {
     /// Returns the token endpoint URL for this client, or `None` if it should use basic authentication: logins
     /// are not configured, not all nodes support tokens, or the URL that the client used is unknown.
     fn realm(&self, request: &AccessRequest) -> Option<String> {
-        if !request.agreed.has_logins || !self.auth.all_nodes_know_tokens() {
+        if !request.agreed.has_logins || !self.auth.tokens_supported() {
             return None;
         }
         if let Some(realm) = &self.auth.parts().settings.realm {
@@ -284,7 +317,12 @@ impl Authenticator {
     }
 
     /// Adds this client's challenge to a 401 error. Other errors are returned unchanged.
-    fn asking(&self, request: &AccessRequest, token_error: Option<TokenError>, error: Error) -> Error {
+    fn with_challenge(
+        &self,
+        request: &AccessRequest,
+        token_error: Option<TokenError>,
+        error: Error,
+    ) -> Error {
         match error.problem() {
             Problem::Unauthorized => error.challenge(self.challenge(request, token_error)),
             _ => error,

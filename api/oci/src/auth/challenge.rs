@@ -16,7 +16,8 @@ pub(super) const BASIC: HeaderValue = HeaderValue::from_static("Basic realm=\"tr
 const SERVICE: &str = "trow";
 
 /// The error message for callers without credentials when authentication is required.
-pub(super) const LOG_IN: &str = "authentication required: log in with a password, robot secret or token";
+pub(super) const AUTH_REQUIRED: &str =
+    "authentication required: log in with a password, robot secret or token";
 
 /// The RFC 6750 error code for a rejected token.
 ///

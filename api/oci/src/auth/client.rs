@@ -65,31 +65,32 @@ pub struct Client {
 
 impl Client {
     /// Identifies the client of a request. `tls` is whether the listener uses TLS.
-    pub(super) fn of(head: &Parts, proxies: &[Network], tls: bool) -> Client {
+    pub(super) fn from_request(head: &Parts, proxies: &[Network], tls: bool) -> Client {
         let host = match head.uri.authority() {
             Some(authority) => HeaderValue::from_str(authority.as_str()).ok(),
             None => head.headers.get(HOST).cloned(),
         };
         Client {
             from: client_address(&head.headers, &head.extensions, proxies),
-            host: host.filter(|host| is_host(host.as_bytes())),
+            host: host.filter(|host| is_valid_host(host.as_bytes())),
             scheme: scheme(head, proxies, tls),
             agent: head.headers.get(USER_AGENT).cloned(),
         }
     }
 
     /// Returns an audit event with the client's address, user agent and requested host.
-    pub(crate) fn event(&self, kind: RequestKind) -> RequestEvent<'_> {
+    pub(crate) fn audit_event(&self, kind: RequestKind) -> RequestEvent<'_> {
         fn text(value: Option<&HeaderValue>) -> Option<&str> {
             std::str::from_utf8(value?.as_bytes()).ok()
         }
         let (agent, registry) = (text(self.agent.as_ref()), text(self.host.as_ref()));
-        RequestEvent { from: self.from, agent, registry, ..RequestEvent::of(kind) }
+        RequestEvent { client_ip: self.from, user_agent: agent, registry, ..RequestEvent::new(kind) }
     }
 
     /// Returns the request details to store in Raft log entries.
     pub(super) fn origin(&self, with_address: bool) -> Origin {
-        let RequestEvent { from, agent, registry, .. } = self.event(RequestKind::Denied);
+        let RequestEvent { client_ip: from, user_agent: agent, registry, .. } =
+            self.audit_event(RequestKind::Denied);
         let id = request_id::current().map(|id| id.to_string()).unwrap_or_default();
         let address = from.filter(|_| with_address).map(|from| from.to_string()).unwrap_or_default();
         Origin::new(&id, &address, agent.unwrap_or_default(), registry.unwrap_or_default())
@@ -122,7 +123,7 @@ fn client_address(headers: &HeaderMap, extensions: &Extensions, proxies: &[Netwo
     let hops = headers.get_all(FORWARDED_FOR).iter().map(|hops| hops.to_str().unwrap_or_default());
     let mut hops: Vec<&str> = hops.flat_map(|hops| hops.split(',')).collect();
     while trusts(proxies, client) {
-        let Some(before) = hops.pop().and_then(|hop| address(hop.trim())) else { break };
+        let Some(before) = hops.pop().and_then(|hop| parse_address(hop.trim())) else { break };
         client = before;
     }
     Some(client)
@@ -155,7 +156,8 @@ fn suggests_proxy(head: &Parts, proxies: &[Network]) -> bool {
 /// Returns whether the client addressed a loopback host, where a password does not cross the network.
 fn is_for_loopback(head: &Parts) -> bool {
     let host = head.headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    host.split(':').next() == Some("localhost") || address(host).is_some_and(|address| address.is_loopback())
+    host.split(':').next() == Some("localhost")
+        || parse_address(host).is_some_and(|address| address.is_loopback())
 }
 
 fn peer(extensions: &Extensions) -> Option<IpAddr> {
@@ -167,14 +169,14 @@ fn trusts(proxies: &[Network], address: IpAddr) -> bool {
 }
 
 /// Parses a forwarded address, to which some proxies append a port.
-fn address(text: &str) -> Option<IpAddr> {
+fn parse_address(text: &str) -> Option<IpAddr> {
     let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
     let address = bare.parse().or_else(|_| text.parse::<SocketAddr>().map(|address| address.ip()));
     address.ok().map(|address| address.to_canonical())
 }
 
 /// Returns whether the host is safe to use in a URL and in a quoted string.
-fn is_host(text: &[u8]) -> bool {
+fn is_valid_host(text: &[u8]) -> bool {
     let plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(byte);
     (1..=HOST_MAX).contains(&text.len()) && text.iter().all(plain)
 }
@@ -197,7 +199,7 @@ mod tests {
     }
 
     fn seen(head: &Parts, tls: bool) -> Client {
-        Client::of(head, &PROXIES.map(|network| network.parse::<Network>().unwrap()), tls)
+        Client::from_request(head, &PROXIES.map(|network| network.parse::<Network>().unwrap()), tls)
     }
 
     #[test]

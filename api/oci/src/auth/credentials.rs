@@ -16,30 +16,30 @@ pub(crate) enum Credentials {
     /// A username and a password. The password may contain any bytes.
     Basic { user: String, password: Vec<u8> },
     /// A malformed, repeated or unsupported `Authorization` header.
-    Unreadable,
+    Malformed,
 }
 
 impl Credentials {
-    pub(crate) fn of(headers: &HeaderMap) -> Credentials {
+    pub(crate) fn from_headers(headers: &HeaderMap) -> Credentials {
         let mut sent = headers.get_all(AUTHORIZATION).iter();
         let Some(value) = sent.next() else { return Credentials::None };
         if sent.next().is_some() {
-            return Credentials::Unreadable;
+            return Credentials::Malformed;
         }
         let Some((scheme, credentials)) = value.to_str().ok().and_then(|value| value.split_once(' ')) else {
-            return Credentials::Unreadable;
+            return Credentials::Malformed;
         };
         if scheme.eq_ignore_ascii_case("bearer") {
             return Credentials::Bearer(credentials.trim().to_owned());
         }
         if !scheme.eq_ignore_ascii_case("basic") {
-            return Credentials::Unreadable;
+            return Credentials::Malformed;
         }
-        basic(credentials.trim()).unwrap_or(Credentials::Unreadable)
+        parse_basic(credentials.trim()).unwrap_or(Credentials::Malformed)
     }
 }
 
-fn basic(encoded: &str) -> Option<Credentials> {
+fn parse_basic(encoded: &str) -> Option<Credentials> {
     let decoded = BASE64_STANDARD.decode(encoded).ok()?;
     let colon = decoded.iter().position(|byte| *byte == b':')?;
     let user = String::from_utf8(decoded[..colon].to_vec()).ok()?;
@@ -61,13 +61,13 @@ mod tests {
         for value in values {
             headers.append(AUTHORIZATION, value.parse().unwrap());
         }
-        match Credentials::of(&headers) {
+        match Credentials::from_headers(&headers) {
             Credentials::None => "none".to_owned(),
             Credentials::Bearer(token) => format!("bearer {token}"),
             Credentials::Basic { user, password } => {
                 format!("basic {user} {}", String::from_utf8_lossy(&password))
             }
-            Credentials::Unreadable => "unreadable".to_owned(),
+            Credentials::Malformed => "unreadable".to_owned(),
         }
     }
 

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use trow_api_policy::access::Issuer;
+use trow_api_policy::access::OidcProvider;
 
 /// Maximum number of removed htpasswd lines to track.
 const REMOVED_MAX: usize = 1 << 16;
@@ -18,13 +18,13 @@ pub(super) struct Fingerprint(u64);
 
 impl Fingerprint {
     /// Creates a fingerprint from the first bytes of `hash`.
-    pub(super) fn of(hash: &[u8]) -> Fingerprint {
+    pub(super) fn from_hash(hash: &[u8]) -> Fingerprint {
         Fingerprint(hash.first_chunk().map_or(0, |first| u64::from_be_bytes(*first)))
     }
 
     /// Returns the fingerprint of an OIDC provider, whose name the access policy may reassign to another one.
-    pub(super) fn of_issuer(issuer: &Issuer) -> Fingerprint {
-        Fingerprint::of(&Sha256::digest(format!(
+    pub(super) fn from_issuer(issuer: &OidcProvider) -> Fingerprint {
+        Fingerprint::from_hash(&Sha256::digest(format!(
             "{}\n{}",
             issuer.url.as_deref().unwrap_or_default(),
             issuer.audience
@@ -33,8 +33,8 @@ impl Fingerprint {
 
     /// Returns the fingerprint of a user's htpasswd line. The bcrypt hash is salted, so names and passwords
     /// cannot be guessed from the fingerprint.
-    pub(super) fn of_line(name: &str, hash: &str) -> Fingerprint {
-        Fingerprint::of(&Sha256::digest(format!("{name}:{hash}")))
+    pub(super) fn from_line(name: &str, hash: &str) -> Fingerprint {
+        Fingerprint::from_hash(&Sha256::digest(format!("{name}:{hash}")))
     }
 }
 

@@ -32,12 +32,12 @@ struct Hash {
 
 /// An invalid line in an htpasswd file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("line {line}: {why}")]
-pub struct BadLine {
+#[error("line {line}: {reason}")]
+pub struct InvalidLine {
     /// The line number, starting at 1.
     pub line: usize,
     /// The problem and how to fix it.
-    pub why: &'static str,
+    pub reason: &'static str,
 }
 
 /// The work done by a password check: 2^cost bcrypt rounds for each hash computed.
@@ -52,13 +52,13 @@ impl Htpasswd {
     ///
     /// # Errors
     /// Returns all invalid lines.
-    pub fn parse(text: &str) -> Result<Htpasswd, Vec<BadLine>> {
+    pub fn parse(text: &str) -> Result<Htpasswd, Vec<InvalidLine>> {
         let (file, bad) = Htpasswd::parse_valid_lines(text);
         if bad.is_empty() { Ok(file) } else { Err(bad) }
     }
 
     /// Returns the users on valid lines, and the invalid lines. A user with several lines is omitted.
-    pub fn parse_valid_lines(text: &str) -> (Htpasswd, Vec<BadLine>) {
+    pub fn parse_valid_lines(text: &str) -> (Htpasswd, Vec<InvalidLine>) {
         let mut file = Htpasswd { users: BTreeMap::new(), cost: COST_MIN };
         let (mut bad, mut rejected) = (Vec::new(), Vec::new());
         for (index, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
@@ -66,7 +66,7 @@ impl Htpasswd {
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
-            let why = match user(line) {
+            let why = match parse_line(line) {
                 Ok((name, _)) if file.users.contains_key(name) => "duplicate user",
                 Ok((name, hash)) => {
                     file.cost = file.cost.max(hash.cost);
@@ -75,7 +75,7 @@ impl Htpasswd {
                 }
                 Err(why) => why,
             };
-            bad.push(BadLine { line: index + 1, why });
+            bad.push(InvalidLine { line: index + 1, reason: why });
             rejected.extend(line.split_once(':').map(|(name, _)| name));
         }
         // The other line may have the password that was meant to be replaced.
@@ -102,7 +102,7 @@ impl Htpasswd {
 
     /// Returns the fingerprint of the user's line.
     pub(super) fn fingerprint(&self, name: &str) -> Option<Fingerprint> {
-        Some(Fingerprint::of_line(name, &self.users.get(name)?.text))
+        Some(Fingerprint::from_line(name, &self.users.get(name)?.text))
     }
 
     /// Returns the fingerprints of the lines that are absent from `newer`.
@@ -110,7 +110,7 @@ impl Htpasswd {
         let is_removed =
             |name: &str, hash: &Hash| newer.users.get(name).is_none_or(|now| now.text != hash.text);
         let removed = self.users.iter().filter(move |(name, hash)| is_removed(name, hash));
-        removed.map(|(name, hash)| Fingerprint::of_line(name, &hash.text))
+        removed.map(|(name, hash)| Fingerprint::from_line(name, &hash.text))
     }
 
     /// Verifies a user's password, and returns the result and the work done. This is deliberately slow, so it
@@ -135,7 +135,7 @@ impl Htpasswd {
 }
 
 /// Parses a line into a username and a hash.
-fn user(line: &str) -> Result<(&str, Hash), &'static str> {
+fn parse_line(line: &str) -> Result<(&str, Hash), &'static str> {
     let (name, hash) = line.split_once(':').ok_or("expected name:hash, as written by `htpasswd -B`")?;
     if name.is_empty() || name.len() > NAME_MAX {
         return Err("the name must have 1 to 255 bytes");

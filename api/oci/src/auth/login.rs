@@ -9,9 +9,9 @@ use std::time::SystemTime;
 use http::request::Parts;
 use subtle::ConstantTimeEq as _;
 use trow_api_policy::access::check::Accounts;
-use trow_api_policy::access::issuer::{TokenRefusal, TokenVerifier};
+use trow_api_policy::access::oidc::{TokenRejection, TokenVerifier};
 use trow_api_policy::access::{
-    AccessRules, Caller, ClusterRight, IssuedCaller, ROBOT_PREFIX, Rights, RobotCaller,
+    AccessRules, Caller, ClusterPermission, OidcCaller, Permissions, ROBOT_PREFIX, RobotCaller,
 };
 use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::Metadata;
@@ -26,8 +26,8 @@ use super::fingerprint::Fingerprint;
 use super::robot;
 use super::scope::Scope;
 use super::settings::AuthSettings;
-use super::tokens::{Holder, LOGIN_PREFIX, Signer, Token, TokenKey, Tokens};
-use crate::audit::{RequestEvent, RequestKind, Trail};
+use super::tokens::{Holder, LOGIN_PREFIX, Signer, SignerCache, Token, TokenKey};
+use crate::audit::{AuditSink, RequestEvent, RequestKind};
 use crate::current_rules::CurrentRules;
 
 /// bcrypt ignores any further bytes of a password, and every signed token is longer than this.
@@ -46,17 +46,17 @@ pub struct AuthParts {
     /// Verifies OIDC tokens.
     pub verifier: Arc<dyn TokenVerifier>,
     /// Records logins and denials in the audit log.
-    pub trail: Arc<dyn Trail>,
+    pub audit: Arc<dyn AuditSink>,
     /// The authentication settings.
     pub settings: AuthSettings,
 }
 
 /// Authenticates callers. Cheap to clone.
 #[derive(Clone)]
-pub struct Auth(Arc<(AuthParts, Tokens)>);
+pub struct Auth(Arc<(AuthParts, SignerCache)>);
 
 /// A snapshot of the replicated authentication state, used for the duration of one request.
-pub(super) struct Agreed {
+pub(super) struct AuthState {
     pub(super) rules: Arc<AccessRules>,
     /// `None` until this node belongs to a cluster.
     pub(super) signer: Option<Signer>,
@@ -70,24 +70,24 @@ pub(super) struct Login {
     pub(super) caller: Caller,
     /// The subject of tokens issued for these credentials. `None` if no token can be issued right now.
     pub(super) holder: Option<Holder>,
-    pub(super) ends: Ends,
+    pub(super) expiry: Expiry,
 }
 
 /// The expiry of credentials, in Unix seconds.
 #[derive(Clone, Copy)]
-pub(super) enum Ends {
+pub(super) enum Expiry {
     /// The credentials are valid until they are changed.
-    Open,
+    Never,
     /// The credentials are an OIDC token.
-    WithToken(u64),
+    OidcToken(u64),
     /// The credentials are a login token, such as one issued in exchange for an OIDC token.
-    WithLogin(u64),
+    LoginToken(u64),
 }
 
 impl Auth {
     /// Creates an `Auth` from its dependencies.
     pub fn new(parts: AuthParts) -> Auth {
-        let tokens = Tokens::new(parts.metadata.clone(), parts.token_key.clone());
+        let tokens = SignerCache::new(parts.metadata.clone(), parts.token_key.clone());
         Auth(Arc::new((parts, tokens)))
     }
 
@@ -99,7 +99,7 @@ impl Auth {
     /// Identifies the client that sent a request.
     pub fn client(&self, head: &Parts) -> Client {
         let settings = &self.parts().settings;
-        Client::of(head, &settings.trusted_proxies, settings.tls)
+        Client::from_request(head, &settings.trusted_proxies, settings.tls)
     }
 
     /// Returns the request details to store in Raft log entries.
@@ -127,10 +127,15 @@ impl Auth {
     /// # Errors
     /// 401 if the credentials are invalid or grant no cluster permission at all. 403 if they grant only other
     /// cluster permissions. 503 if they cannot be verified now.
-    pub async fn require(&self, right: ClusterRight, head: &Parts, client: &Client) -> Result<Rights, Error> {
-        let agreed = self.agreed()?;
-        let caller = self.log_in(&agreed, Credentials::of(&head.headers), client).await?.caller;
-        let rights = agreed.rules.rights(caller);
+    pub async fn require(
+        &self,
+        right: ClusterPermission,
+        head: &Parts,
+        client: &Client,
+    ) -> Result<Permissions, Error> {
+        let agreed = self.state()?;
+        let caller = self.log_in(&agreed, Credentials::from_headers(&head.headers), client).await?.caller;
+        let rights = agreed.rules.permissions(caller);
         if rights.decide_cluster(right).is_some() {
             return Ok(rights);
         }
@@ -144,12 +149,12 @@ impl Auth {
             ),
         };
         let reason = format!("{} {}: {why}", head.method, head.uri.path());
-        self.parts().trail.record(&RequestEvent {
-            who: Some(who),
+        self.parts().audit.record(&RequestEvent {
+            actor: Some(who),
             reason: Some(&reason),
-            ..client.event(RequestKind::Denied)
+            ..client.audit_event(RequestKind::Denied)
         });
-        let has_any = ClusterRight::ALL.iter().any(|(_, other)| rights.decide_cluster(*other).is_some());
+        let has_any = ClusterPermission::ALL.iter().any(|(_, other)| rights.decide_cluster(*other).is_some());
         Err(if has_any { Error::new(Problem::Denied, why) } else { unauthorized(why) })
     }
 
@@ -157,19 +162,19 @@ impl Auth {
     ///
     /// # Errors
     /// 401 if the credentials are invalid. 503 if they cannot be verified now.
-    pub async fn identify(&self, head: &Parts, client: &Client) -> Result<Rights, Error> {
-        let agreed = self.agreed()?;
-        let caller = self.log_in(&agreed, Credentials::of(&head.headers), client).await?.caller;
-        Ok(agreed.rules.rights(caller))
+    pub async fn identify(&self, head: &Parts, client: &Client) -> Result<Permissions, Error> {
+        let agreed = self.state()?;
+        let caller = self.log_in(&agreed, Credentials::from_headers(&head.headers), client).await?.caller;
+        Ok(agreed.rules.permissions(caller))
     }
 
     /// Records a denial in the audit log, and returns 401 for an anonymous caller or 403 for any other.
-    pub fn refuse(&self, rights: &Rights, head: &Parts, client: &Client, why: String) -> Error {
+    pub fn deny(&self, rights: &Permissions, head: &Parts, client: &Client, why: String) -> Error {
         let reason = format!("{} {}: {why}", head.method, head.uri.path());
-        self.parts().trail.record(&RequestEvent {
-            who: Some(rights.caller().name()),
+        self.parts().audit.record(&RequestEvent {
+            actor: Some(rights.caller().name()),
             reason: Some(&reason),
-            ..client.event(RequestKind::Denied)
+            ..client.audit_event(RequestKind::Denied)
         });
         if *rights.caller() == Caller::Anonymous {
             unauthorized(why)
@@ -182,38 +187,41 @@ impl Auth {
     ///
     /// # Errors
     /// Returns the reason why the token is not accepted.
-    pub async fn holder_of(
+    pub async fn verify_oidc_token(
         &self,
         rules: &AccessRules,
         token: &str,
-    ) -> Result<(IssuedCaller, u64), TokenRefusal> {
+    ) -> Result<(OidcCaller, u64), TokenRejection> {
         let verified = self.parts().verifier.verify(rules.issuers(), token).await?;
-        let holder = rules.holder_of(&verified).map_err(|why| TokenRefusal::Invalid(why.to_owned()))?;
+        let holder =
+            rules.caller_for_token(&verified).map_err(|why| TokenRejection::Invalid(why.to_owned()))?;
         Ok((holder, verified.expires_at))
     }
 
     /// Returns whether all nodes support tokens, according to this node's metadata.
-    pub(crate) fn all_nodes_know_tokens(&self) -> bool {
-        self.0.1.all_nodes_know_them()
+    pub(crate) fn tokens_supported(&self) -> bool {
+        self.0.1.tokens_supported()
     }
 
-    pub(super) fn agreed(&self) -> Result<Agreed, StateError> {
+    pub(super) fn state(&self) -> Result<AuthState, StateError> {
         let (rules, AccessVersions { document, robots, log_outs, .. }) =
             self.parts().rules.with_versions()?;
         let has_logins = self.parts().settings.users.is_some() || document > 0 || robots > 0;
-        Ok(Agreed { rules, signer: self.0.1.signer(log_outs), has_logins })
+        Ok(AuthState { rules, signer: self.0.1.signer(log_outs), has_logins })
     }
 
     /// Returns whether a bearer token is a scoped token, as opposed to one that substitutes for a password.
     pub(super) fn is_scoped(&self, token: &str) -> bool {
-        !token.starts_with(LOGIN_PREFIX) && !is_jwt(token) && !self.parts().admin_token.is(token.as_bytes())
+        !token.starts_with(LOGIN_PREFIX)
+            && !is_jwt(token)
+            && !self.parts().admin_token.matches(token.as_bytes())
     }
 
     /// Authenticates `credentials`. Adds the caller's name to the request's span, or records the failure in the
     /// audit log.
     pub(super) async fn log_in(
         &self,
-        agreed: &Agreed,
+        agreed: &AuthState,
         credentials: Credentials,
         client: &Client,
     ) -> Result<Login, Error> {
@@ -227,11 +235,11 @@ impl Auth {
                     _ => None,
                 };
                 let event = RequestEvent {
-                    who,
+                    actor: who,
                     reason: Some(error.message()),
-                    ..client.event(RequestKind::LoginFailed)
+                    ..client.audit_event(RequestKind::LoginFailed)
                 };
-                self.parts().trail.record(&event);
+                self.parts().audit.record(&event);
             }
             Err(_) => {}
         }
@@ -242,7 +250,7 @@ impl Auth {
     /// credentials have changed.
     pub(super) fn read_token(
         &self,
-        agreed: &Agreed,
+        agreed: &AuthState,
         text: &str,
         streams: bool,
     ) -> Result<Option<(Caller, Vec<Scope>)>, Error> {
@@ -256,12 +264,12 @@ impl Auth {
 
     async fn check(
         &self,
-        agreed: &Agreed,
+        agreed: &AuthState,
         credentials: &Credentials,
         client: &Client,
     ) -> Result<Login, Error> {
-        let is_admin = |secret: &[u8]| self.parts().admin_token.is(secret);
-        let login = |caller, holder| Ok(Login { caller, holder, ends: Ends::Open });
+        let is_admin = |secret: &[u8]| self.parts().admin_token.matches(secret);
+        let login = |caller, holder| Ok(Login { caller, holder, expiry: Expiry::Never });
         let admin = || {
             login(
                 Caller::Admin,
@@ -271,7 +279,9 @@ impl Auth {
         let (user, password) = match credentials {
             Credentials::None => return login(Caller::Anonymous, Some(Holder::Nobody)),
             Credentials::Bearer(token) if is_admin(token.as_bytes()) => return admin(),
-            Credentials::Bearer(token) => return self.check_token(agreed, token).await?.ok_or_else(wrong),
+            Credentials::Bearer(token) => {
+                return self.check_token(agreed, token).await?.ok_or_else(invalid_credentials);
+            }
             // The CLI treats a token file with a colon as NAME:SECRET, but an admin token may also contain a colon.
             Credentials::Basic { user, password }
                 if is_admin(&[user.as_bytes(), b":", password].concat()) =>
@@ -280,7 +290,7 @@ impl Auth {
             }
             Credentials::Basic { user, password } if user != Caller::ADMIN => (user, password),
             Credentials::Basic { password, .. } if is_admin(password) => return admin(),
-            Credentials::Basic { .. } | Credentials::Unreadable => return Err(wrong()),
+            Credentials::Basic { .. } | Credentials::Malformed => return Err(invalid_credentials()),
         };
         // Secrets and tokens come from files and pipes, which add a trailing newline.
         let text = std::str::from_utf8(password).unwrap_or_default().trim_end();
@@ -292,13 +302,14 @@ impl Auth {
             && let Some(login) = self.check_token(agreed, text).await?
         {
             // Anyone can obtain a valid token that matches no rule, and must not be able to enumerate users with it.
-            let is_misnamed = self.is_user(user) && agreed.rules.rights(login.caller.clone()).has_name();
-            return if is_misnamed { Err(wrong()) } else { Ok(login) };
+            let is_misnamed =
+                self.is_user(user) && agreed.rules.permissions(login.caller.clone()).is_authenticated();
+            return if is_misnamed { Err(invalid_credentials()) } else { Ok(login) };
         }
         let Some(users) = &self.parts().settings.users else {
             // Credentials are ignored if logins are not configured.
             return if agreed.has_logins {
-                Err(wrong())
+                Err(invalid_credentials())
             } else {
                 login(Caller::Anonymous, Some(Holder::Nobody))
             };
@@ -310,28 +321,34 @@ impl Auth {
         });
         match users.verify(user, password, client.from).await {
             Ok(true) => login(Caller::User(user.as_str().into()), holder),
-            Ok(false) => Err(wrong()),
+            Ok(false) => Err(invalid_credentials()),
             Err(_) => Err(Error::new(Problem::Unavailable, "too many concurrent logins; try again")),
         }
     }
 
     fn check_robot(&self, name: &str, secret: &str) -> Result<Login, Error> {
-        let (row, hash) =
-            (self.parts().metadata.local().robot(name)?.ok_or_else(wrong)?, robot::hash(secret.as_bytes()));
+        let (row, hash) = (
+            self.parts().metadata.local().robot(name)?.ok_or_else(invalid_credentials)?,
+            robot::hash(secret.as_bytes()),
+        );
         let mut secrets = std::iter::once(&row.robot.secret).chain(&row.robot.previous);
-        let shown = secrets.find(|known| known.hash.ct_eq(&hash).into()).ok_or_else(wrong)?;
+        let shown = secrets.find(|known| known.hash.ct_eq(&hash).into()).ok_or_else(invalid_credentials)?;
         if let Some(end) = shown.expires_at.filter(|end| *end <= robot::now()) {
             return Err(unauthorized(format!(
                 "the secret of {ROBOT_PREFIX}{name} expired at {}: create a new one with `trow robot rotate`",
-                robot::date(end)
+                robot::format_timestamp(end)
             )));
         }
-        let holder = Holder::Robot { name: name.to_owned(), fingerprint: Fingerprint::of(&hash) };
-        Ok(Login { caller: robot_caller(name, &row.robot, shown), holder: Some(holder), ends: Ends::Open })
+        let holder = Holder::Robot { name: name.to_owned(), fingerprint: Fingerprint::from_hash(&hash) };
+        Ok(Login {
+            caller: robot_caller(name, &row.robot, shown),
+            holder: Some(holder),
+            expiry: Expiry::Never,
+        })
     }
 
     /// Verifies an OIDC token or a login token. Returns `None` if `text` is neither.
-    async fn check_token(&self, agreed: &Agreed, text: &str) -> Result<Option<Login>, Error> {
+    async fn check_token(&self, agreed: &AuthState, text: &str) -> Result<Option<Login>, Error> {
         if text.starts_with(LOGIN_PREFIX) {
             let over = || unauthorized("the session has expired or was revoked: log in again");
             let token = agreed.signer.as_ref().and_then(|signer| signer.read_login(text, SystemTime::now()));
@@ -339,29 +356,30 @@ impl Auth {
             let caller = self.caller_of(agreed, &token)?.ok_or_else(over)?;
             return Ok(Some(Login {
                 caller,
-                ends: Ends::WithLogin(token.end()),
+                expiry: Expiry::LoginToken(token.expires_at()),
                 holder: Some(token.holder),
             }));
         }
         if !is_jwt(text) || agreed.rules.issuers().is_empty() {
             return Ok(None);
         }
-        let (issued, end) = self.holder_of(&agreed.rules, text).await.map_err(|refusal| match refusal {
-            TokenRefusal::Invalid(why) => unauthorized(format!("token rejected: {why}")),
-            TokenRefusal::Unavailable(why) => {
-                Error::new(Problem::Unavailable, format!("failed to verify the token: {why}"))
-            }
-        })?;
+        let (issued, end) =
+            self.verify_oidc_token(&agreed.rules, text).await.map_err(|refusal| match refusal {
+                TokenRejection::Invalid(why) => unauthorized(format!("token rejected: {why}")),
+                TokenRejection::Unavailable(why) => {
+                    Error::new(Problem::Unavailable, format!("failed to verify the token: {why}"))
+                }
+            })?;
         let holder = issuer_fingerprint(&agreed.rules, &issued).map(|fingerprint| Holder::Issued {
             name: issued.name.clone(),
             claims: issued.claims.clone(),
             fingerprint,
         });
-        Ok(Some(Login { caller: Caller::Issued(Arc::new(issued)), holder, ends: Ends::WithToken(end) }))
+        Ok(Some(Login { caller: Caller::Oidc(Arc::new(issued)), holder, expiry: Expiry::OidcToken(end) }))
     }
 
     /// Returns the token's caller, or `None` if the credentials that it was issued for have changed.
-    pub(super) fn caller_of(&self, agreed: &Agreed, token: &Token) -> Result<Option<Caller>, StateError> {
+    pub(super) fn caller_of(&self, agreed: &AuthState, token: &Token) -> Result<Option<Caller>, StateError> {
         Ok(match &token.holder {
             Holder::Nobody => Some(Caller::Anonymous),
             Holder::Admin { fingerprint } => {
@@ -381,19 +399,19 @@ impl Auth {
                     let shown = row
                         .robot
                         .secrets_at(robot::now())
-                        .find(|secret| Fingerprint::of(&secret.hash) == *fingerprint)?;
+                        .find(|secret| Fingerprint::from_hash(&secret.hash) == *fingerprint)?;
                     Some(robot_caller(name, &row.robot, shown))
                 })
             }
             Holder::Issued { name, claims, fingerprint } => {
-                let issued = IssuedCaller { name: name.clone(), claims: claims.clone() };
+                let issued = OidcCaller { name: name.clone(), claims: claims.clone() };
                 (issuer_fingerprint(&agreed.rules, &issued) == Some(*fingerprint))
-                    .then(|| Caller::Issued(Arc::new(issued)))
+                    .then(|| Caller::Oidc(Arc::new(issued)))
             }
         })
     }
 
-    fn admin_fingerprint(&self, agreed: &Agreed) -> Option<Fingerprint> {
+    fn admin_fingerprint(&self, agreed: &AuthState) -> Option<Fingerprint> {
         Some(agreed.signer.as_ref()?.fingerprint(self.parts().admin_token.hash()))
     }
 
@@ -409,7 +427,7 @@ impl Auth {
 }
 
 /// Returns the same error for all invalid credentials, to prevent user enumeration.
-pub(super) fn wrong() -> Error {
+pub(super) fn invalid_credentials() -> Error {
     unauthorized("invalid credentials")
 }
 
@@ -423,7 +441,7 @@ fn robot_caller(name: &str, robot: &Robot, shown: &RobotSecret) -> Caller {
     Caller::Robot(Arc::new(RobotCaller { name, groups, expires_at: shown.expires_at }))
 }
 
-fn issuer_fingerprint(rules: &AccessRules, issued: &IssuedCaller) -> Option<Fingerprint> {
-    let (name, _) = issued.issuer_and_subject();
-    rules.issuers().iter().find(|issuer| issuer.name == name).map(Fingerprint::of_issuer)
+fn issuer_fingerprint(rules: &AccessRules, issued: &OidcCaller) -> Option<Fingerprint> {
+    let (name, _) = issued.provider_and_subject();
+    rules.issuers().iter().find(|issuer| issuer.name == name).map(Fingerprint::from_issuer)
 }

@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 const RESULTS_MAX: usize = 4096;
 /// Idle time after which a result expires. Results in use need not expire, because a change to the htpasswd
 /// file clears the cache.
-const IDLE: Duration = Duration::from_secs(15 * 60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// A hash of a name and a password.
 pub(super) type CredentialHash = [u8; 32];
@@ -23,8 +23,8 @@ pub(super) struct CredentialHasher([u8; 32]);
 /// Cached results of password checks.
 #[derive(Default)]
 pub(super) struct PasswordCache {
-    right: Results,
-    wrong: Results,
+    valid: Results,
+    invalid: Results,
 }
 
 #[derive(Default)]
@@ -48,14 +48,14 @@ impl CredentialHasher {
 impl PasswordCache {
     /// Returns whether the credentials are valid, if the result is cached.
     pub(super) fn get(&mut self, key: &CredentialHash, now: Instant) -> Option<bool> {
-        if self.right.touch(key, now) {
+        if self.valid.touch(key, now) {
             return Some(true);
         }
-        self.wrong.touch(key, now).then_some(false)
+        self.invalid.touch(key, now).then_some(false)
     }
 
     pub(super) fn put(&mut self, key: CredentialHash, right: bool, now: Instant) {
-        let results = if right { &mut self.right } else { &mut self.wrong };
+        let results = if right { &mut self.valid } else { &mut self.invalid };
         results.put(key, now);
     }
 }
@@ -63,7 +63,7 @@ impl PasswordCache {
 impl Results {
     fn touch(&mut self, key: &CredentialHash, now: Instant) -> bool {
         match self.0.get_mut(key) {
-            Some(used) if now.duration_since(*used) < IDLE => {
+            Some(used) if now.duration_since(*used) < IDLE_TIMEOUT => {
                 *used = now;
                 true
             }
@@ -73,7 +73,7 @@ impl Results {
 
     fn put(&mut self, key: CredentialHash, now: Instant) {
         if self.0.len() >= RESULTS_MAX {
-            self.0.retain(|_, used| now.duration_since(*used) < IDLE);
+            self.0.retain(|_, used| now.duration_since(*used) < IDLE_TIMEOUT);
         }
         if self.0.len() >= RESULTS_MAX
             && let Some(oldest) = self.0.iter().min_by_key(|(_, used)| **used).map(|(key, _)| *key)
@@ -105,7 +105,7 @@ mod tests {
         for n in 0..=RESULTS_MAX {
             cache.put(guess(n), false, now + Duration::from_millis(n as u64));
         }
-        assert_eq!(cache.wrong.0.len(), RESULTS_MAX);
+        assert_eq!(cache.invalid.0.len(), RESULTS_MAX);
         assert_eq!(cache.get(&known, now), Some(true));
         assert_eq!(cache.get(&guess(0), now), None);
         assert_eq!(cache.get(&guess(RESULTS_MAX), now), Some(false));
@@ -119,7 +119,7 @@ mod tests {
         cache.put(used, true, now);
         cache.put(idle, true, now);
         for _ in 0..3 {
-            now += IDLE / 2;
+            now += IDLE_TIMEOUT / 2;
             assert_eq!(cache.get(&used, now), Some(true));
         }
         assert_eq!(cache.get(&idle, now), None);

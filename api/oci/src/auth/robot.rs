@@ -9,7 +9,7 @@ use trow_api_policy::access::Caller;
 /// The prefix of all secrets, which lets secret scanners detect them.
 pub const SECRET_PREFIX: &str = "trow_robot_";
 /// How long before a secret expires responses start to carry a warning.
-pub const NOTICE: Duration = Duration::from_secs(14 * 24 * 3600);
+pub const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(14 * 24 * 3600);
 
 /// Generates a secret, and returns it with its hash.
 pub fn new_secret() -> (String, [u8; 32]) {
@@ -28,7 +28,7 @@ pub fn now() -> u64 {
 }
 
 /// Formats Unix milliseconds as an RFC 3339 timestamp.
-pub(super) fn date(at: u64) -> String {
+pub(super) fn format_timestamp(at: u64) -> String {
     // Years after 9999 cannot be formatted.
     let at = Duration::from_millis(at).min(Duration::from_secs(253_402_300_799));
     humantime::format_rfc3339_seconds(UNIX_EPOCH + at).to_string()
@@ -37,11 +37,13 @@ pub(super) fn date(at: u64) -> String {
 /// Returns the `Warning` header value if the caller is a robot account whose secret expires soon.
 pub fn warning(caller: &Caller) -> Option<HeaderValue> {
     let Caller::Robot(robot) = caller else { return None };
-    let end = robot.expires_at.filter(|end| end.saturating_sub(now()) <= NOTICE.as_millis() as u64)?;
+    let end = robot
+        .expires_at
+        .filter(|end| end.saturating_sub(now()) <= EXPIRY_WARNING_PERIOD.as_millis() as u64)?;
     let text = format!(
         "299 - \"the secret of {} expires at {}: create a new one with `trow robot rotate`\"",
         robot.name,
-        date(end)
+        format_timestamp(end)
     );
     HeaderValue::from_str(&text).ok()
 }

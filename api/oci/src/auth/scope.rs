@@ -41,11 +41,11 @@ pub(crate) struct Scope {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UnknownScope;
 
-const WORDS: [(&str, Word); 4] =
+const ACTIONS: [(&str, Word); 4] =
     [("pull", Word::Pull), ("push", Word::Push), ("delete", Word::Delete), ("*", Word::Any)];
 
 impl Word {
-    fn opens(self, action: Verb) -> bool {
+    fn allows(self, action: Verb) -> bool {
         match (self, action) {
             // Clients that push or delete read first.
             (Word::Any, _) | (_, Verb::Pull) => true,
@@ -79,7 +79,7 @@ impl Scope {
 
     /// Returns whether the scope allows `action` on the resource `on`.
     pub(crate) fn covers(&self, on: &Resource, action: Verb) -> bool {
-        self.on == *on && self.verbs.iter().any(|verb| verb.opens(action))
+        self.on == *on && self.verbs.iter().any(|verb| verb.allows(action))
     }
 
     /// Narrows the scope to the actions that `may` permits. Returns `None` if there are none.
@@ -109,7 +109,7 @@ impl FromStr for Scope {
             ("repository", name) => Resource::Repo(normalized(name).parse().map_err(|_| UnknownScope)?),
             _ => return Err(UnknownScope),
         };
-        let known = WORDS.into_iter().filter(|(word, _)| verbs.split(',').any(|verb| verb == *word));
+        let known = ACTIONS.into_iter().filter(|(word, _)| verbs.split(',').any(|verb| verb == *word));
         let verbs: Vec<Word> = known.map(|(_, verb)| verb).collect();
         if verbs.is_empty() { Err(UnknownScope) } else { Ok(Scope { on, verbs }) }
     }
@@ -121,7 +121,7 @@ impl fmt::Display for Scope {
             Resource::Catalog => f.write_str("registry:catalog:")?,
             Resource::Repo(repo) => write!(f, "repository:{repo}:")?,
         }
-        let words = WORDS.into_iter().filter(|(_, verb)| self.verbs.contains(verb));
+        let words = ACTIONS.into_iter().filter(|(_, verb)| self.verbs.contains(verb));
         f.write_str(&words.map(|(word, _)| word).collect::<Vec<_>>().join(","))
     }
 }

@@ -1,6 +1,6 @@
 //! The authenticated sender of a `/v2` request, with its permissions and token scopes.
 
-use trow_api_policy::access::{Rights, Verb};
+use trow_api_policy::access::{Permissions, Verb};
 use trow_raft_types::RepoName;
 
 use super::challenge::TokenError;
@@ -9,17 +9,17 @@ use super::scope::{Resource, Scope};
 /// The authenticated sender of a request.
 pub(crate) struct Sender {
     /// The effective permissions. These are the anonymous ones if the token's scopes do not cover the request.
-    pub(crate) rights: Rights,
+    pub(crate) rights: Permissions,
     /// The name of the account that the credentials or token belong to.
     pub(crate) name: String,
-    pub(crate) proof: Proof,
+    pub(crate) method: AuthMethod,
     /// The scopes of the token.
     pub(super) scopes: Vec<Scope>,
 }
 
 /// The way in which a sender authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Proof {
+pub(crate) enum AuthMethod {
     None,
     /// A password or another credential that is not limited by scopes.
     Password,
@@ -29,7 +29,7 @@ pub(crate) enum Proof {
 impl Sender {
     /// Returns whether the token's scopes cover `verb` on `resource`. Always true without a scoped token.
     pub(super) fn covers(&self, resource: &Resource, verb: Verb) -> bool {
-        self.proof != Proof::Token || self.scopes.iter().any(|scope| scope.covers(resource, verb))
+        self.method != AuthMethod::Token || self.scopes.iter().any(|scope| scope.covers(resource, verb))
     }
 
     /// Returns whether both permissions and scopes allow a pull from the repository `full`. `written` is the
@@ -39,9 +39,9 @@ impl Sender {
     }
 }
 
-impl Proof {
+impl AuthMethod {
     /// Returns the token error to report if these credentials are insufficient.
     pub(super) fn error(self) -> Option<TokenError> {
-        (self == Proof::Token).then_some(TokenError::InsufficientScope)
+        (self == AuthMethod::Token).then_some(TokenError::InsufficientScope)
     }
 }

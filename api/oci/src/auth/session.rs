@@ -6,26 +6,26 @@
 use std::time::SystemTime;
 
 use subtle::ConstantTimeEq as _;
-use trow_api_policy::access::{Caller, Rights};
+use trow_api_policy::access::{Caller, Permissions};
 use trow_api_spec::{Error, Problem};
 
 use super::client::Client;
 use super::credentials::Credentials;
-use super::login::{Auth, Ends, Login, wrong};
+use super::login::{Auth, Expiry, Login, invalid_credentials};
 use super::token_endpoint::admit_login;
-use super::tokens::{Holder, Signer, seconds};
+use super::tokens::{Holder, Signer, unix_seconds};
 
 /// Browsers silently drop a cookie that exceeds 4096 bytes, including its name.
 const TOKEN_MAX: usize = 4000;
 /// Lifetime of [`Session::bearer`] in seconds. The token is used immediately and never leaves the process.
-const BEARER_LIFE: u64 = 60;
+const BEARER_TTL_SECS: u64 = 60;
 
 /// A console user's session. Must not be logged.
 pub struct Session {
     holder: Holder,
     signer: Signer,
-    ends_at: u64,
-    form_key: String,
+    expires_at: u64,
+    csrf_token: String,
 }
 
 impl Auth {
@@ -40,24 +40,24 @@ impl Auth {
         password: &str,
         client: &Client,
     ) -> Result<(String, u64), Error> {
-        let agreed = self.agreed()?;
+        let agreed = self.state()?;
         let credentials = Credentials::Basic { user: user.to_owned(), password: password.into() };
-        let Login { caller, holder, ends } = self.log_in(&agreed, credentials, client).await?;
+        let Login { caller, holder, expiry: ends } = self.log_in(&agreed, credentials, client).await?;
         // If only the administrator can log in, other credentials are ignored and yield an anonymous caller.
         if caller == Caller::Anonymous {
-            return Err(wrong());
+            return Err(invalid_credentials());
         }
-        admit_login(self, &agreed.rules.rights(caller), client)?;
+        admit_login(self, &agreed.rules.permissions(caller), client)?;
         let not_yet =
             || Error::new(Problem::Unavailable, "this node is not ready to accept logins; try again");
         let (holder, signer) = holder.zip(agreed.signer).ok_or_else(not_yet)?;
         let (now, life) = (SystemTime::now(), self.parts().settings.login_life.as_secs());
         let life = match ends {
-            Ends::Open | Ends::WithToken(_) => life,
+            Expiry::Never | Expiry::OidcToken(_) => life,
             // Otherwise a login could be renewed indefinitely.
-            Ends::WithLogin(end) => life.min(end.saturating_sub(seconds(now))),
+            Expiry::LoginToken(end) => life.min(end.saturating_sub(unix_seconds(now))),
         };
-        let token = signer.for_sessions().make_session(holder, now, life.max(1));
+        let token = signer.for_sessions().issue_session(holder, now, life.max(1));
         if token.len() > TOKEN_MAX {
             let why = "the token has too many claims to fit in a cookie: log in with a user or robot account";
             return Err(Error::new(Problem::RequestInvalid, why));
@@ -70,8 +70,8 @@ impl Auth {
     ///
     /// # Errors
     /// Fails if the metadata store cannot be read.
-    pub fn session(&self, tokens: &[&str]) -> Result<(Rights, Option<Session>), Error> {
-        let agreed = self.agreed()?;
+    pub fn session(&self, tokens: &[&str]) -> Result<(Permissions, Option<Session>), Error> {
+        let agreed = self.state()?;
         for text in tokens {
             let Some(signer) = agreed.signer.clone() else { break };
             let own = signer.for_sessions();
@@ -79,32 +79,36 @@ impl Auth {
             let caller = self.caller_of(&agreed, &token)?.filter(|caller| *caller != Caller::Anonymous);
             let Some(caller) = caller else { continue };
             tracing::Span::current().record("caller", caller.name());
-            let session =
-                Session { ends_at: token.end(), holder: token.holder, form_key: own.form_key(text), signer };
-            return Ok((agreed.rules.rights(caller), Some(session)));
+            let session = Session {
+                expires_at: token.expires_at(),
+                holder: token.holder,
+                csrf_token: own.csrf_token(text),
+                signer,
+            };
+            return Ok((agreed.rules.permissions(caller), Some(session)));
         }
-        Ok((agreed.rules.rights(Caller::Anonymous), None))
+        Ok((agreed.rules.permissions(Caller::Anonymous), None))
     }
 }
 
 impl Session {
     /// Returns the expiry time in Unix seconds.
-    pub fn ends_at(&self) -> u64 {
-        self.ends_at
+    pub fn expires_at(&self) -> u64 {
+        self.expires_at
     }
 
     /// Returns a token with which this node calls its own API on behalf of the session's user.
     pub fn bearer(&self) -> String {
-        self.signer.make_login(self.holder.clone(), SystemTime::now(), BEARER_LIFE)
+        self.signer.issue_login(self.holder.clone(), SystemTime::now(), BEARER_TTL_SECS)
     }
 
     /// Returns the CSRF token that every form of this session carries. Other sites cannot know it.
-    pub fn form_key(&self) -> &str {
-        &self.form_key
+    pub fn csrf_token(&self) -> &str {
+        &self.csrf_token
     }
 
     /// Returns whether `key` matches [`Session::csrf_token`].
-    pub fn has_form_key(&self, key: &str) -> bool {
-        self.form_key.as_bytes().ct_eq(key.as_bytes()).into()
+    pub fn matches_csrf_token(&self, key: &str) -> bool {
+        self.csrf_token.as_bytes().ct_eq(key.as_bytes()).into()
     }
 }

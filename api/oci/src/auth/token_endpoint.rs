@@ -11,17 +11,17 @@ use http::header::CACHE_CONTROL;
 use http::request::Parts;
 use http::{HeaderValue, Method};
 use serde_json::json;
-use trow_api_policy::access::{Caller, Rights, Verb};
+use trow_api_policy::access::{Caller, Permissions, Verb};
 use trow_api_spec::repository_resolver::{Namespace, RepositoryResolver};
 use trow_api_spec::{Error, Problem, Repository};
 
 use super::challenge::unauthorized;
 use super::client::Client;
 use super::credentials::Credentials;
-use super::login::{Auth, Ends, Login};
+use super::login::{Auth, Expiry, Login};
 use super::robot;
 use super::scope::{Resource, Scope};
-use super::tokens::seconds;
+use super::tokens::unix_seconds;
 use crate::audit::{RequestEvent, RequestKind};
 use crate::http::body::RequestBody;
 use crate::http::headers;
@@ -34,7 +34,7 @@ const FORM_MAX: usize = 64 << 10;
 const FORM_MEMORY: usize = 4 << 20;
 const FORM_WAIT: Duration = Duration::from_secs(5);
 /// Timeout for receiving a form, so that slow clients cannot hold on to the memory.
-const FORM_TIME: Duration = Duration::from_secs(10);
+const FORM_READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Creates the memory budget for forms.
 pub(crate) fn form_memory() -> MemoryBudget {
@@ -42,7 +42,7 @@ pub(crate) fn form_memory() -> MemoryBudget {
 }
 
 /// Handles a GET with credentials in the header, or a POST with credentials in a form.
-pub(crate) async fn answer(
+pub(crate) async fn handle(
     auth: &Auth,
     resolver: &RepositoryResolver,
     memory: &MemoryBudget,
@@ -51,23 +51,24 @@ pub(crate) async fn answer(
 ) -> Result<Response, Error> {
     let (credentials, parameters) = if head.method == Method::POST {
         let slow = |_| {
-            let why = format!("timed out after {} s reading the form", FORM_TIME.as_secs());
+            let why = format!("timed out after {} s reading the form", FORM_READ_TIMEOUT.as_secs());
             Error::new(Problem::RequestInvalid, why)
         };
-        let (bytes, _reservation) =
-            tokio::time::timeout(FORM_TIME, body.read_all(FORM_MAX, memory)).await.map_err(slow)??;
-        let form = form(std::str::from_utf8(&bytes).unwrap_or("%"))?;
-        (credentials_in(&form)?, form)
+        let (bytes, _reservation) = tokio::time::timeout(FORM_READ_TIMEOUT, body.read_all(FORM_MAX, memory))
+            .await
+            .map_err(slow)??;
+        let form = parse_form(std::str::from_utf8(&bytes).unwrap_or("%"))?;
+        (form_credentials(&form)?, form)
     } else {
-        (Credentials::of(&head.headers), form(head.uri.query().unwrap_or_default())?)
+        (Credentials::from_headers(&head.headers), parse_form(head.uri.query().unwrap_or_default())?)
     };
     // Unrecognized scopes are ignored rather than rejected.
     let scopes =
         parameters.all("scope").flat_map(str::split_whitespace).filter_map(|scope| scope.parse().ok());
     let scopes: Vec<Scope> = scopes.collect();
-    let (agreed, client) = (auth.agreed()?, auth.client(head));
-    let Login { caller, holder, ends } = auth.log_in(&agreed, credentials, &client).await?;
-    let rights = agreed.rules.rights(caller);
+    let (agreed, client) = (auth.state()?, auth.client(head));
+    let Login { caller, holder, expiry: ends } = auth.log_in(&agreed, credentials, &client).await?;
+    let rights = agreed.rules.permissions(caller);
     if parameters.all("scope").all(|scope| scope.trim().is_empty()) {
         admit_login(auth, &rights, &client)?;
     }
@@ -76,14 +77,14 @@ pub(crate) async fn answer(
     let (holder, signer) = holder.zip(agreed.signer).ok_or_else(not_yet)?;
     let (settings, now) = (&auth.parts().settings, SystemTime::now());
     let left = match ends {
-        Ends::Open => u64::MAX,
-        Ends::WithToken(end) | Ends::WithLogin(end) => end.saturating_sub(seconds(now)),
+        Expiry::Never => u64::MAX,
+        Expiry::OidcToken(end) | Expiry::LoginToken(end) => end.saturating_sub(unix_seconds(now)),
     };
     let life = settings.token_life.as_secs().min(left).max(1);
-    let token = signer.make(holder.clone(), &scopes, now, life);
+    let token = signer.issue(holder.clone(), &scopes, now, life);
     let granted = scopes
         .iter()
-        .filter_map(|scope| scope.granted(|verb| may(&rights, resolver, scope.resource(), verb)));
+        .filter_map(|scope| scope.granted(|verb| is_granted(&rights, resolver, scope.resource(), verb)));
     let granted: Vec<String> = granted.map(|scope| scope.to_string()).collect();
     // The issue time is omitted, because a client with a wrong clock would consider the token expired.
     let mut reply =
@@ -91,9 +92,9 @@ pub(crate) async fn answer(
     let wants_login =
         parameters.get("offline_token") == Some("true") || parameters.get("access_type") == Some("offline");
     // A login token gets no refresh token, or it could be renewed indefinitely.
-    if wants_login && matches!(ends, Ends::WithToken(_)) && rights.has_name() {
+    if wants_login && matches!(ends, Expiry::OidcToken(_)) && rights.is_authenticated() {
         let life = settings.login_life.as_secs().max(1);
-        reply["refresh_token"] = signer.make_login(holder, now, life).into();
+        reply["refresh_token"] = signer.issue_login(holder, now, life).into();
         reply["refresh_expires_in"] = life.into();
     }
     let mut response = Json(reply).into_response();
@@ -106,30 +107,30 @@ pub(crate) async fn answer(
 ///
 /// # Errors
 /// 401 for a valid token that matches no group or rule.
-pub(super) fn admit_login(auth: &Auth, rights: &Rights, client: &Client) -> Result<(), Error> {
-    let (who, trail) = (rights.caller().name(), &auth.parts().trail);
+pub(super) fn admit_login(auth: &Auth, rights: &Permissions, client: &Client) -> Result<(), Error> {
+    let (who, trail) = (rights.caller().name(), &auth.parts().audit);
     if *rights.caller() == Caller::Anonymous {
         return Ok(());
     }
-    if rights.has_name() {
-        trail.record(&RequestEvent { who: Some(who), ..client.event(RequestKind::LoggedIn) });
+    if rights.is_authenticated() {
+        trail.record(&RequestEvent { actor: Some(who), ..client.audit_event(RequestKind::LoggedIn) });
         return Ok(());
     }
     let why =
         format!("the token is valid, but no access rule matches {who}: see `trow access explain --token`");
     trail.record(&RequestEvent {
-        who: Some(who),
+        actor: Some(who),
         reason: Some(&why),
-        ..client.event(RequestKind::LoginFailed)
+        ..client.audit_event(RequestKind::LoginFailed)
     });
     Err(unauthorized(why))
 }
 
 /// Returns whether the response reports `verb` on `resource` as granted. The token itself carries the
 /// requested scopes, because `ns=` can resolve a name to another repository and permissions may change.
-fn may(rights: &Rights, resolver: &RepositoryResolver, resource: &Resource, verb: Verb) -> bool {
+fn is_granted(rights: &Permissions, resolver: &RepositoryResolver, resource: &Resource, verb: Verb) -> bool {
     match resource {
-        Resource::Catalog => rights.has_name() || rights.may_below(verb, ""),
+        Resource::Catalog => rights.is_authenticated() || rights.may_below(verb, ""),
         Resource::Repo(written) => match resolver.resolve(written, &Namespace::Own) {
             Ok(Repository::Upstream(name)) => rights.may(verb, name.as_stored()),
             _ => rights.may(verb, written),
@@ -138,7 +139,7 @@ fn may(rights: &Rights, resolver: &RepositoryResolver, resource: &Resource, verb
 }
 
 /// Parses a form or a form-encoded query, where `+` is a space.
-fn form(text: &str) -> Result<Query, Error> {
+fn parse_form(text: &str) -> Result<Query, Error> {
     // The error from `Query::parse` quotes the text, which may contain a password.
     Query::parse(Some(&text.replace('+', "%20"))).map_err(|_| {
         let why = "the form must be percent-encoded UTF-8 without control characters";
@@ -147,7 +148,7 @@ fn form(text: &str) -> Result<Query, Error> {
 }
 
 /// Extracts the credentials from a form.
-fn credentials_in(form: &Query) -> Result<Credentials, Error> {
+fn form_credentials(form: &Query) -> Result<Credentials, Error> {
     let text = |name| form.get(name).unwrap_or_default();
     match text("grant_type") {
         "password" if text("username").is_empty() && text("password").is_empty() => Ok(Credentials::None),
@@ -167,7 +168,7 @@ mod tests {
     #[test]
     fn an_error_does_not_repeat_the_form() {
         for text in ["grant_type=password&password=hush%E9", "password=hush%09"] {
-            let error = format!("{:?}", form(text).expect_err(text));
+            let error = format!("{:?}", parse_form(text).expect_err(text));
             assert!(!error.contains("hush"), "{error}");
         }
     }

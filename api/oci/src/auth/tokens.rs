@@ -28,7 +28,7 @@ pub(super) const LOGIN_PREFIX: &str = "trow_login_";
 /// How long a token is accepted after it expires, to allow for clock skew between nodes.
 const SKEW: Duration = Duration::from_secs(5 * 60);
 /// The allowance for tokens issued in exchange for an OIDC token, which should expire with it.
-const ISSUED_SKEW: Duration = Duration::from_secs(30);
+const OIDC_SKEW: Duration = Duration::from_secs(30);
 /// For this long after a token is issued, the issuing node may have a newer htpasswd file than this node.
 const FRESH: Duration = Duration::from_secs(5 * 60);
 /// Maximum size of a token's subject and scopes in bytes. Proxies reject headers larger than 8 KiB.
@@ -83,29 +83,29 @@ pub(super) struct Token {
 }
 
 /// Derives and caches the token signing key.
-pub(super) struct Tokens {
+pub(super) struct SignerCache {
     metadata: Metadata,
     derive: TokenKey,
     /// The current signer, with the revocation count that its key was derived for.
     signer: RwLock<Option<(u64, Signer)>>,
-    all_nodes_know: AtomicBool,
+    tokens_supported: AtomicBool,
 }
 
 /// Issues and verifies tokens with one key.
 #[derive(Clone)]
 pub(super) struct Signer(Arc<hmac::Key>);
 
-impl Tokens {
-    pub(super) fn new(metadata: Metadata, derive: TokenKey) -> Tokens {
-        Tokens { metadata, derive, signer: RwLock::default(), all_nodes_know: AtomicBool::new(false) }
+impl SignerCache {
+    pub(super) fn new(metadata: Metadata, derive: TokenKey) -> SignerCache {
+        SignerCache { metadata, derive, signer: RwLock::default(), tokens_supported: AtomicBool::new(false) }
     }
 
     /// Returns whether all nodes support tokens, according to this node's metadata.
-    pub(super) fn all_nodes_know_them(&self) -> bool {
+    pub(super) fn tokens_supported(&self) -> bool {
         // The feature level never decreases.
-        self.all_nodes_know.load(Ordering::Relaxed) || {
+        self.tokens_supported.load(Ordering::Relaxed) || {
             let all_nodes_know = self.metadata.local().level().is_ok_and(|level| level >= LEVEL);
-            self.all_nodes_know.store(all_nodes_know, Ordering::Relaxed);
+            self.tokens_supported.store(all_nodes_know, Ordering::Relaxed);
             all_nodes_know
         }
     }
@@ -127,18 +127,24 @@ impl Signer {
     /// Returns the fingerprint of the admin token. It is keyed with the cluster's key, so the token cannot be
     /// guessed from it.
     pub(super) fn fingerprint(&self, secret: &[u8]) -> Fingerprint {
-        Fingerprint::of(hmac::sign(&self.0, secret).as_ref())
+        Fingerprint::from_hash(hmac::sign(&self.0, secret).as_ref())
     }
 
     /// Issues a scoped token that is valid for `life` seconds.
-    pub(super) fn make(&self, holder: Holder, scopes: &[Scope], now: SystemTime, life: u64) -> String {
+    pub(super) fn issue(&self, holder: Holder, scopes: &[Scope], now: SystemTime, life: u64) -> String {
         let room = SCOPES_MAX.saturating_sub(serde_json::to_vec(&holder).map_or(0, |text| text.len()));
-        self.sign(&Token { holder, scopes: fitting(scopes, room), made: seconds(now), life, is_login: false })
+        self.sign(&Token {
+            holder,
+            scopes: select_scopes(scopes, room),
+            made: unix_seconds(now),
+            life,
+            is_login: false,
+        })
     }
 
     /// Issues a login token, which substitutes for a password for `life` seconds.
-    pub(super) fn make_login(&self, holder: Holder, now: SystemTime, life: u64) -> String {
-        let token = Token { holder, scopes: Vec::new(), made: seconds(now), life, is_login: true };
+    pub(super) fn issue_login(&self, holder: Holder, now: SystemTime, life: u64) -> String {
+        let token = Token { holder, scopes: Vec::new(), made: unix_seconds(now), life, is_login: true };
         format!("{LOGIN_PREFIX}{}", self.sign(&token))
     }
 
@@ -146,15 +152,15 @@ impl Signer {
     /// body (`streams`) may use the token for twice its lifetime, because the client cannot resend a stream.
     pub(super) fn read(&self, text: &str, streams: bool, now: SystemTime) -> Option<Token> {
         let token = self.verify(text).filter(|token| !token.is_login)?;
-        let skew = if matches!(token.holder, Holder::Issued { .. }) { ISSUED_SKEW } else { SKEW }.as_secs();
+        let skew = if matches!(token.holder, Holder::Issued { .. }) { OIDC_SKEW } else { SKEW }.as_secs();
         let more = if streams { token.life.max(skew) } else { skew };
-        (seconds(now) < token.end().saturating_add(more)).then_some(token)
+        (unix_seconds(now) < token.expires_at().saturating_add(more)).then_some(token)
     }
 
     /// Returns the payload of an unexpired token from [`Signer::issue_login`].
     pub(super) fn read_login(&self, text: &str, now: SystemTime) -> Option<Token> {
         self.verify(text.strip_prefix(LOGIN_PREFIX)?)
-            .filter(|token| token.is_login && seconds(now) < token.end())
+            .filter(|token| token.is_login && unix_seconds(now) < token.expires_at())
     }
 
     /// Returns the signer for console sessions. Neither signer accepts the other's tokens.
@@ -164,17 +170,17 @@ impl Signer {
     }
 
     /// Issues a session token that is valid for `life` seconds.
-    pub(super) fn make_session(&self, holder: Holder, now: SystemTime, life: u64) -> String {
-        self.sign(&Token { holder, scopes: Vec::new(), made: seconds(now), life, is_login: false })
+    pub(super) fn issue_session(&self, holder: Holder, now: SystemTime, life: u64) -> String {
+        self.sign(&Token { holder, scopes: Vec::new(), made: unix_seconds(now), life, is_login: false })
     }
 
     /// Returns the payload of an unexpired token from [`Signer::issue_session`].
     pub(super) fn read_session(&self, text: &str, now: SystemTime) -> Option<Token> {
-        self.verify(text).filter(|token| seconds(now) < token.end())
+        self.verify(text).filter(|token| unix_seconds(now) < token.expires_at())
     }
 
     /// Derives the CSRF token for the session with this token.
-    pub(super) fn form_key(&self, token: &str) -> String {
+    pub(super) fn csrf_token(&self, token: &str) -> String {
         BASE64_URL_SAFE_NO_PAD.encode(hmac::sign(&self.0, format!("form {token}").as_bytes()))
     }
 
@@ -195,20 +201,20 @@ impl Signer {
 
 impl Token {
     /// Returns the expiry time in Unix seconds.
-    pub(super) fn end(&self) -> u64 {
+    pub(super) fn expires_at(&self) -> u64 {
         self.made.saturating_add(self.life)
     }
 
     /// Returns whether the token is so recent that the issuing node may have a newer htpasswd file.
     pub(super) fn is_fresh(&self, now: SystemTime) -> bool {
-        seconds(now) < self.made.saturating_add(FRESH.as_secs())
+        unix_seconds(now) < self.made.saturating_add(FRESH.as_secs())
     }
 }
 
 /// Selects the scopes that fit into `room` bytes. Write scopes come first: a push writes to one repository, but
 /// may name many to mount from. Clients that accumulate scopes put the current one first or last, so scopes
 /// are taken from both ends.
-fn fitting(scopes: &[Scope], mut room: usize) -> Vec<Scope> {
+fn select_scopes(scopes: &[Scope], mut room: usize) -> Vec<Scope> {
     let (writes, reads): (Vec<&Scope>, Vec<&Scope>) = scopes.iter().partition(|scope| scope.writes());
     let from_both_ends = |all: Vec<&Scope>| -> Vec<Scope> {
         let (first, last) = all.split_at(all.len() / 2);
@@ -228,7 +234,7 @@ fn fitting(scopes: &[Scope], mut room: usize) -> Vec<Scope> {
     from_both_ends(writes).into_iter().chain(from_both_ends(reads)).take_while(fits).collect()
 }
 
-pub(super) fn seconds(time: SystemTime) -> u64 {
+pub(super) fn unix_seconds(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 

@@ -65,10 +65,13 @@ impl Users {
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         // Leave the other half of the cores for serving requests.
         let running = (cores / 2).max(1);
-        Users::with(file, Limits { running, pending: 64, per_client: 16, wait: Duration::from_secs(10) })
+        Users::with_limits(
+            file,
+            Limits { running, pending: 64, per_client: 16, wait: Duration::from_secs(10) },
+        )
     }
 
-    fn with(file: Htpasswd, limits: Limits) -> Self {
+    fn with_limits(file: Htpasswd, limits: Limits) -> Self {
         let state = State {
             file: Arc::new(file),
             loaded_at: timestamp(),
@@ -106,7 +109,7 @@ impl Users {
             }
             match state.pending.get(&key) {
                 Some(verdict) => verdict.clone(),
-                None => self.begin(&mut state, key, (name, password), from)?,
+                None => self.start_check(&mut state, key, (name, password), from)?,
             }
         };
         let decided = tokio::time::timeout(self.0.limits.wait, verdict.wait_for(Option::is_some)).await;
@@ -135,7 +138,7 @@ impl Users {
     }
 
     /// Starts a check, which continues even if the client stops waiting.
-    fn begin(
+    fn start_check(
         &self,
         state: &mut State,
         key: CredentialHash,

@@ -29,7 +29,7 @@ pub(crate) struct AccessLine {
     /// The request's span.
     pub(crate) span: Span,
     /// When the request arrived.
-    pub(crate) began: Instant,
+    pub(crate) started: Instant,
     /// The response status.
     pub(crate) status: u16,
     /// Whether the body is sent to the client. False for HEAD.
@@ -96,7 +96,7 @@ impl http_body::Body for LoggedBody {
 impl Drop for LoggedBody {
     fn drop(&mut self) {
         let (status, sent) = (self.line.status, self.sent);
-        let ms = self.line.began.elapsed().as_millis() as u64;
+        let ms = self.line.started.elapsed().as_millis() as u64;
         // A body with a known length is not polled to its end.
         let whole = self.ended || self.body.is_end_stream() || self.line.length == Some(sent);
         self.line.span.in_scope(|| match whole {

@@ -20,7 +20,7 @@ use crate::http::memory_budget::{MemoryBudget, Reservation};
 use crate::http::metrics::HttpMetrics;
 
 /// How long a dropped body is drained: long enough for the client to notice the response.
-const DRAIN_TIME: Duration = Duration::from_secs(10);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of bytes to drain.
 const DRAIN_BYTES: usize = 64 << 20;
 
@@ -73,7 +73,7 @@ impl RequestBody {
         let mut reservation = Reservation::empty();
         let mut whole = BytesMut::new();
         while let Some(chunk) = self.next().await {
-            let chunk = chunk.map_err(|cause| Error::broken_body(&cause))?;
+            let chunk = chunk.map_err(|cause| Error::interrupted_body(&cause))?;
             if whole.len() + chunk.len() > max {
                 return Err(memory.too_large(max));
             }
@@ -108,7 +108,7 @@ impl Drop for RequestBody {
         }
         // Outside of a runtime there is no connection either.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(tokio::time::timeout(DRAIN_TIME, drain(inner)));
+            runtime.spawn(tokio::time::timeout(DRAIN_TIMEOUT, drain(inner)));
         }
     }
 }

@@ -14,7 +14,7 @@ use trow_raft_types::Digest;
 use crate::http::headers;
 
 /// Returns the entity tag for `digest`.
-pub(crate) fn of(digest: &Digest) -> String {
+pub(crate) fn from_digest(digest: &Digest) -> String {
     let mut tag = String::with_capacity(r#""sha512:""#.len() + 128);
     let _ = write!(tag, "\"{digest}\"");
     tag
@@ -22,11 +22,11 @@ pub(crate) fn of(digest: &Digest) -> String {
 
 /// Returns whether `If-None-Match` matches `digest`. The header may be `*` or a list of strong, weak or
 /// unquoted entity tags.
-pub(crate) fn is_known(request: &HeaderMap, digest: &Digest) -> bool {
+pub(crate) fn is_not_modified(request: &HeaderMap, digest: &Digest) -> bool {
     if !request.contains_key(IF_NONE_MATCH) {
         return false;
     }
-    let tag = of(digest);
+    let tag = from_digest(digest);
     let values = request.get_all(IF_NONE_MATCH).iter().filter_map(|value| value.to_str().ok());
     let mut listed = values.flat_map(|value| value.split(',')).map(str::trim);
     listed.any(|one| {
@@ -45,7 +45,7 @@ pub(crate) fn not_modified(digest: &Digest) -> Response {
 
 /// Adds `ETag` and `Docker-Content-Digest`.
 pub(crate) fn put(response: &mut Response, digest: &Digest) {
-    let tag = of(digest);
+    let tag = from_digest(digest);
     if let Ok(value) = HeaderValue::from_str(&tag) {
         response.headers_mut().insert(ETAG, value);
     }
@@ -64,14 +64,14 @@ mod tests {
             for value in values {
                 headers.append(IF_NONE_MATCH, value.parse().unwrap());
             }
-            is_known(&headers, &digest)
+            is_not_modified(&headers, &digest)
         };
-        let tag = of(&digest);
+        let tag = from_digest(&digest);
         for one in [tag.as_str(), &format!("W/{tag}"), &digest.to_string(), "*", &format!("\"a\", {tag}")] {
             assert!(known(&[one]), "{one}");
         }
-        assert!(known(&[&of(&other), &tag]));
-        for one in ["", "\"\"", &of(&other), &tag[..70], &tag.to_uppercase()] {
+        assert!(known(&[&from_digest(&other), &tag]));
+        for one in ["", "\"\"", &from_digest(&other), &tag[..70], &tag.to_uppercase()] {
             assert!(!known(&[one]), "{one}");
         }
         assert!(!known(&[]));

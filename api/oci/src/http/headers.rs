@@ -25,7 +25,7 @@ pub(crate) const NAMESPACE: HeaderName = HeaderName::from_static("oci-namespace"
 pub(crate) const UPLOAD_ID: HeaderName = HeaderName::from_static("docker-upload-uuid");
 
 /// The number of headers to preallocate, which is enough for a typical pull response.
-pub(crate) const USUAL: usize = 12;
+pub(crate) const PULL_HEADER_CAPACITY: usize = 12;
 
 /// Appends a header. The value is built from parsed input, so it should be visible ASCII.
 pub(crate) fn put(response: &mut Response, name: HeaderName, text: &str) {

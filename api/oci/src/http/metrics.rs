@@ -37,7 +37,7 @@ struct DirectionLabels {
 }
 
 /// Series that are initialized to 0, so that rates include the first request.
-const FROM_ZERO: [(&str, &str, u16); 9] = [
+const INITIAL_SERIES: [(&str, &str, u16); 9] = [
     ("base", "GET", 200),
     ("blob", "GET", 200),
     ("blob", "HEAD", 200),
@@ -62,7 +62,7 @@ impl HttpMetrics {
             bytes_in: direction("in"),
             bytes_out: direction("out"),
         };
-        for (route, method, code) in FROM_ZERO {
+        for (route, method, code) in INITIAL_SERIES {
             drop(metrics.requests.get_or_create(&RequestLabels { route, method, code }));
             drop(metrics.seconds.get_or_create(&RouteLabels { route, method }));
         }

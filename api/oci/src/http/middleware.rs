@@ -21,34 +21,34 @@ use crate::http::request_id::{self, RequestId};
 pub const NODE: HeaderName = HeaderName::from_static("trow-node");
 
 /// The middleware that adds common headers, metrics and logging to a listener's requests.
-pub struct Common {
+pub struct CommonMiddleware {
     node: HeaderValue,
     metrics: HttpMetrics,
-    adopt: fn(&Span, &HeaderMap),
+    link_trace: fn(&Span, &HeaderMap),
 }
 
-impl Common {
+impl CommonMiddleware {
     /// Creates the middleware. `node` is this node's name. `adopt` links a request's span to the trace in its
     /// headers.
-    pub fn new(node: &str, metrics: HttpMetrics, adopt: fn(&Span, &HeaderMap)) -> Common {
+    pub fn new(node: &str, metrics: HttpMetrics, adopt: fn(&Span, &HeaderMap)) -> CommonMiddleware {
         let node = HeaderValue::from_str(node).unwrap_or(HeaderValue::from_static("unnamed"));
-        Common { node, metrics, adopt }
+        CommonMiddleware { node, metrics, link_trace: adopt }
     }
 
     /// Applies the middleware to all routes of `router`.
-    pub fn around(self, router: Router) -> Router {
+    pub fn wrap(self, router: Router) -> Router {
         router.layer(middleware::from_fn_with_state(Arc::new(self), observe))
     }
 }
 
 /// Marks a request that the listener could not parse. The request fails with this error regardless of its path.
 #[derive(Clone, Copy, Debug)]
-pub struct Refused(pub Problem, pub &'static str);
+pub struct RejectedRequest(pub Problem, pub &'static str);
 
 /// Responds to a [`RejectedRequest`] with its error, and passes all other requests on.
-pub async fn refuse(request: Request, next: Next) -> Response {
-    match request.extensions().get::<Refused>() {
-        Some(Refused(problem, message)) => Error::new(*problem, *message).into_response(),
+pub async fn reject_marked(request: Request, next: Next) -> Response {
+    match request.extensions().get::<RejectedRequest>() {
+        Some(RejectedRequest(problem, message)) => Error::new(*problem, *message).into_response(),
         None => next.run(request).await,
     }
 }
@@ -57,7 +57,7 @@ pub async fn refuse(request: Request, next: Next) -> Response {
 #[derive(Clone, Copy)]
 pub struct RouteLabel(pub &'static str);
 
-async fn observe(State(common): State<Arc<Common>>, request: Request, next: Next) -> Response {
+async fn observe(State(common): State<Arc<CommonMiddleware>>, request: Request, next: Next) -> Response {
     let began = Instant::now();
     let id = RequestId::accept(request.headers());
     let method = request.method().clone();
@@ -70,10 +70,10 @@ async fn observe(State(common): State<Arc<Common>>, request: Request, next: Next
     let path_shown = printable(request.uri().path());
     let span =
         tracing::info_span!("request", request_id = %id, %method, path = &*path_shown, registry, caller);
-    (common.adopt)(&span, request.headers());
+    (common.link_trace)(&span, request.headers());
     let under = span.clone();
     let work = async {
-        let mut response = id.clone().scope(refuse(request, next)).await;
+        let mut response = id.clone().scope(reject_marked(request, next)).await;
         let took = began.elapsed();
         let status = response.status();
         let label = match response.extensions().get::<RouteLabel>() {
@@ -88,7 +88,7 @@ async fn observe(State(common): State<Arc<Common>>, request: Request, next: Next
         let length =
             headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
         let (status, has_body) = (status.as_u16(), method != Method::HEAD);
-        let line = AccessLine { span: under, began, status, has_body, length };
+        let line = AccessLine { span: under, started: began, status, has_body, length };
         response.map(|body| LoggedBody::wrap(body, line))
     };
     work.instrument(span).await

@@ -37,7 +37,7 @@ impl<'a> Page<'a> {
     }
 
     /// Truncates `found`, which has up to `limit + 1` entries, to one page. Returns whether there are more.
-    pub(crate) fn cut<T>(&self, found: &mut Vec<T>) -> bool {
+    pub(crate) fn truncate<T>(&self, found: &mut Vec<T>) -> bool {
         let more = self.limit > 0 && found.len() > self.limit;
         found.truncate(self.limit);
         more

@@ -37,7 +37,7 @@ impl ByteRanges {
         }
         let mut parts = Vec::new();
         for range in asked {
-            match part(range, size) {
+            match parse_range(range, size) {
                 Ok(part) => parts.extend(part),
                 Err(whole) => return whole,
             }
@@ -64,9 +64,9 @@ impl ByteRanges {
 }
 
 /// Parses one range, returning `None` if it is outside the blob. An error is the result for the whole header.
-fn part(range: &str, size: u64) -> Result<Option<Range<u64>>, ByteRanges> {
+fn parse_range(range: &str, size: u64) -> Result<Option<Range<u64>>, ByteRanges> {
     let (first, last) = range.split_once('-').ok_or(ByteRanges::Whole)?;
-    let number = |text| number(text).ok_or(ByteRanges::Whole);
+    let number = |text| parse_number(text).ok_or(ByteRanges::Whole);
     let part = match (first, last) {
         ("", suffix) => size.saturating_sub(number(suffix)?)..size,
         (first, "") => number(first)?..size,
@@ -82,7 +82,7 @@ fn part(range: &str, size: u64) -> Result<Option<Range<u64>>, ByteRanges> {
 }
 
 /// Parses a string of digits. Overflow saturates to `u64::MAX`, which is past the end of every blob.
-fn number(text: &str) -> Option<u64> {
+fn parse_number(text: &str) -> Option<u64> {
     let digits = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     digits.then(|| text.parse().unwrap_or(u64::MAX))
 }
@@ -96,7 +96,7 @@ pub fn content_range(header: &str, length: Option<u64>) -> Result<(u64, u64), Er
     let text = text.strip_prefix("bytes").map_or(text, |rest| rest.trim_start_matches([' ', '=']));
     // RFC 9110 puts the total size after a slash. It is irrelevant to this chunk.
     let text = text.split_once('/').map_or(text, |(range, _)| range);
-    let bounds = text.split_once('-').and_then(|(first, last)| number(first).zip(number(last)));
+    let bounds = text.split_once('-').and_then(|(first, last)| parse_number(first).zip(parse_number(last)));
     let invalid = |why| Error::new(Problem::UploadInvalid, why);
     let (first, last) =
         bounds.ok_or_else(|| invalid("Content-Range must have the form <first byte>-<last byte>"))?;

@@ -18,7 +18,7 @@ pub fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) 
 
 /// Runs `work` to completion, even if the caller is dropped. `stopped` builds the error if the runtime shuts
 /// down first.
-pub async fn to_the_end<T: Send + 'static, E: Send + 'static>(
+pub async fn run_to_completion<T: Send + 'static, E: Send + 'static>(
     work: impl Future<Output = Result<T, E>> + Send + 'static,
     stopped: impl FnOnce(JoinError) -> E,
 ) -> Result<T, E> {

@@ -17,22 +17,22 @@ use trow_api_spec::{Error, Problem, UpstreamName};
 use trow_raft_types::Digest;
 
 use super::request::UpstreamRequest;
-use super::upstreams::{Content, PullError, Upstreams};
 use crate::http::body::ByteStream;
 use crate::http::etag;
 use crate::http::range::ByteRanges;
 use crate::registry::blob::multipart::{Multipart, OpeningPart};
 use crate::registry::blob::reply;
+use crate::upstreams::{PullError, PulledBlob, Upstreams};
 
 /// How long a response waits for the first bytes, so that an early error can still be reported in the status
 /// code. After this timeout the headers are sent anyway, because clients give up on a mirror that sends no
 /// headers for 30 s.
-const FIRST_BYTES: Duration = Duration::from_secs(5);
+const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Handles HEAD for an upstream blob.
 pub(super) async fn head(request: &UpstreamRequest<'_>, digest: &Digest) -> Result<Response, Error> {
     let size = size_of(request, digest).await?;
-    if etag::is_known(request.headers, digest) {
+    if etag::is_not_modified(request.headers, digest) {
         return Ok(etag::not_modified(digest));
     }
     Ok(reply::reply(StatusCode::OK, digest, size, Body::empty()))
@@ -40,7 +40,7 @@ pub(super) async fn head(request: &UpstreamRequest<'_>, digest: &Digest) -> Resu
 
 /// Handles GET for a whole upstream blob, a single range or multiple ranges.
 pub(super) async fn get(request: &UpstreamRequest<'_>, digest: &Digest) -> Result<Response, Error> {
-    if etag::is_known(request.headers, digest) {
+    if etag::is_not_modified(request.headers, digest) {
         // Check that the blob exists, but do not fetch it, because the client already has it.
         size_of(request, digest).await?;
         return Ok(etag::not_modified(digest));
@@ -49,23 +49,23 @@ pub(super) async fn get(request: &UpstreamRequest<'_>, digest: &Digest) -> Resul
     let first = |size| ByteRanges::parse(range, size).first(size);
     let content = request.upstreams.blob(request.name, digest, &first).await;
     let refused = |error| request.error(error, Problem::BlobUnknown, &digest.to_string());
-    let Content { size, range: part, body } = content.map_err(refused)?;
+    let PulledBlob { size, range: part, body } = content.map_err(refused)?;
     let length = part.end.saturating_sub(part.start);
-    let body = if length == 0 { body } else { first_bytes(body).await.map_err(refused)? };
-    request.upstreams.given(request.name, length, None);
-    let body: ByteStream = Box::pin(exactly(body, length));
+    let body = if length == 0 { body } else { wait_for_first_bytes(body).await.map_err(refused)? };
+    request.upstreams.record_served(request.name, length, None);
+    let body: ByteStream = Box::pin(enforce_length(body, length));
     let ranges = ByteRanges::parse(range, size);
     if let ByteRanges::Several(ranges) = ranges {
-        let open = opener(request.upstreams, request.name, *digest, size);
-        return Ok(Multipart { digest: *digest, size, ranges }.reply(body, open, request.metrics));
+        let open = range_opener(request.upstreams, request.name, *digest, size);
+        return Ok(Multipart { digest: *digest, size, ranges }.into_response(body, open, request.metrics));
     }
     let body = reply::body(body, request.metrics.clone(), *digest);
-    Ok(reply::whole_or_part(size, part, matches!(ranges, ByteRanges::One(_)), digest, body))
+    Ok(reply::full_or_partial(size, part, matches!(ranges, ByteRanges::One(_)), digest, body))
 }
 
 /// Returns a function that opens subsequent ranges of a blob. If the blob is still being fetched, each range is
 /// served as soon as it has arrived.
-fn opener(
+fn range_opener(
     upstreams: &Arc<dyn Upstreams>,
     name: &UpstreamName,
     digest: Digest,
@@ -78,8 +78,8 @@ fn opener(
         async move {
             let part = move |is| (is == size).then(|| part.clone());
             let content = upstreams.blob(&name, &digest, &part).await.map_err(io::Error::other)?;
-            upstreams.given(&name, length, None);
-            Ok(Box::pin(exactly(content.body, length)) as ByteStream)
+            upstreams.record_served(&name, length, None);
+            Ok(Box::pin(enforce_length(content.body, length)) as ByteStream)
         }
         .boxed()
     }
@@ -91,8 +91,8 @@ async fn size_of(request: &UpstreamRequest<'_>, digest: &Digest) -> Result<u64, 
 }
 
 /// Waits up to [`FIRST_BYTES_TIMEOUT`] for the first chunk, and returns the complete stream.
-async fn first_bytes(mut body: ByteStream) -> Result<ByteStream, PullError> {
-    let Ok(first) = tokio::time::timeout(FIRST_BYTES, body.next()).await else { return Ok(body) };
+async fn wait_for_first_bytes(mut body: ByteStream) -> Result<ByteStream, PullError> {
+    let Ok(first) = tokio::time::timeout(FIRST_BYTES_TIMEOUT, body.next()).await else { return Ok(body) };
     match first {
         Some(Ok(first)) => Ok(Box::pin(stream::iter([Ok(first)]).chain(body))),
         Some(Err(cause)) => {
@@ -112,7 +112,7 @@ async fn first_bytes(mut body: ByteStream) -> Result<ByteStream, PullError> {
 }
 
 /// Wraps `body` so that it ends with an error unless it has exactly `length` bytes.
-fn exactly(body: ByteStream, length: u64) -> impl Stream<Item = io::Result<Bytes>> {
+fn enforce_length(body: ByteStream, length: u64) -> impl Stream<Item = io::Result<Bytes>> {
     stream::unfold(Some((body, length)), |state| async move {
         let (mut body, left) = state?;
         let wrong = |why| Some((Err(io::Error::new(io::ErrorKind::InvalidData, why)), None));
@@ -134,7 +134,7 @@ mod tests {
 
     async fn read(chunks: Vec<io::Result<Bytes>>, length: u64) -> (usize, bool) {
         let body: ByteStream = Box::pin(stream::iter(chunks));
-        let items: Vec<_> = exactly(body, length).collect().await;
+        let items: Vec<_> = enforce_length(body, length).collect().await;
         let failed = items.iter().any(|item| item.is_err());
         assert!(items.iter().rev().skip(1).all(|item| item.is_ok()), "an error is the last item");
         (items.iter().flatten().map(Bytes::len).sum(), failed)

@@ -13,7 +13,7 @@ use super::request::UpstreamRequest;
 use super::{blob, lists, manifest};
 
 /// Dispatches a request to the handler for `route`.
-pub(crate) async fn answer(
+pub(crate) async fn dispatch(
     request: &UpstreamRequest<'_>,
     route: &Route,
     method: &Method,

@@ -14,8 +14,8 @@ use futures::{StreamExt, stream};
 use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, Evidence, Reference, Tag};
 
-use super::upstreams::{Content, PullError, Pulled, Relayed, Upstreams};
 use crate::registry::storage::ByteStream;
+use crate::upstreams::{PullError, PulledBlob, PulledManifest, UpstreamList, Upstreams};
 
 /// The chunk size for streaming blobs, so that tests see multiple chunks.
 const CHUNK: usize = 64 * 1024;
@@ -29,7 +29,7 @@ pub struct FakeUpstreams {
 #[derive(Default)]
 struct Inner {
     repos: HashMap<UpstreamName, Repo>,
-    asked: Vec<String>,
+    requests: Vec<String>,
 }
 
 /// A fake upstream repository.
@@ -42,17 +42,17 @@ pub struct Repo {
     /// The blobs by digest. The content is not verified against the digest.
     pub blobs: BTreeMap<Digest, Bytes>,
     /// The list of referrers.
-    pub referrers: Option<Relayed>,
+    pub referrers: Option<UpstreamList>,
     /// The referrer lists for specific artifact types, where they differ from `referrers`.
-    pub referrers_of: BTreeMap<String, Relayed>,
+    pub referrers_by_type: BTreeMap<String, UpstreamList>,
     /// Whether the repository is fetched with credentials.
-    pub needs_user: bool,
+    pub requires_auth: bool,
     /// The reason why responses may be stale, if any.
     pub stale: Option<String>,
     /// The error to return for every request, if any.
-    pub fails: Option<PullError>,
+    pub error: Option<PullError>,
     /// Truncates blob bodies after this many bytes. They then fail with the given error kind, or end without one.
-    pub breaks: Option<(usize, Option<io::ErrorKind>)>,
+    pub truncate_after: Option<(usize, Option<io::ErrorKind>)>,
     /// The evidence that a write quorum stores each blob, or empty if there is no such quorum.
     pub evidence: Vec<Evidence>,
 }
@@ -64,8 +64,8 @@ impl FakeUpstreams {
     }
 
     /// Returns the requests received so far, each as `<method> <name> <reference>`.
-    pub fn asked(&self) -> Vec<String> {
-        self.lock().asked.clone()
+    pub fn requests(&self) -> Vec<String> {
+        self.lock().requests.clone()
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -80,9 +80,9 @@ impl FakeUpstreams {
         what: impl std::fmt::Display,
     ) -> Result<Repo, PullError> {
         let mut inner = self.lock();
-        inner.asked.push(format!("{method} {name} {what}"));
+        inner.requests.push(format!("{method} {name} {what}"));
         let repo = inner.repos.get(name).cloned().ok_or(PullError::NotFound)?;
-        match repo.fails {
+        match repo.error {
             Some(error) => Err(error),
             None => Ok(repo),
         }
@@ -91,8 +91,8 @@ impl FakeUpstreams {
 
 #[async_trait]
 impl Upstreams for FakeUpstreams {
-    fn needs_user(&self, name: &UpstreamName) -> bool {
-        self.lock().repos.get(name).is_some_and(|repo| repo.needs_user)
+    fn requires_auth(&self, name: &UpstreamName) -> bool {
+        self.lock().repos.get(name).is_some_and(|repo| repo.requires_auth)
     }
 
     async fn manifest(
@@ -100,7 +100,7 @@ impl Upstreams for FakeUpstreams {
         name: &UpstreamName,
         reference: &Reference,
         head: bool,
-    ) -> Result<Pulled, PullError> {
+    ) -> Result<PulledManifest, PullError> {
         let repo = self.repo(if head { "head" } else { "get" }, name, reference)?;
         let digest = match reference {
             Reference::Digest(digest) => *digest,
@@ -109,7 +109,7 @@ impl Upstreams for FakeUpstreams {
         let (media_type, bytes) = repo.manifests.get(&digest).cloned().ok_or(PullError::NotFound)?;
         let size = bytes.len() as u64;
         let bytes = (!head).then_some(bytes);
-        Ok(Pulled { digest, media_type, size, bytes, index: 1, stale: repo.stale })
+        Ok(PulledManifest { digest, media_type, size, bytes, index: 1, stale: repo.stale })
     }
 
     async fn blob_size(&self, name: &UpstreamName, digest: &Digest) -> Result<u64, PullError> {
@@ -122,20 +122,20 @@ impl Upstreams for FakeUpstreams {
         name: &UpstreamName,
         digest: &Digest,
         range: &(dyn for<'s> Fn(u64) -> Option<Range<u64>> + Send + Sync),
-    ) -> Result<Content, PullError> {
+    ) -> Result<PulledBlob, PullError> {
         let repo = self.repo("blob", name, digest)?;
         let blob = repo.blobs.get(digest).cloned().ok_or(PullError::NotFound)?;
         let size = blob.len() as u64;
         let range = range(size).ok_or(PullError::Range { size })?;
         let part = blob.slice(range.start as usize..range.end as usize);
-        let (part, end) = match repo.breaks {
+        let (part, end) = match repo.truncate_after {
             Some((after, kind)) => (part.slice(..after.min(part.len())), kind.map(io::Error::from)),
             None => (part, None),
         };
         let chunks: Vec<io::Result<Bytes>> =
             part.chunks(CHUNK).map(|chunk| Ok(part.slice_ref(chunk))).chain(end.map(Err)).collect();
         let body: ByteStream = stream::iter(chunks).boxed();
-        Ok(Content { size, range, body })
+        Ok(PulledBlob { size, range, body })
     }
 
     async fn tags(
@@ -143,7 +143,7 @@ impl Upstreams for FakeUpstreams {
         name: &UpstreamName,
         n: Option<usize>,
         last: Option<&str>,
-    ) -> Result<Relayed, PullError> {
+    ) -> Result<UpstreamList, PullError> {
         let repo = self.repo("tags", name, last.unwrap_or_default())?;
         let after = repo.tags.keys().map(Tag::as_str).filter(|tag| last.is_none_or(|last| *tag > last));
         let mut tags: Vec<&str> = after.collect();
@@ -151,7 +151,7 @@ impl Upstreams for FakeUpstreams {
         tags.truncate(n.unwrap_or(usize::MAX));
         let next = tags.last().filter(|_| more).map(|tag| (*tag).to_owned());
         let json = serde_json::json!({ "name": name.repo(), "tags": tags }).to_string().into();
-        Ok(Relayed { json, next, filtered: false, stale: repo.stale })
+        Ok(UpstreamList { json, next, filtered: false, stale: repo.stale })
     }
 
     async fn referrers(
@@ -159,13 +159,13 @@ impl Upstreams for FakeUpstreams {
         name: &UpstreamName,
         subject: &Digest,
         artifact_type: Option<&str>,
-    ) -> Result<Relayed, PullError> {
+    ) -> Result<UpstreamList, PullError> {
         let repo = self.repo("referrers", name, format!("{subject} {}", artifact_type.unwrap_or("all")))?;
-        let of_type = artifact_type.and_then(|kind| repo.referrers_of.get(kind)).cloned();
+        let of_type = artifact_type.and_then(|kind| repo.referrers_by_type.get(kind)).cloned();
         of_type.or(repo.referrers).ok_or(PullError::NotFound)
     }
 
-    async fn hold(&self, name: &UpstreamName, digest: &Digest) -> Option<(u64, Vec<Evidence>)> {
+    async fn make_durable(&self, name: &UpstreamName, digest: &Digest) -> Option<(u64, Vec<Evidence>)> {
         let repo = self.repo("hold", name, digest).ok()?;
         let size = repo.blobs.get(digest)?.len() as u64;
         (!repo.evidence.is_empty()).then_some((size, repo.evidence))

@@ -9,9 +9,9 @@ use trow_api_spec::{Error, Problem};
 use trow_raft_types::Digest;
 
 use super::request::UpstreamRequest;
-use super::upstreams::Relayed;
 use crate::http::headers;
 use crate::http::page::Page;
+use crate::upstreams::UpstreamList;
 
 /// Handles GET for the tag list.
 pub(super) async fn tags(request: &UpstreamRequest<'_>) -> Result<Response, Error> {
@@ -20,7 +20,7 @@ pub(super) async fn tags(request: &UpstreamRequest<'_>) -> Result<Response, Erro
     let relayed = request.upstreams.tags(request.name, n, page.after).await;
     let relayed = relayed.map_err(|error| request.error_with_log_id(error, Problem::NameUnknown, "tags"))?;
     let limit = n.map(|n| n.to_string());
-    answer(request, &relayed, "application/json", limit.as_deref().map(|limit| ("n", limit)))
+    list_response(request, &relayed, "application/json", limit.as_deref().map(|limit| ("n", limit)))
 }
 
 /// Handles GET for the referrers list, which is paginated only if it is too large for one response.
@@ -32,7 +32,8 @@ pub(super) async fn referrers(request: &UpstreamRequest<'_>, subject: &Digest) -
     };
     let unknown = Problem::ManifestUnknown;
     let relayed = relayed.map_err(|error| request.error_with_log_id(error, unknown, &subject.to_string()))?;
-    let mut response = answer(request, &relayed, INDEX, wanted.map(|wanted| ("artifactType", wanted)))?;
+    let mut response =
+        list_response(request, &relayed, INDEX, wanted.map(|wanted| ("artifactType", wanted)))?;
     if wanted.is_some() && relayed.filtered {
         headers::put(&mut response, headers::FILTERS, "artifactType");
     }
@@ -40,9 +41,9 @@ pub(super) async fn referrers(request: &UpstreamRequest<'_>, subject: &Digest) -
 }
 
 /// Builds a list response. `with` is a query parameter to preserve in the link to the next page.
-fn answer(
+fn list_response(
     request: &UpstreamRequest<'_>,
-    relayed: &Relayed,
+    relayed: &UpstreamList,
     content_type: &'static str,
     with: Option<(&str, &str)>,
 ) -> Result<Response, Error> {

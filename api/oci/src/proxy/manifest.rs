@@ -11,8 +11,8 @@ use trow_api_spec::{Error, Problem};
 use trow_raft_types::Reference;
 
 use super::request::UpstreamRequest;
-use super::upstreams::{PullError, Pulled};
 use crate::http::{etag, headers};
+use crate::upstreams::{PullError, PulledManifest};
 
 /// Handles GET and HEAD for an upstream manifest.
 pub(super) async fn get(
@@ -22,9 +22,9 @@ pub(super) async fn get(
 ) -> Result<Response, Error> {
     let pulled = request.upstreams.manifest(request.name, reference, head).await;
     let refused = |error| request.error_with_log_id(error, Problem::ManifestUnknown, &reference.to_string());
-    let Pulled { digest, media_type, size, bytes, index, stale } = pulled.map_err(refused)?;
-    let is_known = etag::is_known(request.headers, &digest);
-    request.upstreams.given(request.name, if head || is_known { 0 } else { size }, stale.as_deref());
+    let PulledManifest { digest, media_type, size, bytes, index, stale } = pulled.map_err(refused)?;
+    let is_known = etag::is_not_modified(request.headers, &digest);
+    request.upstreams.record_served(request.name, if head || is_known { 0 } else { size }, stale.as_deref());
     let mut response = if is_known {
         etag::not_modified(&digest)
     } else {

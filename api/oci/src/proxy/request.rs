@@ -9,13 +9,13 @@ use http::{HeaderMap, HeaderValue};
 use serde_json::json;
 use trow_api_spec::{Error, Problem, UpstreamName};
 
-use super::upstreams::{PullError, Upstreams};
 use crate::auth;
 use crate::http::headers;
 use crate::http::metrics::HttpMetrics;
 use crate::http::query::Query;
 use crate::registry::blob::reply::range_not_satisfiable;
 use crate::registry::metadata_reader::MetadataReader;
+use crate::upstreams::{PullError, Upstreams};
 
 /// A request for upstream content, with the context needed to serve it.
 pub(crate) struct UpstreamRequest<'a> {

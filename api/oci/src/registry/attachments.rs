@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
-use trow_api_policy::access::{Rights, Verb};
+use trow_api_policy::access::{Permissions, Verb};
 use trow_api_spec::image::attachment::{Detached, detached};
 use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::Metadata;
@@ -17,7 +17,7 @@ use trow_raft_state::{StateError, View};
 use trow_raft_types::{Reference, RepoName};
 
 use super::metadata_reader::MetadataReader;
-use super::tags::pullable;
+use super::tags::pullable_repos;
 use crate::http::headers;
 use crate::http::page::{PAGE_MAX, Page};
 use crate::http::query::Query;
@@ -37,7 +37,7 @@ struct Cursor {
 pub(crate) async fn list(
     reader: &MetadataReader,
     metadata: &Metadata,
-    rights: &Rights,
+    rights: &Permissions,
     query: &Query,
 ) -> Result<Response, Error> {
     let page = Page::parse(query)?;
@@ -48,7 +48,7 @@ pub(crate) async fn list(
         })
     });
     let cursor = Cursor { last: page.after.map(str::to_owned), within: within.transpose()? };
-    let found = reader.by_name(|view| pullable(view, rights, page.after, PAGE_MAX).map(Some)).await?;
+    let found = reader.by_name(|view| pullable_repos(view, rights, page.after, PAGE_MAX).map(Some)).await?;
     let (view, repos, limit) = (metadata.local(), found.value.unwrap_or_default(), page.limit.max(1));
     let rights = rights.clone();
     let read = tokio::task::spawn_blocking(move || read_page(&view, &rights, &repos, cursor, limit));
@@ -72,7 +72,7 @@ pub(crate) async fn list(
 /// Returns up to `limit` attachments and the cursor for the next page. This call blocks.
 fn read_page(
     view: &View,
-    rights: &Rights,
+    rights: &Permissions,
     repos: &[RepoName],
     Cursor { mut last, within }: Cursor,
     limit: usize,

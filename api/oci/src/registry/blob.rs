@@ -28,7 +28,7 @@ use crate::http::{etag, headers};
 use multipart::Multipart;
 
 /// Returns the size of a blob if it is linked in the repository. A lost blob counts as missing.
-pub(super) fn visible(view: &View, repo: &RepoName, digest: &Digest) -> Result<Option<u64>, StateError> {
+pub(super) fn visible_size(view: &View, repo: &RepoName, digest: &Digest) -> Result<Option<u64>, StateError> {
     if view.link(repo, digest)?.is_none() {
         return Ok(None);
     }
@@ -48,7 +48,7 @@ pub(super) async fn head(
     (repo, digest): (&RepoName, &Digest),
     request: &HeaderMap,
 ) -> Result<Response, Error> {
-    let look = |view: &View| match visible(view, repo, digest)? {
+    let look = |view: &View| match visible_size(view, repo, digest)? {
         Some(size) => Ok(Some((size, link_grace.needs_renewal(view, repo, digest)?))),
         None => Ok(None),
     };
@@ -65,7 +65,7 @@ pub(super) async fn head(
         let found = reader.by_digest(look).await?;
         found.value.ok_or_else(|| unknown(repo, digest, found.log_index))?;
     }
-    if etag::is_known(request, digest) {
+    if etag::is_not_modified(request, digest) {
         return Ok(etag::not_modified(digest));
     }
     Ok(reply::reply(StatusCode::OK, digest, size, Body::empty()))
@@ -79,9 +79,9 @@ pub(super) async fn get(
     (repo, digest): (&RepoName, &Digest),
     request: &HeaderMap,
 ) -> Result<Response, Error> {
-    let found = reader.by_digest(|view| visible(view, repo, digest)).await?;
+    let found = reader.by_digest(|view| visible_size(view, repo, digest)).await?;
     let size = found.value.ok_or_else(|| unknown(repo, digest, found.log_index))?;
-    if etag::is_known(request, digest) {
+    if etag::is_not_modified(request, digest) {
         return Ok(etag::not_modified(digest));
     }
     let ranges = ByteRanges::parse(reply::requested_range(request, digest), size);
@@ -94,10 +94,10 @@ pub(super) async fn get(
             let blobs = Arc::clone(&blobs);
             async move { blobs.open(&digest, size, part).await.map_err(io::Error::other) }.boxed()
         };
-        return Ok(Multipart { digest, size, ranges }.reply(stream, open, metrics));
+        return Ok(Multipart { digest, size, ranges }.into_response(stream, open, metrics));
     }
     let body = reply::body(stream, metrics.clone(), *digest);
-    Ok(reply::whole_or_part(size, part, matches!(ranges, ByteRanges::One(_)), digest, body))
+    Ok(reply::full_or_partial(size, part, matches!(ranges, ByteRanges::One(_)), digest, body))
 }
 
 /// Waits for the first chunk, so that an early error can still be reported in the response status.

@@ -24,7 +24,7 @@ use crate::http::body::RequestBody;
 use crate::http::memory_budget::MemoryBudget;
 use crate::http::metrics::HttpMetrics;
 use crate::http::query::Query;
-use crate::registry::pulls::Pulls;
+use crate::registry::pulls::PullRecorder;
 use crate::registry::quota::Quotas;
 
 /// Memory budget for manifests being pushed, in bytes. Equal to the limit on in-flight proposals.
@@ -38,7 +38,7 @@ pub(crate) struct Endpoints {
     pub(crate) reader: MetadataReader,
     pub(crate) manifests: ManifestCache,
     pub(crate) link_grace: LinkGrace,
-    pub(crate) pulls: Arc<Pulls>,
+    pub(crate) pulls: Arc<PullRecorder>,
     pub(crate) quotas: Quotas,
     pub(crate) blobs: Arc<dyn Blobs>,
     pub(crate) mount_sources: MountSources,
@@ -57,7 +57,7 @@ pub(crate) fn manifest_memory() -> MemoryBudget {
 
 impl Endpoints {
     /// Handles a request for `route`.
-    pub(crate) async fn answer(
+    pub(crate) async fn handle(
         &self,
         sender: &Sender,
         route: Route,
@@ -78,12 +78,12 @@ impl Endpoints {
                 blob::get(reader, &self.blobs, &self.metrics, (&repo, &digest), request).await
             }
             // Boxed, so that pulls do not copy a future large enough for every other endpoint.
-            other => Box::pin(self.answer_others(sender, other, head, query, body)).await,
+            other => Box::pin(self.handle_non_pull(sender, other, head, query, body)).await,
         }
     }
 
     /// Handles all requests except pulls.
-    async fn answer_others(
+    async fn handle_non_pull(
         &self,
         sender: &Sender,
         route: Route,
@@ -120,7 +120,7 @@ impl Endpoints {
                     self.quotas.check(metadata, &repo, body.length.unwrap_or_default()).await?;
                 }
                 let mount = Mount { reader, metadata, sources: &self.mount_sources, sender, repo: &repo };
-                match mount.answer(query).await? {
+                match mount.handle(query).await? {
                     Some(mounted) => Ok(mounted),
                     None => self.upload(&repo, actor).post(query, body).await,
                 }

@@ -4,7 +4,7 @@ use http::HeaderValue;
 use serde_json::json;
 use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::ProposeError;
-use trow_raft_types::{Applied, Digest, Outcome, Refusal};
+use trow_raft_types::{Applied, Digest, Outcome, Rejection};
 
 use crate::http::headers::LOG_ID;
 use crate::registry::storage::{ReadBlobError, UploadError};
@@ -17,7 +17,7 @@ const OUTCOME_UNKNOWN: &str =
 pub(super) fn outcome(applied: Applied) -> Result<u64, Error> {
     match applied.outcome {
         Outcome::Done => Ok(applied.index),
-        Outcome::Refused(refusal) => {
+        Outcome::Rejected(refusal) => {
             Err(from_rejection(refusal).header(LOG_ID, HeaderValue::from(applied.index)))
         }
     }
@@ -54,7 +54,7 @@ pub(super) fn from_propose_error(error: ProposeError) -> Error {
         error @ ProposeError::Level { .. } => {
             Error::new(Problem::Unavailable, format!("the cluster does not support this change yet: {error}"))
         }
-        error @ ProposeError::Refused(_) => {
+        error @ ProposeError::Rejected(_) => {
             let why = error.to_string();
             tracing::warn!(%why, "write rejected, client asked to retry");
             Error::new(Problem::Unavailable, "the cluster cannot accept this change now; try again")
@@ -63,23 +63,23 @@ pub(super) fn from_propose_error(error: ProposeError) -> Error {
 }
 
 /// Converts the state machine's rejection of a command into an error response.
-fn from_rejection(refusal: Refusal) -> Error {
+fn from_rejection(refusal: Rejection) -> Error {
     match refusal {
-        Refusal::BlobsUnknown { digests } | Refusal::ManifestsUnknown { digests } => missing(&digests),
-        Refusal::NotFound => Error::new(Problem::ManifestUnknown, "not found in the repository"),
-        Refusal::InUse => Error::new(
+        Rejection::BlobsUnknown { digests } | Rejection::ManifestsUnknown { digests } => missing(&digests),
+        Rejection::NotFound => Error::new(Problem::ManifestUnknown, "not found in the repository"),
+        Rejection::InUse => Error::new(
             Problem::InUse,
             "the blob is referenced by a manifest in the repository; delete the manifest first",
         ),
-        Refusal::ConditionFailed { current } => {
+        Rejection::ConditionFailed { current } => {
             Error::new(Problem::ConditionFailed, "the tag does not match the precondition")
                 .detail(json!({ "current": current }))
         }
-        Refusal::SizeDiffers { known } => {
+        Rejection::SizeDiffers { known } => {
             Error::new(Problem::SizeInvalid, "the blob already exists with a different size")
                 .detail(json!({ "known": known }))
         }
-        Refusal::Restoring => Error::new(Problem::Unavailable, refusal.to_string()),
+        Rejection::Restoring => Error::new(Problem::Unavailable, refusal.to_string()),
         // The remaining rejections concern the cluster, so the client can only retry.
         other => {
             tracing::warn!(refusal = %other, "write rejected by the metadata store, client asked to retry");
@@ -118,7 +118,7 @@ impl From<UploadError> for Error {
                 tracing::warn!(%why, "upload outcome unknown, client asked to retry");
                 Error::new(Problem::Unavailable, OUTCOME_UNKNOWN)
             }
-            UploadError::ClientGone(cause) => Error::broken_body(&cause),
+            UploadError::ClientGone(cause) => Error::interrupted_body(&cause),
             UploadError::Failed(_) => Error::internal(&error),
         }
     }

@@ -53,10 +53,10 @@ impl LinkGrace {
                 }
             })
         });
-        LinkGrace::with(propose, grace)
+        LinkGrace::with_proposer(propose, grace)
     }
 
-    fn with(propose: Propose, grace: Duration) -> Self {
+    fn with_proposer(propose: Propose, grace: Duration) -> Self {
         let (requests, received) = mpsc::channel(PENDING_MAX);
         tokio::spawn(run(propose, received));
         LinkGrace { grace, requests }
@@ -97,7 +97,7 @@ async fn run(propose: Propose, mut received: mpsc::Receiver<(Link, oneshot::Send
                 Ok(first) => first,
                 Err(_) => {
                     let has_leader = propose_pending(&propose, &mut pending).await;
-                    answer_waiting(&mut waiting, &pending, has_leader);
+                    notify_waiters(&mut waiting, &pending, has_leader);
                     continue;
                 }
             },
@@ -111,7 +111,7 @@ async fn run(propose: Propose, mut received: mpsc::Receiver<(Link, oneshot::Send
             next = if count < BATCH { received.try_recv().ok() } else { None };
         }
         let has_leader = propose_pending(&propose, &mut pending).await;
-        answer_waiting(&mut waiting, &pending, has_leader);
+        notify_waiters(&mut waiting, &pending, has_leader);
         if pending.len() > PENDING_MAX {
             while pending.len() > PENDING_MAX {
                 pending.pop_first();
@@ -123,7 +123,7 @@ async fn run(propose: Propose, mut received: mpsc::Receiver<(Link, oneshot::Send
 }
 
 /// Notifies the requests whose link was renewed. Without a leader nothing is removed, so all are notified.
-fn answer_waiting(
+fn notify_waiters(
     waiting: &mut Vec<(Link, oneshot::Sender<()>)>,
     pending: &BTreeSet<Link>,
     has_leader: bool,

@@ -8,7 +8,7 @@ use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use serde_json::json;
-use trow_api_policy::access::Rights;
+use trow_api_policy::access::Permissions;
 use trow_api_policy::retention::running;
 use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::Metadata;
@@ -17,15 +17,15 @@ use trow_raft_types::{Command, Reference, RepoName};
 
 use crate::http::{etag, headers};
 use crate::registry::metadata_reader::{Lookup, MetadataReader};
-use crate::registry::propose::{propose_keeping, spread};
-use crate::registry::pulls::Pulls;
+use crate::registry::propose::{propose_with_immutable_tags, wait_for_propagation};
+use crate::registry::pulls::PullRecorder;
 use cache::{ManifestCache, ManifestKey};
 
 /// Handles GET and HEAD.
 pub(crate) async fn get(
     reader: &MetadataReader,
     cache: &ManifestCache,
-    pulls: &Pulls,
+    pulls: &PullRecorder,
     key: ManifestKey<'_>,
     request: &HeaderMap,
     head: bool,
@@ -38,8 +38,8 @@ pub(crate) async fn get(
     };
     let Lookup { value, log_index, warning } = found;
     let Some(manifest) = value else { return Err(unknown(key.repo, key.reference, log_index)) };
-    pulls.note(manifest.digest);
-    let mut response = if etag::is_known(request, &manifest.digest) {
+    pulls.record(manifest.digest);
+    let mut response = if etag::is_not_modified(request, &manifest.digest) {
         etag::not_modified(&manifest.digest)
     } else {
         let bytes = if head { None } else { manifest.bytes.clone() };
@@ -64,25 +64,25 @@ fn unknown(repo: &RepoName, reference: &Reference, log_index: u64) -> Error {
 /// Handles DELETE of a tag, or of a manifest and the tags that point to it.
 pub(crate) async fn delete(
     metadata: &Metadata,
-    rights: &Rights,
+    rights: &Permissions,
     (repo, reference): (RepoName, Reference),
     request: &HeaderMap,
 ) -> Result<Response, Error> {
-    let condition = condition::of(request)?;
+    let condition = condition::from_headers(request)?;
     check_not_running(&metadata.local(), &repo, &reference)?;
     let named = json!({ "name": &repo, "reference": reference.to_string() });
     let command = match reference {
         Reference::Tag(tag) => Command::DeleteTag { repo: repo.clone(), tag, condition },
-        Reference::Digest(_) if condition.is_some() => return Err(condition::only_tags()),
+        Reference::Digest(_) if condition.is_some() => return Err(condition::tag_required()),
         Reference::Digest(digest) => Command::DeleteManifest { repo: repo.clone(), digest },
     };
     let (fixed, remedy) = ((&repo, rights.undeletable_tags(&repo)), "only an administrator can delete it");
-    let deleted = propose_keeping(metadata, rights.caller().name(), command, fixed, remedy).await;
+    let deleted = propose_with_immutable_tags(metadata, rights.caller().name(), command, fixed, remedy).await;
     let index = deleted.map_err(|error| match error.problem() {
         Problem::ManifestUnknown => error.detail(named),
         _ => error,
     })?;
-    spread(metadata, index).await;
+    wait_for_propagation(metadata, index).await;
     let mut response = StatusCode::ACCEPTED.into_response();
     headers::log_id(&mut response, index);
     Ok(response)
@@ -90,5 +90,5 @@ pub(crate) async fn delete(
 
 fn check_not_running(view: &View, repo: &RepoName, reference: &Reference) -> Result<(), Error> {
     let Some(digest) = running::resolve(view, repo, reference)? else { return Ok(()) };
-    running::refusal(view, repo, &digest)?.map_or(Ok(()), |why| Err(Error::new(Problem::Running, why)))
+    running::in_use_message(view, repo, &digest)?.map_or(Ok(()), |why| Err(Error::new(Problem::Running, why)))
 }

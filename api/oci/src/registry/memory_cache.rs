@@ -14,7 +14,7 @@ pub use quick_cache::{Equivalent, Weighter};
 /// The number of maximum-size values that each shard must fit.
 const LARGEST_PER_SHARD: usize = 16;
 /// All values are admitted while the cache is below its capacity divided by this. See [`MemoryCache::admit`].
-const OPEN_PART: u64 = 4;
+const ADMIT_ALL_DIVISOR: u64 = 4;
 
 /// A bounded in-memory cache. Cheap to clone; clones share the entries.
 pub struct MemoryCache<K, V, W> {
@@ -24,7 +24,7 @@ pub struct MemoryCache<K, V, W> {
 struct Inner<K, V, W> {
     cache: Cache<K, V, W>,
     /// Hashes of keys that were recently denied admission. The hash also selects the slot.
-    turned_away: Box<[AtomicU32]>,
+    recent_misses: Box<[AtomicU32]>,
     hasher: DefaultHashBuilder,
     hits: AtomicU64,
     misses: AtomicU64,
@@ -62,7 +62,7 @@ impl<K: Eq + Hash, V: Clone, W: Weighter<K, V> + Clone> MemoryCache<K, V, W> {
             Cache::with_options(options, weigh, DefaultHashBuilder::default(), DefaultLifecycle::default());
         let turned_away = (0..count(typical).max(1)).map(|_| AtomicU32::new(0)).collect();
         let (hasher, hits, misses) = Default::default();
-        MemoryCache { inner: Arc::new(Inner { cache, turned_away, hasher, hits, misses }) }
+        MemoryCache { inner: Arc::new(Inner { cache, recent_misses: turned_away, hasher, hits, misses }) }
     }
 
     /// Returns the value for `key`, if `good` still considers it valid.
@@ -85,8 +85,8 @@ impl<K: Eq + Hash, V: Clone, W: Weighter<K, V> + Clone> MemoryCache<K, V, W> {
     /// Records a miss and returns whether the value should be cached: either the cache is nearly empty, or the key
     /// also missed recently. A full scan, as by a backup or a mirror, neither fills the cache nor evicts anything.
     pub fn admit<Q: Hash + ?Sized>(&self, key: &Q) -> bool {
-        let Inner { cache, turned_away, hasher, .. } = &*self.inner;
-        if cache.weight() < cache.capacity() / OPEN_PART {
+        let Inner { cache, recent_misses: turned_away, hasher, .. } = &*self.inner;
+        if cache.weight() < cache.capacity() / ADMIT_ALL_DIVISOR {
             return true;
         }
         let hash = hasher.hash_one(key);

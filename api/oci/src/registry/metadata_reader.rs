@@ -25,9 +25,9 @@ const NAME_WAIT: Duration = Duration::from_secs(2);
 const MISS_WAIT: Duration = Duration::from_secs(5);
 /// A read by name stops waiting after this long without a leader. The time starts when the last leader
 /// has been unresponsive for twice its lease. Most elections have finished by then.
-const NAME_PATIENCE: Duration = Duration::from_millis(500);
+const NAME_LEADERLESS_TIMEOUT: Duration = Duration::from_millis(500);
 /// The same limit for a miss. A miss has no stale fallback, so it also waits for a second election.
-const MISS_PATIENCE: Duration = Duration::from_millis(1600);
+const MISS_LEADERLESS_TIMEOUT: Duration = Duration::from_millis(1600);
 
 /// `reads.without_quorum`: how to handle a read by name that no quorum confirms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,7 +81,7 @@ impl MetadataReader {
         cached: impl Fn() -> Option<Lookup<T>>,
         look: impl Fn(&View) -> Result<Option<T>, StateError>,
     ) -> Result<Lookup<T>, Error> {
-        let since = match self.metadata.confirm_if_quorum(NAME_WAIT, NAME_PATIENCE).await {
+        let since = match self.metadata.confirm_if_quorum(NAME_WAIT, NAME_LEADERLESS_TIMEOUT).await {
             Ok(()) => {
                 return match cached() {
                     Some(found) => Ok(found),
@@ -119,7 +119,7 @@ impl MetadataReader {
         look: impl Fn(&View) -> Result<Option<T>, StateError>,
     ) -> Result<Lookup<T>, Error> {
         let began = Instant::now();
-        self.metadata.caught_up(MISS_WAIT).await.map_err(unconfirmed)?;
+        self.metadata.wait_caught_up(MISS_WAIT).await.map_err(unconfirmed)?;
         if let Some(found) = cached() {
             return Ok(found);
         }
@@ -136,7 +136,7 @@ impl MetadataReader {
         wait: Duration,
         look: impl Fn(&View) -> Result<Option<T>, StateError>,
     ) -> Result<Lookup<T>, Error> {
-        self.metadata.confirm_if_quorum(wait, MISS_PATIENCE).await.map_err(unconfirmed)?;
+        self.metadata.confirm_if_quorum(wait, MISS_LEADERLESS_TIMEOUT).await.map_err(unconfirmed)?;
         Lookup::confirmed(&self.metadata.local(), look)
     }
 

@@ -13,13 +13,13 @@ use trow_raft_consensus::Metadata;
 use trow_raft_state::View;
 use trow_raft_types::{Command, Digest, RepoName};
 
-use super::blob::visible;
+use super::blob::visible_size;
 use super::metadata_reader::MetadataReader;
 use super::propose::propose;
 use crate::auth::Sender;
 use crate::http::headers;
 use crate::http::query::Query;
-use crate::proxy::Upstreams;
+use crate::upstreams::Upstreams;
 
 /// The sources of mounts: this registry's own repositories and the pull-through cache.
 pub(crate) struct MountSources {
@@ -38,7 +38,7 @@ pub(super) struct Mount<'a> {
 
 impl Mount<'_> {
     /// Returns 201 if the request is a mount and it succeeded, or `None` if the blob must be uploaded.
-    pub(super) async fn answer(&self, query: &Query) -> Result<Option<Response>, Error> {
+    pub(super) async fn handle(&self, query: &Query) -> Result<Option<Response>, Error> {
         let Some(digest) = query.get("mount") else { return Ok(None) };
         let digest = parse_digest(digest)?;
         let index = self.mount(&digest, query.get("from")).await?;
@@ -49,9 +49,9 @@ impl Mount<'_> {
     async fn mount(&self, digest: &Digest, from: Option<&str>) -> Result<Option<u64>, Error> {
         let source = match from {
             Some(name) => match self.source(name) {
-                Some(Repository::Own(name)) => {
+                Some(Repository::Local(name)) => {
                     self.reader
-                        .by_digest(|view| Ok(visible(view, &name, digest)?.map(|_| name.clone())))
+                        .by_digest(|view| Ok(visible_size(view, &name, digest)?.map(|_| name.clone())))
                         .await?
                 }
                 Some(Repository::Upstream(name)) => return Ok(self.mount_cached(&name, digest).await),
@@ -62,7 +62,7 @@ impl Mount<'_> {
                 let look = |view: &View| {
                     let mut repos = view.repos_of(digest)?.into_iter();
                     match repos.find(|name| self.sender.may_pull(name, name)) {
-                        Some(name) => Ok(visible(view, &name, digest)?.map(|_| name)),
+                        Some(name) => Ok(visible_size(view, &name, digest)?.map(|_| name)),
                         None => Ok(None),
                     }
                 };
@@ -88,7 +88,7 @@ impl Mount<'_> {
     fn source(&self, name: &str) -> Option<Repository> {
         let written = normalized(name).parse::<RepoName>().ok()?;
         self.sources.resolver.resolve(&written, &Namespace::Own).ok().filter(|source| match source {
-            Repository::Own(name) => self.sender.may_pull(&written, name),
+            Repository::Local(name) => self.sender.may_pull(&written, name),
             Repository::Upstream(name) => self.sender.may_pull(&written, name.as_stored()),
         })
     }
@@ -96,10 +96,10 @@ impl Mount<'_> {
     /// Mounts a blob from the pull-through cache. The blob is first made as durable as an upload: a write quorum
     /// confirms that it has stored it.
     async fn mount_cached(&self, name: &UpstreamName, digest: &Digest) -> Option<u64> {
-        if !self.sender.rights.has_name() && self.sources.upstreams.needs_user(name) {
+        if !self.sender.rights.is_authenticated() && self.sources.upstreams.requires_auth(name) {
             return None;
         }
-        let (size, evidence) = self.sources.upstreams.hold(name, digest).await?;
+        let (size, evidence) = self.sources.upstreams.make_durable(name, digest).await?;
         let command = Command::CommitBlob { repo: self.repo.clone(), digest: *digest, size, evidence };
         match propose(self.metadata, &self.sender.name, command).await {
             Ok(index) => Some(index),

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::Metadata;
-use trow_raft_types::{Command, Outcome, Refusal, RepoName, TagPatterns};
+use trow_raft_types::{Command, Outcome, Rejection, RepoName, TagPatterns};
 
 use super::errors;
 
 /// How long a delete waits for the other nodes to apply it.
-const EVERYWHERE_WAIT: Duration = Duration::from_secs(1);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Proposes `command` on behalf of `actor`, and returns the index of its log entry.
 pub(super) async fn propose(metadata: &Metadata, actor: &str, command: Command) -> Result<u64, Error> {
@@ -23,22 +23,24 @@ pub(super) async fn propose_everywhere(
     command: Command,
 ) -> Result<u64, Error> {
     let index = propose(metadata, actor, command).await?;
-    spread(metadata, index).await;
+    wait_for_propagation(metadata, index).await;
     Ok(index)
 }
 
 /// Like [`propose`], but fails if the change would move or remove one of the immutable tags `fixed` of `repo`.
 /// The error message then includes `remedy`.
-pub(super) async fn propose_keeping(
+pub(super) async fn propose_with_immutable_tags(
     metadata: &Metadata,
     actor: &str,
     command: Command,
     (repo, fixed): (&RepoName, TagPatterns),
     remedy: &str,
 ) -> Result<u64, Error> {
-    let applied =
-        metadata.propose_keeping(actor, command, fixed).await.map_err(errors::from_propose_error)?;
-    if let Outcome::Refused(Refusal::TagStays { tag, digest }) = &applied.outcome {
+    let applied = metadata
+        .propose_with_immutable_tags(actor, command, fixed)
+        .await
+        .map_err(errors::from_propose_error)?;
+    if let Outcome::Rejected(Rejection::TagStays { tag, digest }) = &applied.outcome {
         return Err(Error::new(
             Problem::Denied,
             format!("{repo}:{tag} is immutable and points to {digest}: {remedy}"),
@@ -48,6 +50,6 @@ pub(super) async fn propose_keeping(
 }
 
 /// Waits up to [`PROPAGATION_TIMEOUT`] for every reachable member to apply the entry `index`.
-pub(super) async fn spread(metadata: &Metadata, index: u64) {
-    metadata.wait_applied_everywhere(index, EVERYWHERE_WAIT).await;
+pub(super) async fn wait_for_propagation(metadata: &Metadata, index: u64) {
+    metadata.wait_applied_everywhere(index, PROPAGATION_TIMEOUT).await;
 }

@@ -13,64 +13,64 @@ use trow_raft_types::limits::STEP;
 use trow_raft_types::{Command, Digest};
 
 /// The batching intervals with and without a retention policy.
-const GATHER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+const BATCH_INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 /// The maximum number of pending pulls. If it is reached, all manifests count as pulled.
-const WAITING_MAX: usize = 100_000;
+const PENDING_MAX: usize = 100_000;
 
 /// The manifests that were pulled from this node and are not yet recorded in the metadata store.
 #[derive(Default)]
-pub(crate) struct Pulls(Mutex<HashSet<Digest>>);
+pub(crate) struct PullRecorder(Mutex<HashSet<Digest>>);
 
-impl Pulls {
+impl PullRecorder {
     /// Spawns the background task, which ends when the recorder is dropped. Requires a Tokio runtime.
-    pub(crate) fn start(metadata: Metadata, grace: Duration) -> Arc<Pulls> {
-        let pulls = Arc::<Pulls>::default();
+    pub(crate) fn start(metadata: Metadata, grace: Duration) -> Arc<PullRecorder> {
+        let pulls = Arc::<PullRecorder>::default();
         tokio::spawn(run(Arc::downgrade(&pulls), metadata, pull_resolution(grace)));
         pulls
     }
 
-    pub(crate) fn note(&self, digest: Digest) {
-        let mut waiting = self.waiting();
-        if waiting.len() < WAITING_MAX {
+    pub(crate) fn record(&self, digest: Digest) {
+        let mut waiting = self.pending();
+        if waiting.len() < PENDING_MAX {
             waiting.insert(digest);
         }
     }
 
-    fn waiting(&self) -> MutexGuard<'_, HashSet<Digest>> {
+    fn pending(&self) -> MutexGuard<'_, HashSet<Digest>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-async fn run(pulls: Weak<Pulls>, metadata: Metadata, resolution: Duration) {
+async fn run(pulls: Weak<PullRecorder>, metadata: Metadata, resolution: Duration) {
     let mut told_at = Instant::now();
     loop {
-        sleep(GATHER.0).await;
+        sleep(BATCH_INTERVALS.0).await;
         let Some(pulls) = pulls.upgrade() else { return };
         let has_rules = metadata.local().retention_revision().is_ok_and(|revision| revision > 0);
-        let count = pulls.waiting().len();
-        if count == 0 || (!has_rules && told_at.elapsed() < GATHER.1 && count < WAITING_MAX / 2) {
+        let count = pulls.pending().len();
+        if count == 0 || (!has_rules && told_at.elapsed() < BATCH_INTERVALS.1 && count < PENDING_MAX / 2) {
             continue;
         }
-        let mut pulled: Vec<Digest> = std::mem::take(&mut *pulls.waiting()).into_iter().collect();
+        let mut pulled: Vec<Digest> = std::mem::take(&mut *pulls.pending()).into_iter().collect();
         // Sorting improves page locality in the metadata store, here and on every node that applies the entry.
         pulled.sort_unstable();
         // Nothing is recorded below this feature level. When the cluster reaches it, all manifests count as pulled.
-        if metadata.check_level(RECLAIM_LEVEL).is_ok() && !tell(&metadata, &pulled, resolution).await {
-            pulled.into_iter().for_each(|digest| pulls.note(digest));
+        if metadata.check_level(RECLAIM_LEVEL).is_ok() && !flush(&metadata, &pulled, resolution).await {
+            pulled.into_iter().for_each(|digest| pulls.record(digest));
         }
         told_at = Instant::now();
     }
 }
 
 /// Writes the pulls to the metadata store. Returns false if the write must be retried.
-async fn tell(metadata: &Metadata, pulled: &[Digest], resolution: Duration) -> bool {
-    if pulled.len() >= WAITING_MAX {
+async fn flush(metadata: &Metadata, pulled: &[Digest], resolution: Duration) -> bool {
+    if pulled.len() >= PENDING_MAX {
         return metadata.propose(SYSTEM, Command::NotePulls { digests: Vec::new(), all: true }).await.is_ok();
     }
     for some in pulled.chunks(4 * STEP) {
         let (view, mut digests) = (metadata.local(), some.to_vec());
         let unknown = tokio::task::spawn_blocking(move || {
-            digests.retain(|digest| !is_noted(&view, digest, resolution));
+            digests.retain(|digest| !is_recently_recorded(&view, digest, resolution));
             digests
         });
         let Ok(digests) = unknown.await else { return false };
@@ -83,7 +83,7 @@ async fn tell(metadata: &Metadata, pulled: &[Digest], resolution: Duration) -> b
     true
 }
 
-fn is_noted(view: &View, digest: &Digest, resolution: Duration) -> bool {
+fn is_recently_recorded(view: &View, digest: &Digest, resolution: Duration) -> bool {
     let (Ok(Some(last)), Ok(time)) = (view.pulled(digest), view.time()) else { return false };
     Duration::from_millis(time.saturating_sub(last.time)) < resolution
 }

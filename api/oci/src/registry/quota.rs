@@ -8,28 +8,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::json;
-use trow_api_policy::retention::{Limit, Rules};
+use trow_api_policy::retention::{Quota, RetentionPolicy};
 use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{Page, StateError, View};
 use trow_raft_types::RepoName;
 
-use super::recount::Recount;
+use super::cached_count::CachedCount;
 
 /// The maximum time that an upload waits for usage to be computed.
-const WAIT: Duration = Duration::from_millis(250);
+const USAGE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A policy revision and its quotas, each with its usage in bytes.
-type Usage = Arc<(u64, Vec<(Limit, u64)>)>;
+type Usage = Arc<(u64, Vec<(Quota, u64)>)>;
 
 /// Checks uploads against the quotas.
-pub(crate) struct Quotas(Recount<Usage>);
+pub(crate) struct Quotas(CachedCount<Usage>);
 
 impl Quotas {
     pub(crate) fn new() -> Quotas {
-        Quotas(Recount::new(|view| {
-            let limits = Rules::in_state(view)?.limits.into_iter();
-            let usage = limits.map(|limit| used(view, &limit).map(|used| (limit, used)));
+        Quotas(CachedCount::new(|view| {
+            let limits = RetentionPolicy::load(view)?.limits.into_iter();
+            let usage = limits.map(|limit| used_bytes(view, &limit).map(|used| (limit, used)));
             Ok(Arc::new((view.retention_revision()?, usage.collect::<Result<_, _>>()?)))
         }))
     }
@@ -42,17 +42,17 @@ impl Quotas {
         if revision == 0 || self.0.last().is_some_and(is_free) {
             return Ok(());
         }
-        let Some(usage) = self.0.get(metadata, WAIT).await else { return Ok(()) };
-        let is_passed = |(limit, used): &&(Limit, u64)| {
+        let Some(usage) = self.0.get(metadata, USAGE_TIMEOUT).await else { return Ok(()) };
+        let is_passed = |(limit, used): &&(Quota, u64)| {
             limit.repos.matches(repo) && used.saturating_add(length.max(1)) > limit.size
         };
-        let Some((Limit { repos, size }, used)) = usage.1.iter().find(is_passed) else { return Ok(()) };
-        let names = repos.written().join(", ");
+        let Some((Quota { repos, size }, used)) = usage.1.iter().find(is_passed) else { return Ok(()) };
+        let names = repos.to_strings().join(", ");
         let why = format!(
             "quota exceeded for {names}: {used} of {size} bytes used; delete images or ask for a higher limit"
         );
         Err(Error::new(Problem::Denied, why)
-            .detail(json!({ "repos": repos.written(), "used": used, "limit": size })))
+            .detail(json!({ "repos": repos.to_strings(), "used": used, "limit": size })))
     }
 }
 
@@ -61,7 +61,7 @@ impl Quotas {
 ///
 /// # Errors
 /// Fails if the metadata store cannot be read.
-pub fn used(view: &View, limit: &Limit) -> Result<u64, StateError> {
+pub fn used_bytes(view: &View, limit: &Quota) -> Result<u64, StateError> {
     let (mut counted, mut bytes) = (HashSet::new(), 0);
     for repo in view.repos(None, usize::MAX)?.iter().filter(|repo| limit.repos.matches(repo)) {
         for link in Page::all(|from| view.links_of(repo, from)) {

@@ -40,7 +40,7 @@ struct Descriptor {
 #[derive(Default)]
 pub struct ReferrersPage {
     /// The JSON descriptors of the referrers on this page.
-    pub shown: Vec<Bytes>,
+    pub descriptors: Vec<Bytes>,
     /// The `last` parameter for the next page, if there may be one.
     pub next: Option<String>,
 }
@@ -48,8 +48,8 @@ pub struct ReferrersPage {
 /// Builds one page while scanning rows, so that a subject's referrers are never all in memory.
 struct PageBuilder<'a> {
     limit: usize,
-    wanted: Option<&'a str>,
-    shown: Vec<Bytes>,
+    artifact_type: Option<&'a str>,
+    descriptors: Vec<Bytes>,
     /// The last row scanned, whether or not it is on the page. The next page starts after it.
     last: Option<String>,
     /// Whether there may be more.
@@ -71,7 +71,7 @@ pub(crate) async fn list(
     let page = Page::parse(query)?;
     let wanted = query.get("artifactType").filter(|text| !text.is_empty());
     let found = reader.by_name(|view| read_page(view, repo, subject, wanted, &page).map(Some)).await?;
-    let ReferrersPage { shown, next } = found.value.unwrap_or_default();
+    let ReferrersPage { descriptors: shown, next } = found.value.unwrap_or_default();
 
     let mut body = format!("{{\"schemaVersion\":2,\"mediaType\":\"{INDEX}\",\"manifests\":[").into_bytes();
     for (index, descriptor) in shown.iter().enumerate() {
@@ -107,7 +107,16 @@ pub fn read_page(
 ) -> Result<ReferrersPage, StateError> {
     let limit = page.limit;
     let (shown, last) = (Vec::new(), None);
-    let mut builder = PageBuilder { limit, wanted, shown, last, more: false, skipped: 0, bytes: 0, read: 0 };
+    let mut builder = PageBuilder {
+        limit,
+        artifact_type: wanted,
+        descriptors: shown,
+        last,
+        more: false,
+        skipped: 0,
+        bytes: 0,
+        read: 0,
+    };
     if limit == 0 {
         return Ok(ReferrersPage::default());
     }
@@ -115,8 +124,8 @@ pub fn read_page(
         let text = digest.to_string();
         Ok(page.after.is_some_and(|after| *text <= *after) || builder.row(text, descriptor))
     })?;
-    let PageBuilder { shown, last, more, .. } = builder;
-    Ok(ReferrersPage { shown, next: last.filter(|_| more) })
+    let PageBuilder { descriptors: shown, last, more, .. } = builder;
+    Ok(ReferrersPage { descriptors: shown, next: last.filter(|_| more) })
 }
 
 /// Returns a digest at or slightly before the position of `text`, from which to start scanning. A client may
@@ -137,14 +146,14 @@ fn seek(text: &str) -> Option<Digest> {
 impl PageBuilder<'_> {
     /// Processes the next row. Returns false if the page is complete.
     fn row(&mut self, text: String, descriptor: &[u8]) -> bool {
-        if let Some(wanted) = self.wanted {
+        if let Some(wanted) = self.artifact_type {
             self.read += descriptor.len();
             let read = serde_json::from_slice::<Descriptor>(descriptor).ok();
             if read.and_then(|read| read.artifact_type).as_deref() != Some(wanted) {
                 return self.skip(text);
             }
         }
-        self.show(text, Bytes::copy_from_slice(descriptor))
+        self.push(text, Bytes::copy_from_slice(descriptor))
     }
 
     /// Skips a row. A page that has reached its scan limits ends here, even if it is empty.
@@ -156,15 +165,15 @@ impl PageBuilder<'_> {
     }
 
     /// Adds a row to the page if it fits.
-    fn show(&mut self, text: String, descriptor: Bytes) -> bool {
+    fn push(&mut self, text: String, descriptor: Bytes) -> bool {
         self.bytes += descriptor.len() + 1;
         // Always include one descriptor, however large, or the client could never get past it.
         let full = self.bytes > PAGE_BYTES || self.read > READ_BYTES;
-        if self.shown.len() == self.limit || (full && !self.shown.is_empty()) {
+        if self.descriptors.len() == self.limit || (full && !self.descriptors.is_empty()) {
             self.more = true;
             return false;
         }
-        self.shown.push(descriptor);
+        self.descriptors.push(descriptor);
         self.last = Some(text);
         true
     }

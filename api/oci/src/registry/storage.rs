@@ -17,11 +17,11 @@ pub use trow_api_spec::upload_token::UploadToken;
 
 /// The members that store a blob. Members in neither list reported that they have no replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Held {
+pub struct BlobReplicas {
     /// The members that confirmed that they have a replica.
-    pub by: Vec<NodeId>,
+    pub confirmed: Vec<NodeId>,
     /// The members that did not respond.
-    pub silent: Vec<NodeId>,
+    pub unreachable: Vec<NodeId>,
 }
 
 /// Cluster-wide blob storage, independent of which nodes have the data.
@@ -34,7 +34,7 @@ pub trait Blobs: Send + Sync + 'static {
     async fn open(&self, digest: &Digest, size: u64, range: Range<u64>) -> Result<ByteStream, ReadBlobError>;
 
     /// Queries all members for replicas of the blob.
-    async fn holders(&self, digest: &Digest) -> Result<Held, StateError>;
+    async fn locate_replicas(&self, digest: &Digest) -> Result<BlobReplicas, StateError>;
 
     /// Starts an upload session. `hint` is the algorithm of the final digest, if the client specified one.
     async fn start(&self, repo: &RepoName, hint: Option<Algorithm>) -> Result<UploadToken, UploadError>;

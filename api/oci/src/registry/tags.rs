@@ -6,7 +6,7 @@ use axum::Json;
 use axum::response::{IntoResponse, Response};
 use http::HeaderValue;
 use serde_json::json;
-use trow_api_policy::access::{Rights, Verb};
+use trow_api_policy::access::{Permissions, Verb};
 use trow_api_spec::{Error, Problem};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{RepoName, Tag};
@@ -31,7 +31,7 @@ pub(crate) async fn list(reader: &MetadataReader, repo: &RepoName, query: &Query
             .detail(json!({ "name": repo }))
             .header(headers::LOG_ID, HeaderValue::from(found.log_index))
     })?;
-    let more = page.cut(&mut tags);
+    let more = page.truncate(&mut tags);
     let mut response = Json(json!({ "name": repo, "tags": tags })).into_response();
     if more && let Some(last) = tags.last() {
         let path = format!("/v2/{repo}/tags/list");
@@ -46,13 +46,14 @@ pub(crate) async fn list(reader: &MetadataReader, repo: &RepoName, query: &Query
 /// Handles GET of the catalog, which lists the repositories that the caller may pull from.
 pub(crate) async fn catalog(
     reader: &MetadataReader,
-    rights: &Rights,
+    rights: &Permissions,
     query: &Query,
 ) -> Result<Response, Error> {
     let page = Page::parse(query)?;
-    let found = reader.by_name(|view| pullable(view, rights, page.after, page.limit + 1).map(Some)).await?;
+    let found =
+        reader.by_name(|view| pullable_repos(view, rights, page.after, page.limit + 1).map(Some)).await?;
     let mut repos: Vec<RepoName> = found.value.unwrap_or_default();
-    let more = page.cut(&mut repos);
+    let more = page.truncate(&mut repos);
     let mut response = Json(json!({ "repositories": repos })).into_response();
     if more && let Some(last) = repos.last() {
         let limit = page.limit.to_string();
@@ -65,9 +66,9 @@ pub(crate) async fn catalog(
 
 /// Returns up to `limit` repositories after `after` that the caller may pull from. Scans only the prefixes of
 /// the caller's patterns.
-pub(super) fn pullable(
+pub(super) fn pullable_repos(
     view: &View,
-    rights: &Rights,
+    rights: &Permissions,
     after: Option<&str>,
     limit: usize,
 ) -> Result<Vec<RepoName>, StateError> {

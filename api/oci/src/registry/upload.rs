@@ -35,7 +35,7 @@ impl UploadRequest<'_> {
             let digest = parse_digest(digest)?;
             let token = self.blobs.start(self.repo, Some(digest.algorithm())).await?;
             let body = body.counted(self.metrics.clone());
-            return self.finish_whole(&token, &digest, body).await;
+            return self.finish_monolithic(&token, &digest, body).await;
         }
         let hint = query.get("digest-algorithm").map(Algorithm::from_str).transpose();
         let hint = hint.map_err(|why| {
@@ -46,7 +46,7 @@ impl UploadRequest<'_> {
         Ok(self.session(StatusCode::ACCEPTED, &token, 0))
     }
 
-    async fn finish_whole(
+    async fn finish_monolithic(
         &self,
         token: &UploadToken,
         digest: &Digest,

@@ -11,10 +11,10 @@ use trow_raft_consensus::Metadata;
 
 use crate::auth::{Auth, AuthSettings};
 use crate::http::metrics::HttpMetrics;
-use crate::proxy::Upstreams;
 use crate::registry::manifest::cache::ManifestCache;
 use crate::registry::metadata_reader::WithoutQuorum;
 use crate::registry::storage::Blobs;
+use crate::upstreams::Upstreams;
 
 /// The router's dependencies.
 pub struct Api {
@@ -39,7 +39,7 @@ pub struct Api {
     /// The admin API routes, under `/-/`.
     pub admin: Router,
     /// Links a request's span to the trace in its headers.
-    pub adopt: fn(&Span, &HeaderMap),
+    pub link_trace: fn(&Span, &HeaderMap),
 }
 
 /// Determines from its headers whether this cluster sent a request. This happens when an upstream's address

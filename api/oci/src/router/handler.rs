@@ -22,15 +22,16 @@ use crate::http::body::RequestBody;
 use crate::http::memory_budget::MemoryBudget;
 use crate::http::middleware::RouteLabel;
 use crate::http::{headers, task};
-use crate::proxy::{self, UpstreamRequest, Upstreams};
+use crate::proxy::{self, UpstreamRequest};
 use crate::registry::endpoints::{self, Endpoints};
 use crate::registry::link_grace::LinkGrace;
 use crate::registry::metadata_reader::MetadataReader;
 use crate::registry::mount::MountSources;
-use crate::registry::pulls::Pulls;
+use crate::registry::pulls::PullRecorder;
 use crate::registry::quota::Quotas;
 use crate::router::api::{Api, LoopCheck};
-use crate::router::target::{ParsedRequest, Target, WrittenPath, required_right, required_scope};
+use crate::router::target::{ParsedRequest, Target, WrittenPath, required_permission, required_scope};
+use crate::upstreams::Upstreams;
 
 const API_VERSION: HeaderName = HeaderName::from_static("docker-distribution-api-version");
 
@@ -71,7 +72,7 @@ pub(super) async fn serve(State(handler): State<Arc<Handler>>, request: Request)
     let is_version_check = matches!(route, Ok(Route::Base));
     let answer = match route {
         Ok(Route::Token) => Box::pin(handler.token(written, head, body)).await,
-        route => handler.answer(route, written, head, body).await,
+        route => handler.handle(route, written, head, body).await,
     };
     let mut response = answer.unwrap_or_else(IntoResponse::into_response);
     if let Some(label) = label {
@@ -97,7 +98,7 @@ impl Handler {
                 reader: MetadataReader::new(api.metadata.clone(), settings.without_quorum),
                 manifests: api.manifest_cache,
                 link_grace: LinkGrace::new(api.metadata.clone(), settings.gc_grace),
-                pulls: Pulls::start(api.metadata.clone(), settings.gc_grace),
+                pulls: PullRecorder::start(api.metadata.clone(), settings.gc_grace),
                 quotas: Quotas::new(),
                 metadata: api.metadata,
                 blobs: api.blobs,
@@ -118,23 +119,23 @@ impl Handler {
         body: RequestBody,
     ) -> Result<Response, Error> {
         let auth = &self.authenticator.auth;
-        if !auth.all_nodes_know_tokens() {
+        if !auth.tokens_supported() {
             // Another node may have sent the client here after an upgrade that this node has not applied yet.
             self.endpoints.reader.confirm(LEVEL_WAIT, |_| Ok(Some(()))).await?;
         }
-        if !auth.all_nodes_know_tokens() {
+        if !auth.tokens_supported() {
             let no_such_path = Err(route::no_such_path(head.uri.path()));
-            return self.answer(no_such_path, written, head, body).await;
+            return self.handle(no_such_path, written, head, body).await;
         }
         match head.method {
             Method::GET | Method::HEAD | Method::POST => {
-                token_endpoint::answer(auth, &self.resolver, &self.form_memory, &head, body).await
+                token_endpoint::handle(auth, &self.resolver, &self.form_memory, &head, body).await
             }
             _ => Err(Error::method_not_allowed(Route::Token.methods(), &head.method)),
         }
     }
 
-    async fn answer(
+    async fn handle(
         self: Arc<Self>,
         route: Result<Route, Error>,
         written: WrittenPath,
@@ -151,7 +152,7 @@ impl Handler {
         }
         // Authorize before reading the body, and before revealing anything about the content or even that the
         // request is malformed.
-        let need = required_right(&parsed, &head.method, self.endpoints.delete);
+        let need = required_permission(&parsed, &head.method, self.endpoints.delete);
         let scope = required_scope(&parsed, written, &head.method);
         let access = self.authenticator.access_request(&head, need, scope)?;
         let streams = body.is_some() && [Method::PUT, Method::PATCH, Method::POST].contains(&head.method);
@@ -163,7 +164,7 @@ impl Handler {
         // A write runs to completion even if the client disconnects.
         let origin = self.authenticator.auth.origin(&access.client);
         let work = async move { Ok(self.dispatch(&access, &sender, request, &head, body).await) };
-        Box::pin(task::to_the_end(origin.scope(work), |cause| Error::internal(&cause))).await
+        Box::pin(task::run_to_completion(origin.scope(work), |cause| Error::internal(&cause))).await
     }
 
     async fn dispatch(
@@ -187,7 +188,7 @@ impl Handler {
             (Route::Base, _) if reads => Ok(Json(json!({})).into_response()),
             (Route::Extensions, _) if reads => Ok(Json(json!({ "extensions": [] })).into_response()),
             (_, Target::Own(_)) => {
-                self.endpoints.answer(sender, request.route, head, &request.query, body).await
+                self.endpoints.handle(sender, request.route, head, &request.query, body).await
             }
             (_, Target::UpstreamRepository(name)) => Box::pin(self.pull(sender, name, &request, head)).await,
             (Route::Catalog | Route::Attachments, Target::UpstreamRegistry(_)) if reads => {
@@ -203,7 +204,7 @@ impl Handler {
                 self.record_pull(access, sender, &reference, response);
             }
             (Err(error), _) if error.problem() == Problem::Denied => {
-                self.authenticator.record_refusal(access, sender, error.message());
+                self.authenticator.record_denial(access, sender, error.message());
             }
             _ => {}
         }
@@ -227,9 +228,15 @@ impl Handler {
             Reference::Tag(tag) => Some(tag.as_str()),
             Reference::Digest(_) => None,
         };
-        let (who, repository) = (Some(sender.name.as_str()), access.need.repo().map(RepoName::as_str));
-        let event = RequestEvent { who, repository, tag, digest, ..access.client.event(RequestKind::Pulled) };
-        self.authenticator.auth.parts().trail.record(&event);
+        let (who, repository) = (Some(sender.name.as_str()), access.permission.repo().map(RepoName::as_str));
+        let event = RequestEvent {
+            actor: who,
+            repository,
+            tag,
+            digest,
+            ..access.client.audit_event(RequestKind::Pulled)
+        };
+        self.authenticator.auth.parts().audit.record(&event);
     }
 
     async fn pull(
@@ -240,7 +247,7 @@ impl Handler {
         head: &Parts,
     ) -> Result<Response, Error> {
         let (upstreams, Endpoints { reader, metrics, .. }) = (&self.upstreams, &self.endpoints);
-        if !sender.rights.has_name() && upstreams.needs_user(name) {
+        if !sender.rights.is_authenticated() && upstreams.requires_auth(name) {
             let why = "authentication required for this private upstream registry";
             return Err(match sender.rights.caller() {
                 Caller::Anonymous => {
@@ -253,6 +260,6 @@ impl Handler {
         }
         let (path, query, headers) = (head.uri.path(), &request.query, &head.headers);
         let upstream_request = UpstreamRequest { upstreams, reader, metrics, name, path, query, headers };
-        proxy::endpoints::answer(&upstream_request, &request.route, &head.method).await
+        proxy::endpoints::dispatch(&upstream_request, &request.route, &head.method).await
     }
 }

@@ -7,7 +7,7 @@ use trow_api_spec::route::Route;
 use trow_api_spec::{Error, Host, Problem, Repository, UpstreamName};
 use trow_raft_types::RepoName;
 
-use crate::auth::{Need, RequiredScope, Resource};
+use crate::auth::{RequiredPermission, RequiredScope, Resource};
 use crate::http::query::Query;
 
 /// The registry or upstream repository that a request targets.
@@ -39,7 +39,7 @@ impl ParsedRequest {
         let own = || Target::Own(ns.map(str::to_owned));
         let target = match route.repo() {
             Some(repo) => match resolver.resolve(repo, &namespace)? {
-                Repository::Own(_) => own(),
+                Repository::Local(_) => own(),
                 Repository::Upstream(name) => Target::UpstreamRepository(name),
             },
             None => match namespace {
@@ -61,20 +61,28 @@ impl ParsedRequest {
 }
 
 /// Returns the permission that a request requires. `deletes` is whether deletion is enabled.
-pub(super) fn required_right(parsed: &Result<ParsedRequest, Error>, method: &Method, deletes: bool) -> Need {
+pub(super) fn required_permission(
+    parsed: &Result<ParsedRequest, Error>,
+    method: &Method,
+    deletes: bool,
+) -> RequiredPermission {
     let reads = method == Method::GET || method == Method::HEAD;
     let request = match parsed {
         Ok(request) => request,
         Err(error) if reads && error.problem() != Problem::UploadUnknown => {
-            return Need::Below(Verb::Pull, String::new());
+            return RequiredPermission::Prefix(Verb::Pull, String::new());
         }
-        Err(_) => return Need::Below(Verb::Create, String::new()),
+        Err(_) => return RequiredPermission::Prefix(Verb::Create, String::new()),
     };
     let repo = match (&request.target, request.route.repo()) {
         // Upstream repositories are read-only. Pull permission is enough to get the error that says so.
-        (Target::UpstreamRepository(name), _) => return Need::Repo(Verb::Pull, name.as_stored().clone()),
-        (Target::UpstreamRegistry(host), _) => return Need::Below(Verb::Pull, host.stored_prefix()),
-        (Target::Own(_), None) => return Need::Below(Verb::Pull, String::new()),
+        (Target::UpstreamRepository(name), _) => {
+            return RequiredPermission::Repo(Verb::Pull, name.as_stored().clone());
+        }
+        (Target::UpstreamRegistry(host), _) => {
+            return RequiredPermission::Prefix(Verb::Pull, host.stored_prefix());
+        }
+        (Target::Own(_), None) => return RequiredPermission::Prefix(Verb::Pull, String::new()),
         (Target::Own(_), Some(repo)) => repo.clone(),
     };
     let verb = match &request.route {
@@ -86,7 +94,7 @@ pub(super) fn required_right(parsed: &Result<ParsedRequest, Error>, method: &Met
         // The remaining methods change nothing.
         _ => Verb::Pull,
     };
-    Need::Repo(verb, repo)
+    RequiredPermission::Repo(verb, repo)
 }
 
 /// The path of a request as the client wrote it.

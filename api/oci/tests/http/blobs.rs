@@ -108,7 +108,7 @@ async fn a_damaged_blob_breaks_the_body_off() {
     let digest = registry.push_blob("a", &content).await;
     let mut wrong = content.clone();
     wrong[150_000] = 8;
-    registry.blobs.damage(&digest, Some(Bytes::from(wrong)));
+    registry.blobs.corrupt(&digest, Some(Bytes::from(wrong)));
     // The connection is closed before the end, sometimes even before the headers are sent.
     let path = format!("/v2/a/blobs/{digest}");
     let whole =
@@ -116,7 +116,7 @@ async fn a_damaged_blob_breaks_the_body_off() {
     assert!(whole.await.is_err(), "a damaged blob ended cleanly");
 
     let small = registry.push_blob("a", b"small").await;
-    registry.blobs.damage(&small, Some(Bytes::from_static(b"smell")));
+    registry.blobs.corrupt(&small, Some(Bytes::from_static(b"smell")));
     let response = registry.get(&format!("/v2/a/blobs/{small}")).await;
     assert_eq!(problem(response).await, (503, "UNAVAILABLE".into()));
 }
@@ -125,7 +125,7 @@ async fn a_damaged_blob_breaks_the_body_off() {
 async fn a_blob_that_nobody_reachable_holds_is_unavailable_and_not_unknown() {
     let registry = Registry::start().await;
     let digest = registry.push_blob("a", b"content").await;
-    registry.blobs.damage(&digest, None);
+    registry.blobs.corrupt(&digest, None);
     let response = registry.get(&format!("/v2/a/blobs/{digest}")).await;
     assert_eq!(header(&response, "retry-after"), "1");
     assert_eq!(problem(response).await, (503, "UNAVAILABLE".into()));

@@ -52,7 +52,7 @@ impl Peers {
         let (mut nodes, mut dirs) = (BTreeMap::new(), Vec::new());
         for id in &ids {
             let dir = tempfile::tempdir().unwrap();
-            let mut settings = trow_raft_consensus::Settings::alone(NodeId(*id), dir.path());
+            let mut settings = trow_raft_consensus::Settings::single_node(NodeId(*id), dir.path());
             let (from, channels) = (*id, channels.clone());
             settings.connect = Arc::new(move |to| {
                 let channel = channels.get(&(from, to.0)).cloned();

@@ -101,13 +101,13 @@ async fn a_part_that_cannot_be_read_breaks_the_reply_off() {
     let path = format!("/v2/a/blobs/{digest}");
     let range = [("range", "bytes=0-99999,200000-200009")];
     assert_eq!(parts(ask(&registry, Method::GET, &path, &range).await).await.unwrap().len(), 2);
-    registry.blobs.damage(&digest, Some(vec![2; 300_000].into()));
+    registry.blobs.corrupt(&digest, Some(vec![2; 300_000].into()));
     // If the whole body is there at once the connection may be closed before the status is sent.
     let (name, value) = range[0];
     if let Ok(broken) = registry.request(Method::GET, &path).header(name, value).send().await {
         assert_eq!(parts(broken).await, None);
     }
-    registry.blobs.damage(&digest, None);
+    registry.blobs.corrupt(&digest, None);
     assert_eq!(problem(ask(&registry, Method::GET, &path, &range).await).await.0, 503);
 }
 

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
-use trow_api_policy::retention::Rules;
-use trow_api_policy::retention::plan::{Clock, Due, plan};
-use trow_raft_types::command::Running;
+use trow_api_policy::retention::RetentionPolicy;
+use trow_api_policy::retention::plan::{Clock, PendingDeletion, plan};
+use trow_raft_types::command::RunningImage;
 use trow_raft_types::{Command, Digest};
 
 use crate::support::{IMAGE, INDEX, LAYER, Registry, descriptor, image, problem};
@@ -14,8 +14,8 @@ use crate::support::{IMAGE, INDEX, LAYER, Registry, descriptor, image, problem};
 const DAY: Duration = Duration::from_secs(86_400);
 
 /// What is due in the repository `app`, so many days from now.
-fn planned(registry: &Registry, rules: &str, days: u32) -> Vec<Due> {
-    let rules = Rules::parse(&format!("version: 1\n{rules}")).unwrap();
+fn planned(registry: &Registry, rules: &str, days: u32) -> Vec<PendingDeletion> {
+    let rules = RetentionPolicy::parse(&format!("version: 1\n{rules}")).unwrap();
     let clock = Clock { now: SystemTime::now() + DAY * days, grace: DAY };
     plan(&registry.metadata.local(), &rules, &"app".parse().unwrap(), clock).unwrap().due
 }
@@ -101,7 +101,10 @@ async fn the_notice_takes_seven_days_whatever_the_clock_says_and_a_pull_begins_i
     let registry = Registry::start().await;
     let old = registry.push_image("app", "old", "old").await;
     let left = || {
-        planned(&registry, "delete: [{repos: [app], tags: [old]}]", 400)[0].left.as_secs().div_ceil(86_400)
+        planned(&registry, "delete: [{repos: [app], tags: [old]}]", 400)[0]
+            .notice_remaining
+            .as_secs()
+            .div_ceil(86_400)
     };
     pass(&registry, 30).await;
     assert_eq!(left(), 7);
@@ -129,8 +132,13 @@ async fn parts_and_signatures_stay_and_go_with_their_image_and_what_runs_stays()
     assert_eq!((&found[0], BTreeSet::from_iter(&found)), (&expected[0], BTreeSet::from_iter(&expected)));
 
     let users = vec!["Pod shop/web".to_owned()];
-    let set =
-        vec![Running { digest: digest(&own), via: String::new(), users, first_seen: 0, gone_since: None }];
+    let set = vec![RunningImage {
+        digest: digest(&own),
+        via: String::new(),
+        users,
+        first_seen: 0,
+        gone_since: None,
+    }];
     apply(&registry, Command::SetRunning { set, remove: Vec::new(), is_complete: true }).await;
     assert!(due(&registry, rule, 0).is_empty());
     let refused = registry.delete(&format!("/v2/app/manifests/{}", digest(&old))).await;

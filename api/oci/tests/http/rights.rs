@@ -280,9 +280,10 @@ async fn guesses_are_put_off_and_known_users_go_on() {
 async fn changes_are_made_in_the_name_of_the_caller() {
     let dir = tempfile::tempdir().unwrap();
     let id = NodeId(1);
-    let metadata = trow_raft_consensus::Metadata::open(trow_raft_consensus::Settings::alone(id, dir.path()))
-        .await
-        .unwrap();
+    let metadata =
+        trow_raft_consensus::Metadata::open(trow_raft_consensus::Settings::single_node(id, dir.path()))
+            .await
+            .unwrap();
     metadata.initialize([id].into()).await.unwrap();
     metadata.bootstrap(1, vec![member(id)]).await;
     let blobs = trow_api_oci::registry::storage::fake::FakeBlobs::new(

@@ -10,12 +10,12 @@ use reqwest::{Client, Method, RequestBuilder, Response};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use trow_api_oci::audit::NoTrail;
+use trow_api_oci::audit::NoopAuditSink;
 use trow_api_oci::auth::AuthParts;
 use trow_api_oci::proxy::fake::FakeUpstreams;
 use trow_api_oci::registry::storage::fake::FakeBlobs;
 use trow_api_oci::{AdminToken, Api, Auth, HttpMetrics, ManifestCache, Settings};
-use trow_api_policy::access::issuer::NoVerifier;
+use trow_api_policy::access::oidc::NoVerifier;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::{Algorithm, Digest, Evidence, Generation, Member, MemberState, NodeId};
 
@@ -84,7 +84,8 @@ impl Registry {
         log_errors();
         let dir = tempfile::tempdir().unwrap();
         let id = NodeId(1);
-        let metadata = Metadata::open(trow_raft_consensus::Settings::alone(id, dir.path())).await.unwrap();
+        let metadata =
+            Metadata::open(trow_raft_consensus::Settings::single_node(id, dir.path())).await.unwrap();
         metadata.initialize(BTreeSet::from([id])).await.unwrap();
         tokio::time::timeout(BOUND, metadata.bootstrap(1, vec![member(id)])).await.unwrap();
         let blobs = Arc::new(FakeBlobs::new(metadata.clone(), vec![evidence(id)]));
@@ -113,14 +114,14 @@ impl Registry {
                 admin_token: AdminToken::new(TOKEN),
                 token_key: Arc::new(|cluster, log_outs| [(cluster.0 ^ log_outs) as u8; 32]),
                 verifier: Arc::new(NoVerifier),
-                trail: Arc::new(NoTrail),
+                audit: Arc::new(NoopAuditSink),
                 settings: settings.auth.clone(),
             }),
             manifest_cache: manifest_cache.clone(),
             metrics: HttpMetrics::register(&mut counters),
             settings,
             admin: axum::Router::new(),
-            adopt: |_, _| (),
+            link_trace: |_, _| (),
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();

@@ -286,7 +286,7 @@ async fn scopes_are_for_the_name_that_the_client_wrote() {
     let registry = Registry::with(with_a_prefix(true)).await;
     let name = UpstreamName::new("docker.io".parse().unwrap(), &"library/nginx".parse().unwrap()).unwrap();
     let (text, layer) = (image("layer").to_string(), "layer");
-    let mut repo = Repo { needs_user: true, ..Repo::default() };
+    let mut repo = Repo { requires_auth: true, ..Repo::default() };
     let digest = Digest::sha256(text.as_bytes());
     repo.manifests.insert(digest, (IMAGE.into(), text.into()));
     repo.tags.insert("v1".parse().unwrap(), digest);
@@ -393,8 +393,10 @@ async fn until_all_nodes_know_tokens_everything_is_as_before() {
     let (dir, id) = (tempfile::tempdir().unwrap(), NodeId(1));
     // Without a delay, the leader would raise the feature level automatically during the test.
     let level_delay = Duration::from_secs(3600);
-    let settings =
-        trow_raft_consensus::Settings { level_delay, ..trow_raft_consensus::Settings::alone(id, dir.path()) };
+    let settings = trow_raft_consensus::Settings {
+        level_delay,
+        ..trow_raft_consensus::Settings::single_node(id, dir.path())
+    };
     let metadata = Metadata::open(settings).await.unwrap();
     metadata.initialize([id].into()).await.unwrap();
     let mut old = member(id);

@@ -217,10 +217,10 @@ async fn what_cannot_be_mounted_is_uploaded() {
 #[tokio::test]
 async fn a_full_disk_and_too_many_sessions_have_their_codes() {
     let registry = Registry::start().await;
-    registry.blobs.fill(true);
+    registry.blobs.set_disk_full(true);
     let location = begin(&registry, "a").await;
     assert_eq!(problem(patch(&registry, &location, None, b"x").await).await, (507, "NO_SPACE".into()));
-    registry.blobs.fill(false);
+    registry.blobs.set_disk_full(false);
     assert_eq!(patch(&registry, &location, None, b"x").await.status(), 202);
 
     registry.blobs.limit_sessions(1);

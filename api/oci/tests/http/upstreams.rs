@@ -8,7 +8,7 @@ use reqwest::{Method, Response};
 use serde_json::{Value, json};
 use trow_api_oci::auth::{Htpasswd, Users};
 use trow_api_oci::proxy::fake::Repo;
-use trow_api_oci::proxy::{PullError, Relayed};
+use trow_api_oci::upstreams::{PullError, UpstreamList};
 use trow_api_oci::{AuthSettings, Settings};
 use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, NodeId};
@@ -105,7 +105,7 @@ async fn every_way_to_name_it_leads_to_the_same_content() {
         }
         assert_eq!(got.bytes().await.unwrap(), layer());
     }
-    let asked = registry.upstreams.asked();
+    let asked = registry.upstreams.requests();
     assert!(asked.iter().all(|line| line.contains(" registry.example.com:5000/team/app ")), "{asked:?}");
     // HEAD asks the upstream for no more than that.
     assert_eq!(asked.iter().filter(|line| line.starts_with("get ")).count(), 2 * WAYS.len());
@@ -190,10 +190,10 @@ async fn ranges_and_conditions_hold_as_for_our_own() {
     let other = other.header("if-range", "\"sha256:other\"").send().await.unwrap();
     assert_eq!(other.status(), 200);
 
-    let before = registry.upstreams.asked().len();
+    let before = registry.upstreams.requests().len();
     let known = ask("if-none-match", &format!("\"{blob}\"")).await;
     assert_eq!((known.status().as_u16(), header(&known, "oci-namespace")), (304, HOST));
-    let asked = registry.upstreams.asked().split_off(before);
+    let asked = registry.upstreams.requests().split_off(before);
     assert_eq!(asked, [format!("size {HOST}/team/app {blob}")], "nothing is fetched for one who has it");
     let none = Digest::sha256(b"none");
     let absent = registry.request(Method::GET, &self::path(WAYS[0], &format!("blobs/{none}")));
@@ -252,7 +252,8 @@ async fn lists_are_the_upstreams_and_lead_on() {
         listed.tags.insert(tag.parse().unwrap(), digest);
     }
     let json = json!({ "schemaVersion": 2, "mediaType": INDEX, "manifests": [] }).to_string();
-    listed.referrers = Some(Relayed { json: json.clone().into(), next: None, filtered: true, stale: None });
+    listed.referrers =
+        Some(UpstreamList { json: json.clone().into(), next: None, filtered: true, stale: None });
     let registry = started(listed).await;
     for way in WAYS {
         let all: Value = registry.get(&path(way, "tags/list")).await.json().await.unwrap();
@@ -312,7 +313,7 @@ async fn what_upstreams_say_no_to_has_its_code() {
         ),
         (Some(PullError::Failed), 500, "UNKNOWN", ""),
     ] {
-        let repo = Repo { fails: fails.clone(), ..Repo::default() };
+        let repo = Repo { error: fails.clone(), ..Repo::default() };
         registry.upstreams.put(name(HOST, "team/app"), repo);
         for (rest, unknown) in &endpoints {
             for way in WAYS {
@@ -359,7 +360,9 @@ async fn a_body_that_fails_is_broken_off() {
         ((50_000, Some(io::ErrorKind::InvalidData)), Some("bytes=1000-150000")),
         ((199_999, None), None),
     ] {
-        registry.upstreams.put(name(HOST, "team/app"), Repo { breaks: Some(breaks), ..repo(&content) });
+        registry
+            .upstreams
+            .put(name(HOST, "team/app"), Repo { truncate_after: Some(breaks), ..repo(&content) });
         let mut request = registry.request(Method::GET, &path);
         let mut first = 0;
         if let Some(range) = range {
@@ -378,7 +381,9 @@ async fn a_body_that_fails_is_broken_off() {
         (None, 502, "UPSTREAM_INVALID"),
         (Some(io::ErrorKind::TimedOut), 503, "UNAVAILABLE"),
     ] {
-        registry.upstreams.put(name(HOST, "team/app"), Repo { breaks: Some((0, kind)), ..repo(&content) });
+        registry
+            .upstreams
+            .put(name(HOST, "team/app"), Repo { truncate_after: Some((0, kind)), ..repo(&content) });
         assert_eq!(problem(registry.get(&path).await).await, (status, code.into()));
     }
 }
@@ -417,7 +422,7 @@ async fn nothing_of_theirs_can_be_changed() {
             }
         }
     }
-    assert_eq!(registry.upstreams.asked(), Vec::<String>::new());
+    assert_eq!(registry.upstreams.requests(), Vec::<String>::new());
     let catalog: Value = registry.get("/v2/_catalog").await.json().await.unwrap();
     assert_eq!(catalog["repositories"], json!([]));
 }
@@ -469,7 +474,7 @@ async fn what_comes_by_a_login_goes_to_those_who_are_known() {
     {
         let auth = AuthSettings { users: Some(users.clone()), anonymous_pull, ..AuthSettings::default() };
         let registry = Registry::with(Settings { auth, ..settings() }).await;
-        registry.upstreams.put(name(HOST, "team/app"), Repo { needs_user, ..repo(&layer()) });
+        registry.upstreams.put(name(HOST, "team/app"), Repo { requires_auth: needs_user, ..repo(&layer()) });
         let digest = Digest::sha256(&layer());
         for rest in ["manifests/v1", "tags/list", &format!("blobs/{digest}"), &format!("referrers/{digest}")]
         {
@@ -492,9 +497,13 @@ async fn what_comes_by_a_login_goes_to_those_who_are_known() {
                 );
             }
         }
-        let asked = registry.upstreams.asked().len();
+        let asked = registry.upstreams.requests().len();
         registry.get(&path(WAYS[0], "manifests/none")).await;
-        assert_eq!(registry.upstreams.asked().len() - asked, usize::from(open), "nobody is asked for them");
+        assert_eq!(
+            registry.upstreams.requests().len() - asked,
+            usize::from(open),
+            "nobody is asked for them"
+        );
     }
 }
 
@@ -506,7 +515,7 @@ async fn a_registry_that_is_its_own_upstream_does_not_go_round() {
         let refused = registry.request(Method::GET, &path).header(LOOP, "1").send().await.unwrap();
         assert_eq!(problem(refused).await, (508, "UNSUPPORTED".into()), "{path}");
     }
-    assert_eq!(registry.upstreams.asked(), Vec::<String>::new());
+    assert_eq!(registry.upstreams.requests(), Vec::<String>::new());
 }
 
 #[tokio::test]
@@ -554,7 +563,7 @@ async fn a_cached_blob_is_mounted_once_enough_nodes_hold_it() {
     assert_eq!(registry.head(&format!("/v2/a/blobs/{}", Digest::sha256(&few))).await.status(), 404);
     // A caller who may not have it gets the same answer as for a blob that does not exist.
     cached.evidence = vec![evidence(NodeId(1))];
-    cached.needs_user = true;
+    cached.requires_auth = true;
     registry.upstreams.put(upstream, cached);
     assert_eq!(mount("a", &Digest::sha256(&few), "mirror/example/team/app").await.status(), 202);
     for from in ["hub", "f/x"] {

@@ -18,7 +18,7 @@ pub enum Caller {
     /// A robot account.
     Robot(Arc<RobotCaller>),
     /// A client with an OIDC token.
-    Issued(Arc<IssuedCaller>),
+    Oidc(Arc<OidcCaller>),
     /// A client with the admin token.
     Admin,
 }
@@ -36,7 +36,7 @@ pub struct RobotCaller {
 
 /// A client authenticated by an OIDC token.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct IssuedCaller {
+pub struct OidcCaller {
     /// `<provider>:<subject>`. For Kubernetes, the subject is `<namespace>/<name>`.
     pub name: String,
     /// The token's claims that the access policy matches on. A multi-valued claim has one entry per value.
@@ -56,21 +56,21 @@ impl Caller {
             Caller::Anonymous => Caller::ANONYMOUS,
             Caller::User(name) => name,
             Caller::Robot(robot) => &robot.name,
-            Caller::Issued(issued) => &issued.name,
+            Caller::Oidc(issued) => &issued.name,
             Caller::Admin => Caller::ADMIN,
         }
     }
 }
 
-impl IssuedCaller {
+impl OidcCaller {
     /// Returns the provider's name in the access policy, and the subject.
-    pub fn issuer_and_subject(&self) -> (&str, &str) {
+    pub fn provider_and_subject(&self) -> (&str, &str) {
         self.name.split_once(':').unwrap_or_default()
     }
 }
 
 /// Returns whether `name` is valid for a robot account, a group or an OIDC provider.
-pub fn is_plain_name(name: &str) -> bool {
+pub fn is_valid_name(name: &str) -> bool {
     let plain = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"._-".contains(&b);
     name.len() <= 64 && name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.bytes().all(plain)
 }

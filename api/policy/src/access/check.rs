@@ -6,15 +6,15 @@ use trow_api_spec::Prefixes;
 use trow_api_spec::upstream_name::ROOT;
 
 use super::pattern::RepoPattern;
-use super::who::Who;
-use super::{AccessDocument, AnonymousLimits, ClusterRight, Rule, Verb};
+use super::principal::Principal;
+use super::{AccessPolicy, AnonymousLimits, ClusterPermission, Rule, Verb};
 use crate::yaml::reader::Invalid;
 
 /// The maximum number of warnings reported.
 const WARNINGS_MAX: usize = 100;
 
 /// OIDC providers from which anyone can obtain a token, with the claims that identify the token's owner.
-const PUBLIC_ISSUERS: [(&str, &[&str]); 3] = [
+const PUBLIC_PROVIDERS: [(&str, &[&str]); 3] = [
     (
         "https://token.actions.githubusercontent.com",
         &["repository", "repository_id", "repository_owner", "repository_owner_id"],
@@ -33,29 +33,29 @@ pub struct Accounts {
 }
 
 /// Validates an access policy against the existing accounts.
-pub struct Check<'a> {
-    document: &'a AccessDocument,
+pub struct Validator<'a> {
+    policy: &'a AccessPolicy,
     accounts: &'a Accounts,
     /// The members of each group, including robot accounts.
-    groups: HashMap<&'a str, Vec<Who>>,
+    groups: HashMap<&'a str, Vec<Principal>>,
 }
 
-impl<'a> Check<'a> {
+impl<'a> Validator<'a> {
     /// Creates a validator for `document`.
-    pub fn new(document: &'a AccessDocument, accounts: &'a Accounts) -> Check<'a> {
-        let mut groups: HashMap<&str, Vec<Who>> =
+    pub fn new(document: &'a AccessPolicy, accounts: &'a Accounts) -> Validator<'a> {
+        let mut groups: HashMap<&str, Vec<Principal>> =
             document.groups.iter().map(|group| (group.name.as_str(), group.members.clone())).collect();
         for (robot, its_groups) in &accounts.robots {
             its_groups
                 .iter()
-                .for_each(|group| groups.entry(group).or_default().push(Who::Robot(robot.clone())));
+                .for_each(|group| groups.entry(group).or_default().push(Principal::Robot(robot.clone())));
         }
-        Check { document, accounts, groups }
+        Validator { policy: document, accounts, groups }
     }
 
     /// Returns the errors that prevent the policy from being set.
-    pub fn mistakes(&self) -> Vec<Invalid> {
-        let empty = self.document.groups.iter().filter(|group| self.members(&group.name).is_empty());
+    pub fn errors(&self) -> Vec<Invalid> {
+        let empty = self.policy.groups.iter().filter(|group| self.members(&group.name).is_empty());
         let mistake = |group: &super::Group| Invalid {
             field: format!("groups.{}", group.name),
             line: group.at.line,
@@ -70,60 +70,61 @@ impl<'a> Check<'a> {
 
     /// Returns the line of the first rule that lets a caller change the policy without the admin token.
     pub fn administrator_line(&self) -> Option<u64> {
-        let mut rules = self.document.rules.iter().filter(|rule| rule.cluster.contains(&ClusterRight::Admin));
+        let mut rules =
+            self.policy.rules.iter().filter(|rule| rule.cluster.contains(&ClusterPermission::Admin));
         let mut seen = HashSet::new();
         rules.find(|rule| rule.who.iter().any(|who| seen.insert(who) && self.exists(who)))?.line
     }
 
     /// Returns warnings about groups and rules that are valid but probably unintended.
     pub fn warnings(&self, limits: AnonymousLimits, prefixes: &Prefixes) -> Vec<String> {
-        let of_groups = self.document.groups.iter().flat_map(|group| {
-            let odd = group.members.iter().filter_map(|who| self.odd_name(who));
+        let of_groups = self.policy.groups.iter().flat_map(|group| {
+            let odd = group.members.iter().filter_map(|who| self.principal_warning(who));
             odd.map(|why| format!("line {}: groups.{}: {why}", group.at.line, group.name))
         });
-        let of_rules = self.document.rules.iter().flat_map(|rule| {
+        let of_rules = self.policy.rules.iter().flat_map(|rule| {
             let odd = rule
                 .who
                 .iter()
-                .filter_map(|who| self.odd_name(who))
-                .chain(self.odd_rule(rule, limits, prefixes));
+                .filter_map(|who| self.principal_warning(who))
+                .chain(self.rule_warnings(rule, limits, prefixes));
             odd.map(|why| format!("line {}: {}: {why}", rule.line.unwrap_or_default(), rule.name))
         });
         of_groups.chain(of_rules).take(WARNINGS_MAX).collect()
     }
 
-    pub(super) fn members(&self, group: &str) -> &[Who] {
+    pub(super) fn members(&self, group: &str) -> &[Principal] {
         self.groups.get(group).map_or(&[], Vec::as_slice)
     }
 
-    fn exists(&self, who: &Who) -> bool {
+    fn exists(&self, who: &Principal) -> bool {
         match who {
-            Who::Users => !self.accounts.users.is_empty(),
-            Who::User(name) => self.accounts.users.contains(name),
-            Who::Robot(name) => self.accounts.robots.contains_key(name),
-            Who::Group(name) => self.members(name).iter().any(|member| self.exists(member)),
-            Who::Anyone | Who::Subject { .. } | Who::Claims { .. } => true,
+            Principal::Users => !self.accounts.users.is_empty(),
+            Principal::User(name) => self.accounts.users.contains(name),
+            Principal::Robot(name) => self.accounts.robots.contains_key(name),
+            Principal::Group(name) => self.members(name).iter().any(|member| self.exists(member)),
+            Principal::Anyone | Principal::Subject { .. } | Principal::Claims { .. } => true,
         }
     }
 
-    fn odd_name(&self, who: &Who) -> Option<String> {
+    fn principal_warning(&self, who: &Principal) -> Option<String> {
         match who {
-            Who::Group(name) => self.members(name).is_empty().then(|| format!("group {name} has no members")),
-            Who::Subject { .. } | Who::Claims { .. } => self.names_no_owner(who).then(|| {
+            Principal::Group(name) => self.members(name).is_empty().then(|| format!("group {name} has no members")),
+            Principal::Subject { .. } | Principal::Claims { .. } => self.matches_any_owner(who).then(|| {
                 format!("anyone can obtain a token that matches {who}: also match the owner of the repository or project")
             }),
             _ if self.exists(who) => None,
-            Who::Robot(name) => Some(format!("{name} does not exist or has expired")),
-            Who::Users => Some("auth.htpasswd has no users".to_owned()),
+            Principal::Robot(name) => Some(format!("{name} does not exist or has expired")),
+            Principal::Users => Some("auth.htpasswd has no users".to_owned()),
             _ => Some(format!("user {:?} not found in auth.htpasswd", who.to_string())),
         }
     }
 
-    fn names_no_owner(&self, who: &Who) -> bool {
-        let issuer = self.document.issuers.iter().find(|issuer| Some(issuer.name.as_str()) == who.issuer());
+    fn matches_any_owner(&self, who: &Principal) -> bool {
+        let issuer = self.policy.issuers.iter().find(|issuer| Some(issuer.name.as_str()) == who.issuer());
         let url = issuer.and_then(|issuer| issuer.url.as_deref()).unwrap_or_default();
         let Some((_, owners)) =
-            PUBLIC_ISSUERS.iter().find(|(public, _)| *public == url.trim_end_matches('/'))
+            PUBLIC_PROVIDERS.iter().find(|(public, _)| *public == url.trim_end_matches('/'))
         else {
             return false;
         };
@@ -135,24 +136,24 @@ impl<'a> Check<'a> {
                 .is_some_and(|first| !first.rsplit('@').take(1).any(|it| it.contains('*')))
         };
         match who {
-            Who::Subject { pattern, .. } => !is_fixed(pattern),
-            Who::Claims { claims, .. } => !claims.iter().any(|(name, pattern)| {
+            Principal::Subject { pattern, .. } => !is_fixed(pattern),
+            Principal::Claims { claims, .. } => !claims.iter().any(|(name, pattern)| {
                 (name == "sub" || owners.contains(&name.as_str())) && is_fixed(pattern)
             }),
             _ => false,
         }
     }
 
-    fn odd_rule(&self, rule: &Rule, limits: AnonymousLimits, prefixes: &Prefixes) -> Vec<String> {
+    fn rule_warnings(&self, rule: &Rule, limits: AnonymousLimits, prefixes: &Prefixes) -> Vec<String> {
         let (for_anyone, writes) =
-            (rule.who.contains(&Who::Anyone), rule.can.iter().any(|verb| *verb != Verb::Pull));
+            (rule.who.contains(&Principal::Anyone), rule.can.iter().any(|verb| *verb != Verb::Pull));
         let any = |test: fn(&RepoPattern) -> bool| rule.repos.iter().any(test);
         // Limit the pairwise comparison, since both lists can be long.
         let is_excepted =
             |pattern: &RepoPattern| rule.except.iter().take(16).any(|except| except.covers(pattern));
-        let is_user = |who: &Who| matches!(who, Who::User(_) | Who::Users);
-        let is_account = |who: &Who| {
-            self.document.issuers.iter().any(|it| it.is_kubernetes() && who.issuer() == Some(&it.name))
+        let is_user = |who: &Principal| matches!(who, Principal::User(_) | Principal::Users);
+        let is_account = |who: &Principal| {
+            self.policy.issuers.iter().any(|it| it.is_kubernetes() && who.issuer() == Some(&it.name))
         };
         let is_host = |first: &str| {
             first.contains('.')
@@ -162,7 +163,7 @@ impl<'a> Check<'a> {
                     .is_some_and(|end| ["io", "com", "org", "dev", "aws"].contains(&end))
         };
         let is_prefix = |first: &str| prefixes.get(first).is_some();
-        let firsts = || rule.repos.iter().chain(&rule.except).filter_map(RepoPattern::first_text);
+        let firsts = || rule.repos.iter().chain(&rule.except).filter_map(RepoPattern::first_literal);
         let odd = [
             (
                 firsts().any(is_prefix),
@@ -184,15 +185,15 @@ impl<'a> Check<'a> {
                 "the rule never matches: `except` excludes everything in `repos`",
             ),
             (
-                any(RepoPattern::has_user) && !self.may_name(rule, is_user),
+                any(RepoPattern::has_user) && !self.can_apply_to(rule, is_user),
                 "<user> never matches: the rule applies to no user",
             ),
             (
-                any(RepoPattern::has_namespace) && !self.may_name(rule, is_account),
+                any(RepoPattern::has_namespace) && !self.can_apply_to(rule, is_account),
                 "<namespace> never matches: the rule applies to no Kubernetes service account",
             ),
             (
-                writes && rule.repos.iter().all(|pattern| pattern.first_text() == Some(ROOT)),
+                writes && rule.repos.iter().all(|pattern| pattern.first_literal() == Some(ROOT)),
                 "upstream repositories are read-only",
             ),
             (
@@ -204,10 +205,10 @@ impl<'a> Check<'a> {
     }
 
     /// Returns whether the rule can apply to a principal for which `is_kind` is true.
-    fn may_name(&self, rule: &Rule, is_kind: impl Fn(&Who) -> bool) -> bool {
+    fn can_apply_to(&self, rule: &Rule, is_kind: impl Fn(&Principal) -> bool) -> bool {
         rule.who.iter().any(|who| match who {
-            Who::Anyone => true,
-            Who::Group(name) => self.members(name).iter().any(&is_kind),
+            Principal::Anyone => true,
+            Principal::Group(name) => self.members(name).iter().any(&is_kind),
             other => is_kind(other),
         })
     }

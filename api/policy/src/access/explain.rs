@@ -7,15 +7,17 @@ use trow_api_spec::repository_resolver::{Namespace, RepositoryResolver};
 use trow_api_spec::upstream_name::normalized;
 use trow_api_spec::{Prefixes, Repository};
 use trow_raft_types::RepoName;
-use trow_raft_types::request::within;
+use trow_raft_types::request::wildcard_match;
 
-use super::check::{Accounts, Check};
+use super::check::{Accounts, Validator};
 use super::pattern::Placeholders;
-use super::who::Who;
-use super::{AccessRules, Caller, ClusterRight, Grant, IssuedCaller, Rights, RobotCaller, Rule, Verb};
+use super::principal::Principal;
+use super::{
+    AccessRules, Caller, ClusterPermission, Grant, OidcCaller, Permissions, RobotCaller, Rule, Verb,
+};
 
 /// The maximum number of entries in the response to `who`.
-const HOLDERS_MAX: usize = 10_000;
+const GRANTEES_MAX: usize = 10_000;
 
 /// A caller's permissions on a repository, and the rules that grant them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,16 +27,16 @@ pub struct Explanation {
     /// The caller's groups.
     pub groups: Vec<String>,
     /// The decision for each verb.
-    pub verbs: Vec<RightDecision>,
+    pub verbs: Vec<PermissionDecision>,
     /// The decision for each cluster permission.
-    pub cluster: Vec<RightDecision>,
+    pub cluster: Vec<PermissionDecision>,
     /// Human-readable notes on other factors that affect the result.
     pub notes: Vec<String>,
 }
 
 /// The decision for one permission.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RightDecision {
+pub struct PermissionDecision {
     /// The name of a verb or a cluster permission.
     pub right: String,
     /// Whether the caller has the permission.
@@ -47,7 +49,7 @@ pub struct RightDecision {
 
 /// A principal to which one rule grants permissions on a repository.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RightHolder {
+pub struct Grantee {
     /// The principal, as written in the access policy.
     pub who: String,
     /// The group through which the rule applies to the principal.
@@ -69,7 +71,7 @@ pub fn repository(text: &str, prefixes: &Prefixes) -> Result<RepoName, String> {
         format!("expected a repository without a host or tag, such as team/app or f/docker.io/nginx: {why}")
     })?;
     match RepositoryResolver::new(&[], prefixes).resolve(&name, &Namespace::Own) {
-        Ok(Repository::Own(name)) => Ok(name),
+        Ok(Repository::Local(name)) => Ok(name),
         Ok(Repository::Upstream(name)) => Ok(name.as_stored().clone()),
         Err(error) => Err(error.message().to_owned()),
     }
@@ -90,56 +92,58 @@ pub fn for_name(
     let robot =
         |groups| Caller::Robot(Arc::new(RobotCaller { name: who.to_owned(), groups, expires_at: None }));
     let mut note = None;
-    let caller = match who.parse::<Who>() {
+    let caller = match who.parse::<Principal>() {
         _ if who == Caller::ADMIN => Caller::Admin,
         _ if who == Caller::ANONYMOUS => Caller::Anonymous,
-        Ok(Who::Anyone) => Caller::Anonymous,
-        Ok(Who::Users) => Caller::User(who.into()),
-        Ok(Who::User(name)) => {
+        Ok(Principal::Anyone) => Caller::Anonymous,
+        Ok(Principal::Users) => Caller::User(who.into()),
+        Ok(Principal::User(name)) => {
             let is_unknown = accounts.is_some_and(|accounts| !accounts.users.contains(&name));
             note = is_unknown.then(|| format!("user {name:?} not found in auth.htpasswd"));
             Caller::User(name.into())
         }
-        Ok(Who::Robot(name)) => {
+        Ok(Principal::Robot(name)) => {
             let groups = accounts.map(|accounts| accounts.robots.get(&name));
             note = (groups == Some(None)).then(|| format!("{name} does not exist or has expired"));
             robot(groups.flatten().cloned().unwrap_or_default())
         }
-        Ok(Who::Group(name)) => robot(vec![name]),
-        Ok(Who::Subject { issuer, pattern }) if rules.issuers().iter().any(|it| it.name == issuer) => {
+        Ok(Principal::Group(name)) => robot(vec![name]),
+        Ok(Principal::Subject { issuer, pattern }) if rules.issuers().iter().any(|it| it.name == issuer) => {
             let sub = match rules.is_kubernetes(&issuer) {
                 true => format!("system:serviceaccount:{}", pattern.replace('/', ":")),
                 false => pattern,
             };
             claims.push(("sub".to_owned(), sub));
-            Caller::Issued(Arc::new(IssuedCaller { name: who.to_owned(), claims }))
+            Caller::Oidc(Arc::new(OidcCaller { name: who.to_owned(), claims }))
         }
         Ok(other) => {
             return Err(format!("the access policy has no issuer {:?}", other.issuer().unwrap_or_default()));
         }
         Err(why) => return Err(format!("{who:?}: {why}")),
     };
-    let mut explanation = for_rights(&rules.rights(caller), repo);
+    let mut explanation = for_permissions(&rules.permissions(caller), repo);
     explanation.notes.extend(note);
     Ok(explanation)
 }
 
 /// Explains a caller's permissions on `repo`.
-pub fn for_rights(rights: &Rights, repo: &RepoName) -> Explanation {
-    let decision = |right: &str, grant: Option<Grant<'_>>| RightDecision {
+pub fn for_permissions(rights: &Permissions, repo: &RepoName) -> Explanation {
+    let decision = |right: &str, grant: Option<Grant<'_>>| PermissionDecision {
         right: right.to_owned(),
         allowed: grant.is_some(),
         rule: grant.map(|grant| grant.rule.to_owned()),
         line: grant.and_then(|grant| grant.line),
     };
     let (who, values, mut notes) = (rights.caller().name().to_owned(), rights.placeholders(), Vec::new());
-    if !rights.has_name() && rights.caller != Caller::Anonymous {
+    if !rights.is_authenticated() && rights.caller != Caller::Anonymous {
         notes.push(format!(
             "no group or rule matches {who}, so it cannot log in and has only anonymous permissions"
         ));
     }
     for (verb, setting) in [(Verb::Pull, "auth.anonymous_pull"), (Verb::Create, "auth.anonymous_push")] {
-        if !rights.settings_allow(verb) && rights.named_in().any(|rule| rule.gives(verb, repo, values)) {
+        if !rights.settings_allow(verb)
+            && rights.applicable_rules().any(|rule| rule.allows(verb, repo, values))
+        {
             notes.push(format!("{setting} = false overrides the rules for anonymous clients"));
         }
     }
@@ -149,7 +153,10 @@ pub fn for_rights(rights: &Rights, repo: &RepoName) -> Explanation {
             .all(|patterns| patterns.iter().any(|it| it.matches(repo.as_str(), values)))
     };
     notes.extend(
-        rights.named_in().filter(excepts).map(|rule| format!("{} excludes {repo} with `except`", rule.name)),
+        rights
+            .applicable_rules()
+            .filter(excepts)
+            .map(|rule| format!("{} excludes {repo} with `except`", rule.name)),
     );
     if repo.is_cached() {
         notes.push("upstream repositories are read-only, and require authentication if they are fetched with credentials".to_owned());
@@ -158,7 +165,7 @@ pub fn for_rights(rights: &Rights, repo: &RepoName) -> Explanation {
         who,
         groups: rights.groups.iter().cloned().collect(),
         verbs: Verb::ALL.iter().map(|(word, verb)| decision(word, rights.decide(*verb, repo))).collect(),
-        cluster: ClusterRight::ALL
+        cluster: ClusterPermission::ALL
             .iter()
             .map(|(word, right)| decision(word, rights.decide_cluster(*right)))
             .collect(),
@@ -167,19 +174,21 @@ pub fn for_rights(rights: &Rights, repo: &RepoName) -> Explanation {
 }
 
 /// Returns all principals that have permissions on `repo`, in rule order.
-pub fn holders(rules: &AccessRules, accounts: &Accounts, repo: &RepoName) -> Vec<RightHolder> {
-    let check = Check::new(&rules.document, accounts);
+pub fn grantees(rules: &AccessRules, accounts: &Accounts, repo: &RepoName) -> Vec<Grantee> {
+    let check = Validator::new(&rules.policy, accounts);
     let can_match = |rule: &&Rule| {
-        rule.cluster.contains(&ClusterRight::Admin)
-            || Placeholders::all_in(repo.as_str()).any(|values| rule.gives(Verb::Pull, repo, values))
+        rule.cluster.contains(&ClusterPermission::Admin)
+            || Placeholders::candidates_for(repo.as_str()).any(|values| rule.allows(Verb::Pull, repo, values))
     };
-    let of_rules = rules.document.rules.iter().filter(can_match).flat_map(|rule| {
+    let of_rules = rules.policy.rules.iter().filter(can_match).flat_map(|rule| {
         let named = rule.who.iter().flat_map(|who| match who {
-            Who::Group(group) => check.members(group).iter().map(|member| (member, Some(group))).collect(),
+            Principal::Group(group) => {
+                check.members(group).iter().map(|member| (member, Some(group))).collect()
+            }
             other => vec![(other, None)],
         });
         named.flat_map(move |(who, group)| {
-            narrowed(rules, rule, who, repo).into_iter().map(move |(who, can)| RightHolder {
+            grants_within(rules, rule, who, repo).into_iter().map(move |(who, can)| Grantee {
                 who,
                 group: group.cloned(),
                 can,
@@ -189,27 +198,33 @@ pub fn holders(rules: &AccessRules, accounts: &Accounts, repo: &RepoName) -> Vec
         })
     });
     let can = Verb::ALL.map(|(_, verb)| verb).to_vec();
-    let admin = RightHolder {
+    let admin = Grantee {
         who: Caller::ADMIN.to_owned(),
         group: None,
         can,
         rule: "the admin token".to_owned(),
         line: None,
     };
-    of_rules.take(HOLDERS_MAX).chain([admin]).collect()
+    of_rules.take(GRANTEES_MAX).chain([admin]).collect()
 }
 
 /// Returns the callers within `who` to which the rule grants verbs, with those verbs. This is either all of
 /// `who`, or only the callers whose user name or namespace is a segment of the repository name.
-fn narrowed(rules: &AccessRules, rule: &Rule, who: &Who, repo: &RepoName) -> Vec<(String, Vec<Verb>)> {
+fn grants_within(
+    rules: &AccessRules,
+    rule: &Rule,
+    who: &Principal,
+    repo: &RepoName,
+) -> Vec<(String, Vec<Verb>)> {
     let can = |values: Placeholders<'_>| -> Vec<Verb> {
-        let gives =
-            |verb: &Verb| rule.cluster.contains(&ClusterRight::Admin) || rule.gives(*verb, repo, values);
+        let gives = |verb: &Verb| {
+            rule.cluster.contains(&ClusterPermission::Admin) || rule.allows(*verb, repo, values)
+        };
         Verb::ALL.iter().map(|(_, verb)| *verb).filter(gives).collect()
     };
-    let user = if let Who::User(name) = who { Some(name.as_str()) } else { None };
+    let user = if let Principal::User(name) = who { Some(name.as_str()) } else { None };
     let mut found = vec![(who.to_string(), can(Placeholders { user, namespace: None }))];
-    if *who == Who::Anyone {
+    if *who == Principal::Anyone {
         // Verbs that the settings deny to anonymous callers remain available to authenticated ones.
         let open = |verb: &Verb| rules.limits.pull && (*verb == Verb::Pull || rules.limits.push);
         let all = found[0].1.clone();
@@ -218,18 +233,18 @@ fn narrowed(rules: &AccessRules, rule: &Rule, who: &Who, repo: &RepoName) -> Vec
     }
     if found.iter().all(|(_, can)| can.is_empty()) {
         for segment in repo.as_str().split('/') {
-            if matches!(who, Who::Users | Who::Anyone) {
+            if matches!(who, Principal::Users | Principal::Anyone) {
                 found.push((segment.to_owned(), can(Placeholders { user: Some(segment), namespace: None })));
             }
             let accounts = match who {
-                Who::Subject { issuer, pattern } if rules.is_kubernetes(issuer) => {
+                Principal::Subject { issuer, pattern } if rules.is_kubernetes(issuer) => {
                     let (namespace, name) = pattern.split_once('/').unwrap_or((pattern, "*"));
-                    within(namespace, segment).then(|| format!("{issuer}:{segment}/{name}"))
+                    wildcard_match(namespace, segment).then(|| format!("{issuer}:{segment}/{name}"))
                 }
-                Who::Claims { issuer, .. } if rules.is_kubernetes(issuer) => {
+                Principal::Claims { issuer, .. } if rules.is_kubernetes(issuer) => {
                     Some(format!("{who} in the namespace {segment}"))
                 }
-                Who::Anyone => Some(format!("service accounts in the namespace {segment}")),
+                Principal::Anyone => Some(format!("service accounts in the namespace {segment}")),
                 _ => None,
             };
             found.extend(

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use trow_api_spec::pattern::Pattern;
 use trow_api_spec::upstream_name::{ROOT, normalized};
-use trow_raft_types::request::within;
+use trow_raft_types::request::wildcard_match;
 
 /// A repository pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub(super) struct Placeholders<'a> {
 
 impl<'a> Placeholders<'a> {
     /// Returns all values that can affect a match against `name`. Any segment could be a user name or a namespace.
-    pub(super) fn all_in(name: &'a str) -> impl Iterator<Item = Placeholders<'a>> {
+    pub(super) fn candidates_for(name: &'a str) -> impl Iterator<Item = Placeholders<'a>> {
         let both =
             |it| [Placeholders { user: it, namespace: None }, Placeholders { user: None, namespace: it }];
         name.split('/').map(Some).flat_map(both).chain([Placeholders::default()])
@@ -114,7 +114,7 @@ impl RepoPattern {
     }
 
     /// Returns whether the pattern can match a name that starts with `prefix`, which ends with a slash.
-    pub(super) fn reaches_below(&self, prefix: &str, values: Placeholders<'_>) -> bool {
+    pub(super) fn can_match_under(&self, prefix: &str, values: Placeholders<'_>) -> bool {
         for (at, text) in segments(prefix).enumerate() {
             match self.0.get(at) {
                 Some(Segment::Any) => return true,
@@ -127,11 +127,11 @@ impl RepoPattern {
 
     /// Returns the common prefix of all matching names, or `None` if the pattern cannot match.
     pub(super) fn prefix(&self, values: Placeholders<'_>) -> Option<String> {
-        self.filled(values)?.split('*').next().map(str::to_owned)
+        self.substitute(values)?.split('*').next().map(str::to_owned)
     }
 
     /// Returns the pattern with `<user>` and `<namespace>` substituted, or `None` if a required value is missing.
-    pub(super) fn filled(&self, values: Placeholders<'_>) -> Option<String> {
+    pub(super) fn substitute(&self, values: Placeholders<'_>) -> Option<String> {
         if self.has_user() && values.user.is_none() || self.has_namespace() && values.namespace.is_none() {
             return None;
         }
@@ -165,7 +165,7 @@ impl RepoPattern {
     }
 
     /// Returns the first segment if it is a literal.
-    pub(super) fn first_text(&self) -> Option<&str> {
+    pub(super) fn first_literal(&self) -> Option<&str> {
         match self.0.first()? {
             Segment::Text(text) if !text.contains('*') => Some(text),
             _ => None,
@@ -177,7 +177,7 @@ impl Segment {
     fn matches(&self, text: &str, is_first: bool, values: Placeholders<'_>) -> bool {
         match self {
             Segment::Any => true,
-            Segment::Text(pattern) => within(pattern, text),
+            Segment::Text(pattern) => wildcard_match(pattern, text),
             // A user or namespace named `f` must not gain access to all upstream repositories.
             Segment::User | Segment::Namespace if is_first && text == ROOT => false,
             Segment::User => values.user == Some(text),
@@ -209,7 +209,7 @@ mod tests {
             prop_assert_eq!(pattern.matches(&name, values), expected);
             if expected {
                 prop_assert!(name.starts_with(&pattern.prefix(values).unwrap()));
-                let below = name.rfind('/').is_none_or(|at| pattern.reaches_below(&name[..=at], values));
+                let below = name.rfind('/').is_none_or(|at| pattern.can_match_under(&name[..=at], values));
                 prop_assert!(below);
             }
         }

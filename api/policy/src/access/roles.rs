@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::who::Who;
-use super::{Issuer, Rule, Verb};
+use super::principal::Principal;
+use super::{OidcProvider, Rule, Verb};
 
 /// The permissions that one binding grants to service accounts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -20,12 +20,12 @@ pub struct RoleRule {
 
 impl RoleRule {
     /// Converts the binding into a rule that applies to tokens from the Kubernetes providers in `issuers`.
-    pub(super) fn into_rule(self, issuers: &[Issuer]) -> Rule {
+    pub(super) fn into_rule(self, issuers: &[OidcProvider]) -> Rule {
         let kubernetes = issuers.iter().filter(|issuer| issuer.is_kubernetes());
         let who = kubernetes.flat_map(|issuer| {
             self.accounts
                 .iter()
-                .map(|account| Who::Subject { issuer: issuer.name.clone(), pattern: account.clone() })
+                .map(|account| Principal::Subject { issuer: issuer.name.clone(), pattern: account.clone() })
         });
         Rule {
             who: who.collect(),

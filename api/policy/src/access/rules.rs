@@ -4,14 +4,14 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use serde_json::Value;
-use trow_raft_types::request::within;
+use trow_raft_types::request::wildcard_match;
 use trow_raft_types::{RepoName, TagPatterns};
 
-use super::issuer::VerifiedToken;
+use super::oidc::VerifiedToken;
 use super::pattern::Placeholders;
+use super::principal::Principal;
 use super::roles::RoleRule;
-use super::who::Who;
-use super::{AccessDocument, Caller, IssuedCaller, Issuer, Rights, Verb};
+use super::{AccessPolicy, Caller, OidcCaller, OidcProvider, Permissions, Verb};
 
 /// The maximum sizes in bytes of a token's subject and of its retained claims. Both are embedded in the tokens
 /// that Trow issues, and so must fit in an HTTP header.
@@ -31,14 +31,14 @@ pub struct AnonymousLimits {
 #[derive(Debug)]
 pub struct AccessRules {
     /// The access policy, with the rules derived from Roles appended.
-    pub(super) document: AccessDocument,
+    pub(super) policy: AccessPolicy,
     pub(super) limits: AnonymousLimits,
     /// The policy's revision, or `None` for the default policy derived from the settings.
     pub(super) revision: Option<u64>,
     /// The mentions of each principal that can be looked up by name.
-    by_name: HashMap<Who, Mentions>,
+    by_name: HashMap<Principal, Mentions>,
     /// The mentions of OIDC principals, which must be matched against a token one by one.
-    by_token: Vec<(Who, Mentions)>,
+    by_token: Vec<(Principal, Mentions)>,
 }
 
 /// The indexes of the groups and rules that list a principal.
@@ -51,13 +51,13 @@ struct Mentions {
 impl AccessRules {
     /// Builds the rules for a policy that was set at `revision`.
     pub fn new(
-        mut document: AccessDocument,
+        mut document: AccessPolicy,
         revision: u64,
         roles: Vec<RoleRule>,
         limits: AnonymousLimits,
     ) -> AccessRules {
         document.rules.extend(roles.into_iter().map(|role| role.into_rule(&document.issuers)));
-        let mut all: HashMap<Who, Mentions> = HashMap::new();
+        let mut all: HashMap<Principal, Mentions> = HashMap::new();
         for (at, group) in document.groups.iter().enumerate() {
             group.members.iter().for_each(|who| all.entry(who.clone()).or_default().groups.push(at));
         }
@@ -65,7 +65,7 @@ impl AccessRules {
             rule.who.iter().for_each(|who| all.entry(who.clone()).or_default().rules.push(at));
         }
         let by_token = all.extract_if(|who, _| who.issuer().is_some()).collect();
-        AccessRules { document, limits, revision: Some(revision), by_name: all, by_token }
+        AccessRules { policy: document, limits, revision: Some(revision), by_name: all, by_token }
     }
 
     /// Returns the text of the default policy, which applies until a policy is set.
@@ -78,8 +78,8 @@ impl AccessRules {
     }
 
     /// Builds the default rules, which apply until a policy is set.
-    pub fn of_settings(limits: AnonymousLimits) -> AccessRules {
-        let document = AccessDocument::parse(&AccessRules::default_text(limits)).unwrap_or_default();
+    pub fn from_settings(limits: AnonymousLimits) -> AccessRules {
+        let document = AccessPolicy::parse(&AccessRules::default_text(limits)).unwrap_or_default();
         AccessRules { revision: None, ..AccessRules::new(document, 0, Vec::new(), limits) }
     }
 
@@ -89,46 +89,52 @@ impl AccessRules {
     }
 
     /// Returns the trusted OIDC providers.
-    pub fn issuers(&self) -> &[Issuer] {
-        &self.document.issuers
+    pub fn issuers(&self) -> &[OidcProvider] {
+        &self.policy.issuers
     }
 
     /// Computes the permissions of `caller`.
-    pub fn rights(self: &Arc<Self>, caller: Caller) -> Rights {
+    pub fn permissions(self: &Arc<Self>, caller: Caller) -> Permissions {
         let mut names = Vec::new();
         match &caller {
-            Caller::User(name) => names.extend([Who::Users, Who::User(name.to_string())]),
-            Caller::Robot(robot) => names.push(Who::Robot(robot.name.clone())),
-            Caller::Anonymous | Caller::Issued(_) | Caller::Admin => {}
+            Caller::User(name) => names.extend([Principal::Users, Principal::User(name.to_string())]),
+            Caller::Robot(robot) => names.push(Principal::Robot(robot.name.clone())),
+            Caller::Anonymous | Caller::Oidc(_) | Caller::Admin => {}
         }
         let mut mentions: Vec<&Mentions> = names.iter().filter_map(|who| self.by_name.get(who)).collect();
-        if matches!(caller, Caller::Issued(_)) {
+        if matches!(caller, Caller::Oidc(_)) {
             mentions
-                .extend(self.by_token.iter().filter(|(who, _)| who.names_holder(&caller)).map(|(_, at)| at));
+                .extend(self.by_token.iter().filter(|(who, _)| who.matches_token(&caller)).map(|(_, at)| at));
         }
         // An audience is not a secret: anyone can obtain a valid token from a public provider.
         let has_name = match caller {
             Caller::Anonymous => false,
-            Caller::Issued(_) => !mentions.is_empty(),
+            Caller::Oidc(_) => !mentions.is_empty(),
             _ => true,
         };
         let groups = mentions.iter().flat_map(|mentions| &mentions.groups);
-        let mut groups: BTreeSet<String> = groups.map(|at| self.document.groups[*at].name.clone()).collect();
+        let mut groups: BTreeSet<String> = groups.map(|at| self.policy.groups[*at].name.clone()).collect();
         if let Caller::Robot(robot) = &caller {
             groups.extend(robot.groups.iter().cloned());
         }
-        let wider = groups.iter().map(|name| Who::Group(name.clone())).chain([Who::Anyone]);
+        let wider = groups.iter().map(|name| Principal::Group(name.clone())).chain([Principal::Anyone]);
         mentions.extend(wider.filter_map(|who| self.by_name.get(&who)));
         let mut named_in: Vec<usize> =
             mentions.iter().flat_map(|mentions| &mentions.rules).copied().collect();
         named_in.sort_unstable();
         named_in.dedup();
-        Rights { rules: self.clone(), caller, has_name, groups, named_in }
+        Permissions {
+            rules: self.clone(),
+            caller,
+            is_authenticated: has_name,
+            groups,
+            rule_indexes: named_in,
+        }
     }
 
     /// Returns the patterns of the immutable tags in `repo`.
     pub fn immutable_tags(&self, repo: &RepoName) -> TagPatterns {
-        let all = self.document.immutable.iter();
+        let all = self.policy.immutable.iter();
         let here = all.filter(|it| {
             it.repos.iter().any(|pattern| pattern.matches(repo.as_str(), Placeholders::default()))
         });
@@ -137,37 +143,39 @@ impl AccessRules {
 
     /// Returns whether a rule allows `anyone` to pull from `repo`.
     pub fn lets_anyone_pull(&self, repo: &RepoName) -> bool {
-        let for_anyone = self.by_name.get(&Who::Anyone).into_iter().flat_map(|mentions| &mentions.rules);
+        let for_anyone =
+            self.by_name.get(&Principal::Anyone).into_iter().flat_map(|mentions| &mentions.rules);
         for_anyone
-            .map(|at| &self.document.rules[*at])
-            .any(|rule| rule.gives(Verb::Pull, repo, Placeholders::default()))
+            .map(|at| &self.policy.rules[*at])
+            .any(|rule| rule.allows(Verb::Pull, repo, Placeholders::default()))
     }
 
     /// Returns whether every caller who can pull from `asked` can also pull from `other`. The check is conservative:
     /// it returns true only if this follows directly from the rules.
     pub fn readers_may_also_pull(&self, asked: &RepoName, other: &RepoName) -> bool {
         let alike = |rule: &super::Rule| {
-            Placeholders::all_in(asked.as_str())
-                .all(|values| !rule.gives(Verb::Pull, asked, values) || rule.gives(Verb::Pull, other, values))
+            Placeholders::candidates_for(asked.as_str()).all(|values| {
+                !rule.allows(Verb::Pull, asked, values) || rule.allows(Verb::Pull, other, values)
+            })
         };
-        asked == other || self.lets_anyone_pull(other) || self.document.rules.iter().all(alike)
+        asked == other || self.lets_anyone_pull(other) || self.policy.rules.iter().all(alike)
     }
 
     /// Returns the caller that a verified token identifies.
     ///
     /// # Errors
     /// Fails if the token's subject is not a valid caller name.
-    pub fn holder_of(&self, token: &VerifiedToken) -> Result<IssuedCaller, &'static str> {
+    pub fn caller_for_token(&self, token: &VerifiedToken) -> Result<OidcCaller, &'static str> {
         let sub = token.claims.get("sub").and_then(Value::as_str).unwrap_or_default();
         if sub.is_empty() || sub.len() > SUBJECT_MAX || sub.chars().any(char::is_control) {
             return Err("the sub claim must be a string of 1 to 512 bytes");
         }
-        let name = match self.is_kubernetes(&token.issuer) {
+        let name = match self.is_kubernetes(&token.provider) {
             true => match sub.strip_prefix("system:serviceaccount:").and_then(|rest| rest.split_once(':')) {
-                Some((namespace, name)) => format!("{}:{namespace}/{name}", token.issuer),
+                Some((namespace, name)) => format!("{}:{namespace}/{name}", token.provider),
                 None => return Err("not a service account token"),
             },
-            false => format!("{}:{sub}", token.issuer),
+            false => format!("{}:{sub}", token.provider),
         };
         let mut claims = Vec::new();
         let is_verified =
@@ -175,24 +183,24 @@ impl AccessRules {
         for (name, value) in token.claims.iter().filter(|(name, _)| *name != "email" || is_verified) {
             flatten(name, value, &mut claims);
         }
-        claims.retain(|claim| self.asks_about(&token.issuer, claim));
+        claims.retain(|claim| self.matches_claim(&token.provider, claim));
         // Dropping a claim is safe, because it can only reduce permissions.
         let mut size = 0;
         claims.retain(|(name, value)| {
             size += name.len() + value.len() + 8;
             size <= CLAIMS_MAX
         });
-        Ok(IssuedCaller { name, claims })
+        Ok(OidcCaller { name, claims })
     }
 
     pub(super) fn is_kubernetes(&self, issuer: &str) -> bool {
         self.issuers().iter().any(|it| it.name == issuer && it.is_kubernetes())
     }
 
-    fn asks_about(&self, of: &str, (name, value): &(String, String)) -> bool {
+    fn matches_claim(&self, of: &str, (name, value): &(String, String)) -> bool {
         self.by_token.iter().any(|(who, _)| match who {
-            Who::Claims { issuer, claims } if issuer == of => {
-                claims.iter().any(|(claim, pattern)| claim == name && within(pattern, value))
+            Principal::Claims { issuer, claims } if issuer == of => {
+                claims.iter().any(|(claim, pattern)| claim == name && wildcard_match(pattern, value))
             }
             _ => false,
         })

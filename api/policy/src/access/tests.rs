@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use serde_json::json;
 
-use super::check::{Accounts, Check};
-use super::issuer::VerifiedToken;
+use super::check::{Accounts, Validator};
+use super::oidc::VerifiedToken;
 use super::roles::RoleRule;
 use super::*;
 
@@ -18,7 +18,7 @@ fn sample() -> &'static str {
 }
 
 fn rules_of(text: &str, roles: Vec<RoleRule>, limits: AnonymousLimits) -> Arc<AccessRules> {
-    Arc::new(AccessRules::new(AccessDocument::parse(text).unwrap(), 1, roles, limits))
+    Arc::new(AccessRules::new(AccessPolicy::parse(text).unwrap(), 1, roles, limits))
 }
 
 fn user(name: &str) -> Caller {
@@ -32,16 +32,16 @@ fn robot(name: &str, groups: &[&str]) -> Caller {
 
 fn issued(rules: &AccessRules, issuer: &str, claims: serde_json::Value) -> Caller {
     let token = VerifiedToken {
-        issuer: issuer.to_owned(),
+        provider: issuer.to_owned(),
         claims: claims.as_object().unwrap().clone(),
         expires_at: 0,
     };
-    Caller::Issued(Arc::new(rules.holder_of(&token).unwrap()))
+    Caller::Oidc(Arc::new(rules.caller_for_token(&token).unwrap()))
 }
 
 /// The verbs that the caller has.
 fn can(rules: &Arc<AccessRules>, caller: &Caller, repo: &str) -> String {
-    let (rights, repo) = (rules.rights(caller.clone()), repo.parse().unwrap());
+    let (rights, repo) = (rules.permissions(caller.clone()), repo.parse().unwrap());
     let verbs = Verb::ALL.iter().filter(|(_, verb)| rights.may(*verb, &repo));
     verbs.map(|(word, _)| *word).collect::<Vec<_>>().join(" ")
 }
@@ -82,8 +82,8 @@ fn rights_add_up_and_except_narrows_its_own_rule() {
     ] {
         assert_eq!(can(&rules, caller, repo), expected, "{} at {repo}", caller.name());
     }
-    assert!(rules.rights(ci).has_name() && !rules.rights(other).has_name());
-    assert_eq!(rules.rights(user("bob")).pull_prefixes(), ["f/", "home/bob/", "public/", "team-a/"]);
+    assert!(rules.permissions(ci).is_authenticated() && !rules.permissions(other).is_authenticated());
+    assert_eq!(rules.permissions(user("bob")).pull_prefixes(), ["f/", "home/bob/", "public/", "team-a/"]);
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn settings_take_away_from_callers_without_a_name_only() {
         let rules = rules_of(text, Vec::new(), AnonymousLimits { pull, push });
         assert_eq!(can(&rules, &Caller::Anonymous, "a"), expected);
         assert_eq!(can(&rules, &user("alice"), "a"), "pull create push");
-        assert_eq!(can(&rules, &user("alice"), trow_raft_state::backup::STAGING_REPO), "");
+        assert_eq!(can(&rules, &user("alice"), trow_raft_types::name::STAGING_REPO), "");
     }
 }
 
@@ -127,7 +127,7 @@ fn without_a_document_all_is_as_the_settings_say() {
     for (pull, push, anonymous) in
         [(true, true, "pull create push"), (true, false, "pull"), (false, true, ""), (false, false, "")]
     {
-        let rules = Arc::new(AccessRules::of_settings(AnonymousLimits { pull, push }));
+        let rules = Arc::new(AccessRules::from_settings(AnonymousLimits { pull, push }));
         assert_eq!(can(&rules, &Caller::Anonymous, "a/b"), anonymous, "{pull} {push}");
         assert_eq!(can(&rules, &user("alice"), "a/b"), "pull create push");
     }
@@ -148,7 +148,7 @@ fn a_role_counts_for_service_accounts_and_explain_names_its_binding() {
 fn who_names_members_and_the_owner_of_a_placeholder() {
     let rules = rules_of(sample(), Vec::new(), OPEN);
     let who = |repo: &str| -> Vec<String> {
-        explain::holders(&rules, &accounts(), &repo.parse().unwrap()).into_iter().map(|it| it.who).collect()
+        explain::grantees(&rules, &accounts(), &repo.parse().unwrap()).into_iter().map(|it| it.who).collect()
     };
     assert_eq!(who("team-a/app"), ["alice", "bob", "k8s:team-a/*", "admin"]);
     assert_eq!(who("home/bob/x"), ["bob", "k8s:home/*", "admin"]);
@@ -166,10 +166,10 @@ fn a_blob_is_shared_only_with_those_who_could_pull_it_anyway() {
 
 #[test]
 fn the_sample_is_read_however_it_is_saved() {
-    let document = AccessDocument::parse(sample()).unwrap();
+    let document = AccessPolicy::parse(sample()).unwrap();
     for saved in [sample().replace('\n', "\r\n"), format!("\u{feff}{}", sample()), sample().trim().to_owned()]
     {
-        assert_eq!(AccessDocument::parse(&saved).as_ref(), Ok(&document), "{saved:?}");
+        assert_eq!(AccessPolicy::parse(&saved).as_ref(), Ok(&document), "{saved:?}");
     }
 }
 
@@ -197,7 +197,7 @@ fn a_mistake_is_one_sentence_with_its_line() {
         ("immutable: [{repos: [a], tags: ['^v.+']}]", "expected a tag"),
         ("immutable: [{repos: [<user>/a], tags: [v]}]", "does not depend on the caller"),
     ] {
-        let mistakes = AccessDocument::parse(&format!("version: 1\n{line}")).unwrap_err();
+        let mistakes = AccessPolicy::parse(&format!("version: 1\n{line}")).unwrap_err();
         assert!(
             mistakes.len() == 1 && mistakes[0].line == 2 && mistakes[0].to_string().contains(said),
             "{line}: {mistakes:?}"
@@ -208,7 +208,7 @@ fn a_mistake_is_one_sentence_with_its_line() {
 #[test]
 fn what_is_odd_is_said_and_the_sample_has_one_such_thing() {
     let warnings = |text: &str| {
-        Check::new(&AccessDocument::parse(text).unwrap(), &accounts()).warnings(OPEN, &Default::default())
+        Validator::new(&AccessPolicy::parse(text).unwrap(), &accounts()).warnings(OPEN, &Default::default())
     };
     assert!(matches!(&warnings(sample())[..], [one] if one.contains("add a fixed first segment")));
     let head =
@@ -233,12 +233,12 @@ fn what_is_odd_is_said_and_the_sample_has_one_such_thing() {
 #[test]
 fn a_group_needs_a_member_and_an_administrator_must_exist() {
     let (accounts, parse) =
-        (accounts(), |text: &str| AccessDocument::parse(&format!("version: 1\n{text}")).unwrap());
-    let mistakes = Check::new(&parse("groups:\n  ci: []\n  dev:\n"), &accounts).mistakes();
+        (accounts(), |text: &str| AccessPolicy::parse(&format!("version: 1\n{text}")).unwrap());
+    let mistakes = Validator::new(&parse("groups:\n  ci: []\n  dev:\n"), &accounts).errors();
     assert!(matches!(&mistakes[..], [one] if one.line == 4 && one.field == "groups.dev"), "{mistakes:?}");
     for (who, line) in [("alice", Some(2)), ("group:ci", Some(2)), ("alcie", None), ("robot+gone", None)] {
         let document = parse(&format!("rules: [{{who: [{who}], cluster: [admin]}}]"));
-        assert_eq!(Check::new(&document, &accounts).administrator_line(), line, "{who}");
+        assert_eq!(Validator::new(&document, &accounts).administrator_line(), line, "{who}");
     }
 }
 
@@ -248,11 +248,11 @@ proptest::proptest! {
     #[test]
     fn a_damaged_document_is_refused_or_decides_without_a_panic(at in 0..2000usize, cut in 0..20usize, put in "[ -~\n]{0,4}") {
         let (text, at) = (sample(), at % sample().len());
-        if let Ok(document) = AccessDocument::parse(&format!("{}{put}{}", &text[..at], &text[(at + cut).min(text.len())..])) {
-            Check::new(&document, &accounts()).warnings(OPEN, &Default::default());
+        if let Ok(document) = AccessPolicy::parse(&format!("{}{put}{}", &text[..at], &text[(at + cut).min(text.len())..])) {
+            Validator::new(&document, &accounts()).warnings(OPEN, &Default::default());
             let rules = Arc::new(AccessRules::new(document, 1, Vec::new(), OPEN));
             proptest::prop_assert_eq!(can(&rules, &Caller::Admin, "a"), "pull create push delete");
-            explain::holders(&rules, &accounts(), &"team-a/app".parse().unwrap());
+            explain::grantees(&rules, &accounts(), &"team-a/app".parse().unwrap());
         }
     }
 }

@@ -7,7 +7,7 @@
 use trow_api_spec::Host;
 
 use super::pattern::ImagePattern;
-use crate::yaml::reader::{Invalid, Place, Reader};
+use crate::yaml::reader::{FieldValue, Invalid, Reader};
 use crate::yaml::{Node, Value};
 
 const BLOCK: &str = "image_validation";
@@ -25,24 +25,24 @@ pub(super) fn converted(root: &Node) -> Option<Result<String, Vec<Invalid>>> {
 }
 
 /// Returns the block within a configuration file, or the whole document if it has only the block's fields.
-fn block(root: &Node) -> Option<Place<'_>> {
-    let Value::Fields(fields) = &root.value else { return None };
+fn block(root: &Node) -> Option<FieldValue<'_>> {
+    let Value::Mapping(fields) = &root.value else { return None };
     if let Some(field) = fields.iter().find(|field| field.key == BLOCK) {
-        return Some(Place::of(BLOCK, &field.node));
+        return Some(FieldValue::new(BLOCK, &field.node));
     }
     // The legacy format has no version, and capitalizes Allow and Deny.
     let default = fields.iter().find(|field| field.key == "default")?;
     let old = matches!(&default.node.value, Value::Text(word) if word == "Allow" || word == "Deny");
     let only = fields.iter().all(|field| FIELDS.contains(&field.key.as_str()));
-    (old && only).then(|| Place::of("", root))
+    (old && only).then(|| FieldValue::new("", root))
 }
 
-fn policy(reader: &mut Reader, place: &Place<'_>) -> String {
+fn policy(reader: &mut Reader, place: &FieldValue<'_>) -> String {
     let Some(fields) = reader.fields(place, FIELDS) else { return String::new() };
     if fields.get("default").is_none() {
-        reader.mistake(&fields.named("default"), place.node.at, "is missing: expected Allow or Deny");
+        reader.error(&fields.path_of("default"), place.node.at, "is missing: expected Allow or Deny");
     }
-    let default = reader.word(fields.get("default"), &[("Allow", "allow"), ("Deny", "deny")]);
+    let default = reader.one_of(fields.get("default"), &[("Allow", "allow"), ("Deny", "deny")]);
     let mut text = format!("# Converted from {BLOCK}.\nversion: 1\ndefault: {}\n", default.unwrap_or("deny"));
     for list in ["allow", "deny"] {
         let patterns = reader.items(fields.get(list), prefix);
@@ -56,11 +56,11 @@ fn policy(reader: &mut Reader, place: &Place<'_>) -> String {
 }
 
 /// Converts a prefix into patterns that match the same images.
-fn prefix(reader: &mut Reader, place: Place<'_>) -> Option<Vec<String>> {
+fn prefix(reader: &mut Reader, place: FieldValue<'_>) -> Option<Vec<String>> {
     let text = reader.text(&place)?;
     if text.contains('*') {
         let why = "* never matched in the old format, but would be a wildcard in a policy: remove it";
-        reader.mistake(&place.field, place.node.at, why);
+        reader.error(&place.field, place.node.at, why);
         return None;
     }
     let (host, rest) = match text.split_once('/') {
@@ -79,7 +79,7 @@ fn prefix(reader: &mut Reader, place: Place<'_>) -> Option<Vec<String>> {
     match patterns.iter().try_for_each(|pattern| pattern.parse::<ImagePattern>().map(drop)) {
         Ok(()) => Some(patterns),
         Err(why) => {
-            reader.mistake(&place.field, place.node.at, why);
+            reader.error(&place.field, place.node.at, why);
             None
         }
     }

@@ -6,12 +6,12 @@ use trow_api_spec::ImageName;
 
 use super::decision::{DecidedBy, Decision, Verdict};
 use super::denial::Denial;
-use super::facts::{Copies, Facts, Needs};
+use super::facts::{Facts, ReplicationStatus, RequiredFacts};
 use super::namespace::NamespacePolicy;
-use super::rules::{Required, Rule};
+use super::rules::{Requirements, Rule};
 
 /// The result of evaluating only the image's name.
-enum ByName<'s> {
+enum NameDecision<'s> {
     /// Denied regardless of the facts.
     Denied(Denial, DecidedBy, String),
     /// Allowed by this rule, or by default. The rule may have further requirements.
@@ -19,20 +19,20 @@ enum ByName<'s> {
 }
 
 /// Evaluates only the image's name.
-fn by_name<'s>(policy: &'s NamespacePolicy, image: &ImageName) -> ByName<'s> {
+fn evaluate_name<'s>(policy: &'s NamespacePolicy, image: &ImageName) -> NameDecision<'s> {
     let rule = policy.rule_for(image);
     let bare = || format!("{}/{}", image.host, image.path);
     match (rule, policy.default) {
         (Some(rule), _) if rule.verdict == Verdict::Deny => {
             let why = "a deny rule matches the image: use another image, or ask the policy's owner to change the rule";
-            return ByName::Denied(Denial::DenyRule, rule.decided_by(), why.to_owned());
+            return NameDecision::Denied(Denial::DenyRule, rule.decided_by(), why.to_owned());
         }
         (None, Verdict::Deny) => {
             let why = format!(
                 "no rule allows the image: use an allowed image, or ask for a rule that matches {}",
                 bare()
             );
-            return ByName::Denied(Denial::NoAllowRule, DecidedBy::Default, why);
+            return NameDecision::Denied(Denial::NoAllowRule, DecidedBy::Default, why);
         }
         _ => {}
     }
@@ -40,39 +40,39 @@ fn by_name<'s>(policy: &'s NamespacePolicy, image: &ImageName) -> ByName<'s> {
     let forbidden = tag.and_then(|tag| policy.forbid_tags.value.iter().find(|glob| glob.matches(tag)));
     if let Some(glob) = forbidden {
         let bare = bare();
-        let by = policy.forbid_tags.stated_by.map(|at| format!(" (namespaces[{at}] forbids this tag)"));
+        let by = policy.forbid_tags.override_index.map(|at| format!(" (namespaces[{at}] forbids this tag)"));
         let by = by.unwrap_or_default();
         let why = format!("use a specific version, such as {bare}:<version> or {bare}@sha256:<digest>{by}");
-        return ByName::Denied(Denial::ForbiddenTag, DecidedBy::ForbidTags(glob.as_str().into()), why);
+        return NameDecision::Denied(Denial::ForbiddenTag, DecidedBy::ForbidTags(glob.as_str().into()), why);
     }
-    let own = rule.filter(|rule| rule.required.digest.is_some());
-    let require_digest = own.and_then(|rule| rule.required.digest).unwrap_or(policy.require_digest.value);
+    let own = rule.filter(|rule| rule.requirements.digest.is_some());
+    let require_digest = own.and_then(|rule| rule.requirements.digest).unwrap_or(policy.require_digest.value);
     if require_digest && image.digest.is_none() {
-        let by = match (own, policy.require_digest.stated_by) {
-            (Some(rule), _) => format!(" (required by {})", rule.listed),
+        let by = match (own, policy.require_digest.override_index) {
+            (Some(rule), _) => format!(" (required by {})", rule.rule_ref),
             (None, Some(at)) => format!(" (required by namespaces[{at}])"),
             (None, None) => String::new(),
         };
         let why = format!("a digest is required: use {image}@sha256:<digest>{by}");
-        return ByName::Denied(
+        return NameDecision::Denied(
             Denial::DigestRequired,
-            DecidedBy::RequireDigest(own.map(|rule| rule.listed.clone())),
+            DecidedBy::RequireDigest(own.map(|rule| rule.rule_ref.clone())),
             why,
         );
     }
-    ByName::Allowed(rule)
+    NameDecision::Allowed(rule)
 }
 
 /// Returns the facts needed to check the requirements of `rule`.
-fn needs(rule: &Rule, image: &ImageName) -> Needs {
-    let Required { exists, replicated, resolves, signed_by, .. } = &rule.required;
+fn required_facts(rule: &Rule, image: &ImageName) -> RequiredFacts {
+    let Requirements { exists, replicated, resolves, signed_by, .. } = &rule.requirements;
     let digest = *resolves && image.tag.is_some();
-    Needs { exists: *exists, replicated: *replicated, digest, signed_by: signed_by.clone() }
+    RequiredFacts { exists: *exists, replicated: *replicated, digest, signed_by: signed_by.clone() }
 }
 
 /// Returns the denial for the first unmet requirement of `rule`, with advice on how to fix it.
-fn unmet(rule: &Rule, image: &ImageName, facts: &Facts) -> Option<(Denial, String)> {
-    let Required { exists, replicated, resolves, signed_by, .. } = &rule.required;
+fn first_unmet_requirement(rule: &Rule, image: &ImageName, facts: &Facts) -> Option<(Denial, String)> {
+    let Requirements { exists, replicated, resolves, signed_by, .. } = &rule.requirements;
     let unknown =
         |what: &str, why: &str| Some((Denial::LookupFailed, format!("failed to check {what}: {why}")));
     if *exists {
@@ -101,8 +101,8 @@ fn unmet(rule: &Rule, image: &ImageName, facts: &Facts) -> Option<(Denial, Strin
     }
     if *replicated {
         match facts.replicated.known() {
-            Ok(Copies::Enough) => {}
-            Ok(Copies::Missing(why)) => return Some((Denial::NotReplicated, why.clone())),
+            Ok(ReplicationStatus::Complete) => {}
+            Ok(ReplicationStatus::UnderReplicated(why)) => return Some((Denial::NotReplicated, why.clone())),
             Err(why) => return unknown("whether the image is replicated", why),
         }
     }
@@ -124,23 +124,27 @@ fn unmet(rule: &Rule, image: &ImageName, facts: &Facts) -> Option<(Denial, Strin
 
 /// Evaluates the image with the given facts.
 pub(super) fn decide(policy: &NamespacePolicy, image: &ImageName, facts: &Facts) -> Decision {
-    let (denial, rule, why) = match by_name(policy, image) {
-        ByName::Denied(denial, rule, why) => (Some(denial), rule, why),
-        ByName::Allowed(None) => (None, DecidedBy::Default, "no rule matches".to_owned()),
-        ByName::Allowed(Some(rule)) => match unmet(rule, image, facts) {
+    let (denial, rule, why) = match evaluate_name(policy, image) {
+        NameDecision::Denied(denial, rule, why) => (Some(denial), rule, why),
+        NameDecision::Allowed(None) => (None, DecidedBy::Default, "no rule matches".to_owned()),
+        NameDecision::Allowed(Some(rule)) => match first_unmet_requirement(rule, image, facts) {
             Some((denial, why)) => (Some(denial), rule.decided_by(), why),
-            None => (None, rule.decided_by(), reason_met(rule, image)),
+            None => (None, rule.decided_by(), allow_reason(rule, image)),
         },
     };
     decision(policy, image, denial, rule, why)
 }
 
 /// Returns the decision assuming that all of the rule's requirements are met, and the facts needed to check them.
-pub(super) fn decide_by_name(policy: &NamespacePolicy, image: &ImageName) -> (Decision, Needs) {
-    let (denial, rule, why, needs) = match by_name(policy, image) {
-        ByName::Denied(denial, rule, why) => (Some(denial), rule, why, Needs::default()),
-        ByName::Allowed(None) => (None, DecidedBy::Default, "no rule matches".to_owned(), Needs::default()),
-        ByName::Allowed(Some(rule)) => (None, rule.decided_by(), reason_met(rule, image), needs(rule, image)),
+pub(super) fn decide_by_name(policy: &NamespacePolicy, image: &ImageName) -> (Decision, RequiredFacts) {
+    let (denial, rule, why, needs) = match evaluate_name(policy, image) {
+        NameDecision::Denied(denial, rule, why) => (Some(denial), rule, why, RequiredFacts::default()),
+        NameDecision::Allowed(None) => {
+            (None, DecidedBy::Default, "no rule matches".to_owned(), RequiredFacts::default())
+        }
+        NameDecision::Allowed(Some(rule)) => {
+            (None, rule.decided_by(), allow_reason(rule, image), required_facts(rule, image))
+        }
     };
     (decision(policy, image, denial, rule, why), needs)
 }
@@ -156,10 +160,10 @@ fn decision(
     Decision { image: image.to_string(), verdict, mode: policy.mode, rule, denial, why }
 }
 
-fn reason_met(rule: &Rule, image: &ImageName) -> String {
-    let needs = needs(rule, image);
+fn allow_reason(rule: &Rule, image: &ImageName) -> String {
+    let needs = required_facts(rule, image);
     match needs.is_empty() {
         true => "this is the most specific matching rule".to_owned(),
-        false => format!("the image meets the rule's requirements: {}", needs.words().join(", ")),
+        false => format!("the image meets the rule's requirements: {}", needs.descriptions().join(", ")),
     }
 }

@@ -54,7 +54,7 @@ impl Mode {
 
 /// A reference to a rule: its position in the policy and its pattern.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct ListedRule {
+pub struct RuleRef {
     /// The path of the list: `allow`, `deny`, or in an override, for example, `namespaces[0].allow`.
     pub list: Arc<str>,
     /// The zero-based position in the list.
@@ -67,15 +67,15 @@ pub struct ListedRule {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum DecidedBy {
     /// An `allow` rule. It either allowed the image, or has a requirement that the image does not meet.
-    Allow(ListedRule),
+    Allow(RuleRef),
     /// A `deny` rule.
-    Deny(ListedRule),
+    Deny(RuleRef),
     /// The `default` setting, because no rule matches.
     Default,
     /// This entry of `forbidTags`.
     ForbidTags(Arc<str>),
     /// `requireDigest`, set either by an `allow` rule or for the whole policy.
-    RequireDigest(Option<ListedRule>),
+    RequireDigest(Option<RuleRef>),
     /// No policy has been set yet.
     NotSet,
     /// The text is not a valid image reference.
@@ -97,7 +97,7 @@ impl DecidedBy {
     }
 
     /// Returns the `allow` or `deny` rule that determined the decision, if any.
-    pub fn listed(&self) -> Option<&ListedRule> {
+    pub fn rule_ref(&self) -> Option<&RuleRef> {
         match self {
             DecidedBy::Allow(listed) | DecidedBy::Deny(listed) | DecidedBy::RequireDigest(Some(listed)) => {
                 Some(listed)
@@ -107,9 +107,9 @@ impl DecidedBy {
     }
 }
 
-impl fmt::Display for ListedRule {
+impl fmt::Display for RuleRef {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ListedRule { list, index, pattern } = self;
+        let RuleRef { list, index, pattern } = self;
         write!(f, "{list}[{index}] {pattern:?}")
     }
 }
@@ -145,17 +145,17 @@ pub struct Decision {
 
 impl Decision {
     /// Returns whether the image is admitted, because it is allowed or because denials are not enforced.
-    pub fn runs(&self) -> bool {
+    pub fn is_admitted(&self) -> bool {
         self.verdict == Verdict::Allow || self.mode != Mode::Enforce
     }
 
     /// Returns whether the image is denied only because a required fact is unknown. A retry may allow it.
-    pub fn lacks_fact(&self) -> bool {
+    pub fn is_lookup_failure(&self) -> bool {
         self.denial == Some(Denial::LookupFailed)
     }
 
     /// Formats the decision for users: `image "…" (container "…") denied by deny[0] "…": advice`.
-    pub fn sentence(&self, container: Option<&str>) -> String {
+    pub fn message(&self, container: Option<&str>) -> String {
         let container = container.map(|name| format!(" (container {name:?})")).unwrap_or_default();
         let verb = match (self.verdict, self.mode) {
             (Verdict::Allow, _) => "allowed",

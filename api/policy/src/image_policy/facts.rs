@@ -4,7 +4,7 @@ use trow_raft_types::Digest;
 
 /// The facts that must be looked up for a decision. Most decisions need none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Needs {
+pub struct RequiredFacts {
     /// Whether the image exists.
     pub exists: bool,
     /// Whether all of its blobs are fully replicated.
@@ -15,14 +15,14 @@ pub struct Needs {
     pub signed_by: Vec<String>,
 }
 
-impl Needs {
+impl RequiredFacts {
     /// Returns whether the image's name is sufficient for a decision.
     pub fn is_empty(&self) -> bool {
-        *self == Needs::default()
+        *self == RequiredFacts::default()
     }
 
     /// Returns a description of each requirement, in the terms of the policy.
-    pub fn words(&self) -> Vec<String> {
+    pub fn descriptions(&self) -> Vec<String> {
         let required = [(self.exists, "exists"), (self.replicated, "replicated"), (self.digest, "resolves")];
         let required = required.into_iter().filter(|(needed, _)| *needed).map(|(_, word)| word.to_owned());
         let signed =
@@ -36,7 +36,7 @@ impl Needs {
 pub enum Fact<T> {
     /// Not looked up.
     #[default]
-    NotAsked,
+    NotChecked,
     /// The lookup succeeded.
     Known(T),
     /// The lookup failed, with a user-facing reason.
@@ -49,18 +49,18 @@ impl<T> Fact<T> {
         match self {
             Fact::Known(value) => Ok(value),
             Fact::Unknown(why) => Err(why),
-            Fact::NotAsked => Err("not checked"),
+            Fact::NotChecked => Err("not checked"),
         }
     }
 }
 
 /// The replication status of an image.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Copies {
+pub enum ReplicationStatus {
     /// The image is fully replicated.
-    Enough,
+    Complete,
     /// Replicas are missing. The user-facing message says which, and what to do.
-    Missing(String),
+    UnderReplicated(String),
 }
 
 /// The facts that have been looked up about an image.
@@ -69,7 +69,7 @@ pub struct Facts {
     /// Whether the image exists.
     pub exists: Fact<bool>,
     /// Whether all of its blobs are fully replicated.
-    pub replicated: Fact<Copies>,
+    pub replicated: Fact<ReplicationStatus>,
     /// The digest that its tag points to, or `None` if the tag does not exist.
     pub digest: Fact<Option<Digest>>,
     /// The names of the requested keys that signed the image.

@@ -30,11 +30,11 @@ struct Branch {
 pub(super) struct GlobMap<T> {
     literal: HashMap<Box<str>, T>,
     /// The globs that contain `*`, grouped by the lengths of their literal prefix and suffix.
-    shapes: Vec<((usize, usize), ByEnds<T>)>,
+    shapes: Vec<((usize, usize), GlobsByAffix<T>)>,
 }
 
 /// Globs keyed by their literal prefix (before the first `*`) and suffix (after the last).
-type ByEnds<T> = HashMap<(Box<str>, Box<str>), Vec<(Glob, T)>>;
+type GlobsByAffix<T> = HashMap<(Box<str>, Box<str>), Vec<(Glob, T)>>;
 
 impl<T> Default for GlobMap<T> {
     fn default() -> Self {

@@ -62,18 +62,18 @@ pub(super) fn check_key(key: &str) -> Result<(), InvalidLabel> {
 
 pub(super) fn check_value(value: &str) -> Result<(), InvalidLabel> {
     let plain = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
-    let valid = value.len() <= LENGTH_MAX && value.bytes().all(plain) && has_ends(value);
+    let valid = value.len() <= LENGTH_MAX && value.bytes().all(plain) && has_alphanumeric_ends(value);
     valid.then_some(()).ok_or(InvalidLabel::Value)
 }
 
 fn is_domain(text: &str) -> bool {
     let plain = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
-    let part = |part: &str| !part.is_empty() && part.bytes().all(plain) && has_ends(part);
+    let part = |part: &str| !part.is_empty() && part.bytes().all(plain) && has_alphanumeric_ends(part);
     text.len() <= PREFIX_MAX && text.split('.').all(part)
 }
 
 /// Returns whether `text` is empty, or starts and ends with a letter or digit.
-fn has_ends(text: &str) -> bool {
+fn has_alphanumeric_ends(text: &str) -> bool {
     [text.bytes().next(), text.bytes().next_back()].into_iter().flatten().all(|b| b.is_ascii_alphanumeric())
 }
 

@@ -39,7 +39,7 @@ impl PolicySettings {
 #[derive(Clone, Debug)]
 pub(super) struct Setting<T> {
     pub(super) value: T,
-    pub(super) stated_by: Option<usize>,
+    pub(super) override_index: Option<usize>,
 }
 
 /// The effective policy for a namespace.
@@ -56,13 +56,13 @@ pub(super) struct NamespacePolicy {
 
 impl NamespacePolicy {
     /// Returns the policy with every setting at its default.
-    pub(super) fn unstated() -> NamespacePolicy {
+    pub(super) fn defaults() -> NamespacePolicy {
         let none = || Arc::new(Rules::new(Vec::new()));
         NamespacePolicy {
             mode: Mode::default(),
             default: Verdict::Deny,
-            forbid_tags: Setting { value: Arc::default(), stated_by: None },
-            require_digest: Setting { value: false, stated_by: None },
+            forbid_tags: Setting { value: Arc::default(), override_index: None },
+            require_digest: Setting { value: false, override_index: None },
             allow: none(),
             deny: none(),
         }
@@ -75,8 +75,10 @@ impl NamespacePolicy {
             None => own.clone(),
         };
         let forbid_tags = settings.forbid_tags.as_ref();
-        let forbid_tags = forbid_tags.map(|tags| Setting { value: tags.as_slice().into(), stated_by });
-        let require_digest = settings.require_digest.map(|value| Setting { value, stated_by });
+        let forbid_tags =
+            forbid_tags.map(|tags| Setting { value: tags.as_slice().into(), override_index: stated_by });
+        let require_digest =
+            settings.require_digest.map(|value| Setting { value, override_index: stated_by });
         NamespacePolicy {
             mode: settings.mode.unwrap_or(self.mode),
             default: settings.default.unwrap_or(self.default),

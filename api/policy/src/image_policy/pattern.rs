@@ -79,7 +79,7 @@ impl Glob {
     }
 
     pub(super) fn matches(&self, text: &str) -> bool {
-        trow_api_spec::pattern::within(&self.0, text)
+        trow_api_spec::pattern::wildcard_match(&self.0, text)
     }
 
     /// Returns whether this glob matches every string that `other` matches. Matching the text of `other` is
@@ -97,7 +97,7 @@ impl Glob {
 }
 
 /// Returns whether the byte is valid in a tag.
-pub(super) fn in_tag(b: u8) -> bool {
+pub(super) fn is_tag_byte(b: u8) -> bool {
     b.is_ascii_alphanumeric() || b"._-".contains(&b)
 }
 
@@ -150,7 +150,7 @@ impl FromStr for ImagePattern {
             one => Glob::new(one, plain).map(Segment::One),
         };
         let segments: Option<Vec<Segment>> = named.split('/').map(segment).collect();
-        let tag = tag.map(|tag| Glob::new(tag, in_tag).ok_or(InvalidImagePattern::Form)).transpose()?;
+        let tag = tag.map(|tag| Glob::new(tag, is_tag_byte).ok_or(InvalidImagePattern::Form)).transpose()?;
         let segments = segments.ok_or(InvalidImagePattern::Form)?;
         Ok(ImagePattern { text: text.into(), segments, tag })
     }
@@ -240,7 +240,7 @@ mod tests {
 
     #[test]
     fn a_glob_covers_what_lies_within_it() {
-        let glob = |text| Glob::new(text, in_tag).unwrap();
+        let glob = |text| Glob::new(text, is_tag_byte).unwrap();
         for (wide, narrow, covers) in [
             ("dev-*", "dev-a*", true),
             ("dev-*", "dev-a", true),

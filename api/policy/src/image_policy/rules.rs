@@ -4,13 +4,13 @@
 
 use std::collections::HashSet;
 
-use super::decision::{DecidedBy, ListedRule, Verdict};
+use super::decision::{DecidedBy, RuleRef, Verdict};
 use super::index::Index;
 use super::pattern::{ImagePattern, Segment, Weight};
 
 /// The requirements of an `allow` rule.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Required {
+pub(super) struct Requirements {
     pub(super) digest: Option<bool>,
     pub(super) exists: bool,
     pub(super) replicated: bool,
@@ -18,9 +18,9 @@ pub(super) struct Required {
     pub(super) signed_by: Vec<String>,
 }
 
-impl Required {
-    pub(super) fn anything(&self) -> bool {
-        let Required { digest, exists, replicated, resolves, signed_by } = self;
+impl Requirements {
+    pub(super) fn any(&self) -> bool {
+        let Requirements { digest, exists, replicated, resolves, signed_by } = self;
         *digest == Some(true) || *exists || *replicated || *resolves || !signed_by.is_empty()
     }
 }
@@ -30,8 +30,8 @@ impl Required {
 pub(super) struct Rule {
     pub(super) pattern: ImagePattern,
     pub(super) verdict: Verdict,
-    pub(super) listed: ListedRule,
-    pub(super) required: Required,
+    pub(super) rule_ref: RuleRef,
+    pub(super) requirements: Requirements,
 }
 
 /// The rules of one list, with an index.
@@ -46,8 +46,8 @@ pub(super) struct Rules {
 impl Rule {
     pub(super) fn decided_by(&self) -> DecidedBy {
         match self.verdict {
-            Verdict::Allow => DecidedBy::Allow(self.listed.clone()),
-            Verdict::Deny => DecidedBy::Deny(self.listed.clone()),
+            Verdict::Allow => DecidedBy::Allow(self.rule_ref.clone()),
+            Verdict::Deny => DecidedBy::Deny(self.rule_ref.clone()),
         }
     }
 }
@@ -75,8 +75,8 @@ impl Rules {
     }
 
     /// Returns the rules in their written order.
-    pub(super) fn written(&self) -> impl Iterator<Item = &ListedRule> {
-        let mut listed: Vec<&ListedRule> = self.ranked.iter().map(|rule| &rule.listed).collect();
+    pub(super) fn in_source_order(&self) -> impl Iterator<Item = &RuleRef> {
+        let mut listed: Vec<&RuleRef> = self.ranked.iter().map(|rule| &rule.rule_ref).collect();
         listed.sort_by_key(|listed| listed.index);
         listed.into_iter()
     }

@@ -162,7 +162,7 @@ struct TagPattern(#[schemars(regex(pattern = r"^[A-Za-z0-9._*-]+$"))] String);
 
 #[cfg(test)]
 mod tests {
-    use super::super::{read, selector};
+    use super::super::{parse, selector};
     use super::*;
 
     /// `trow policy schema` writes the file in docs.
@@ -188,18 +188,18 @@ mod tests {
             known.sort();
             known
         };
-        assert_eq!(fields(&schema), sorted(read::TOP));
+        assert_eq!(fields(&schema), sorted(parse::TOP));
         for (part, known) in [
-            ("Namespaces", read::OVERRIDE),
+            ("Namespaces", parse::OVERRIDE),
             ("Selector", selector::FIELDS),
-            ("Allow", read::ALLOW),
-            ("Deny", read::DENY),
-            ("Mutate", read::MUTATE),
+            ("Allow", parse::ALLOW),
+            ("Deny", parse::DENY),
+            ("Mutate", parse::MUTATE),
         ] {
             assert_eq!(fields(&schema["$defs"][part]), sorted(known), "{part}");
         }
         let words = schema["$defs"]["Require"]["oneOf"].as_array().unwrap();
         let words: Vec<&str> = words.iter().map(|word| word["const"].as_str().unwrap()).collect();
-        assert_eq!(words, read::REQUIRE);
+        assert_eq!(words, parse::REQUIRE);
     }
 }

@@ -4,16 +4,16 @@ use trow_api_spec::{ImageName, InvalidImage};
 
 use super::decision::{DecidedBy, Decision, Mode, Verdict};
 use super::denial::Denial;
-use super::facts::{Fact, Facts, Needs};
+use super::facts::{Fact, Facts, RequiredFacts};
 use super::labels::Labels;
 use super::namespace::NamespacePolicy;
 use super::{NOT_SET, Policy, decide};
 
 /// The policy as it applies to one namespace.
 #[derive(Clone, Copy, Debug)]
-pub struct InNamespace<'p> {
+pub struct EffectivePolicy<'p> {
     policy: &'p Policy,
-    there: &'p NamespacePolicy,
+    settings: &'p NamespacePolicy,
     /// The index of the applicable override in `namespaces`, if any.
     entry: Option<usize>,
 }
@@ -22,11 +22,11 @@ pub struct InNamespace<'p> {
 #[derive(Clone, Debug)]
 pub struct Scope<'p> {
     /// The policy that applies. If the labels are unknown, the policy for a namespace without labels.
-    pub plain: InNamespace<'p>,
+    pub primary: EffectivePolicy<'p>,
     /// Other policies that may apply, if the selection depends on unknown labels.
-    pub others: Vec<InNamespace<'p>>,
+    pub others: Vec<EffectivePolicy<'p>>,
     /// The reason that the labels are unknown.
-    unknown: String,
+    unknown_reason: String,
 }
 
 impl Policy {
@@ -36,13 +36,13 @@ impl Policy {
     }
 
     /// Returns the policy for a namespace with these labels.
-    pub fn in_namespace(&self, name: &str, labels: &Labels) -> InNamespace<'_> {
-        self.there(self.selectors.find(name, labels))
+    pub fn in_namespace(&self, name: &str, labels: &Labels) -> EffectivePolicy<'_> {
+        self.for_override(self.selectors.find(name, labels))
     }
 
     /// Returns the policies that may apply in a namespace, given the result of looking up its labels.
     pub fn scope(&self, name: &str, labels: &Fact<Labels>) -> Scope<'_> {
-        let certain = |plain| Scope { plain, others: Vec::new(), unknown: String::new() };
+        let certain = |plain| Scope { primary: plain, others: Vec::new(), unknown_reason: String::new() };
         let why = match labels.known() {
             Ok(labels) => return certain(self.in_namespace(name, labels)),
             // An object without a namespace has no namespace labels.
@@ -51,29 +51,29 @@ impl Policy {
         };
         let (plain, others) = self.selectors.possible(name);
         Scope {
-            plain: self.there(plain),
-            others: others.into_iter().map(|at| self.there(Some(at))).collect(),
-            unknown: format!("the labels of namespace {name} are unknown: {why}"),
+            primary: self.for_override(plain),
+            others: others.into_iter().map(|at| self.for_override(Some(at))).collect(),
+            unknown_reason: format!("the labels of namespace {name} are unknown: {why}"),
         }
     }
 
-    fn there(&self, over: Option<usize>) -> InNamespace<'_> {
+    fn for_override(&self, over: Option<usize>) -> EffectivePolicy<'_> {
         let there = over.and_then(|at| self.overrides.get(at)).unwrap_or(&self.top);
-        InNamespace { policy: self, there, entry: over }
+        EffectivePolicy { policy: self, settings: there, entry: over }
     }
 }
 
 impl Scope<'_> {
     /// Returns all policies that may apply in the namespace.
-    pub fn possible(&self) -> impl Iterator<Item = InNamespace<'_>> {
-        std::iter::once(self.plain).chain(self.others.iter().copied())
+    pub fn possible(&self) -> impl Iterator<Item = EffectivePolicy<'_>> {
+        std::iter::once(self.primary).chain(self.others.iter().copied())
     }
 
     /// Returns the index of the applicable override in `namespaces`, if any.
     pub fn entry(&self) -> Fact<Option<usize>> {
         match self.others.is_empty() {
-            true => Fact::Known(self.plain.entry),
-            false => Fact::Unknown(self.unknown.clone()),
+            true => Fact::Known(self.primary.entry),
+            false => Fact::Unknown(self.unknown_reason.clone()),
         }
     }
 
@@ -85,7 +85,7 @@ impl Scope<'_> {
             std::cmp::Ordering::Greater => one,
             std::cmp::Ordering::Less => other,
         };
-        Decision { denial: Some(Denial::LabelsUnknown), why: self.unknown.clone(), ..strict }
+        Decision { denial: Some(Denial::LabelsUnknown), why: self.unknown_reason.clone(), ..strict }
     }
 }
 
@@ -98,38 +98,38 @@ fn strictness(decision: &Decision) -> u8 {
     }
 }
 
-impl InNamespace<'_> {
+impl EffectivePolicy<'_> {
     /// Evaluates the image with the given facts.
     pub fn decide(self, image: &ImageName, facts: &Facts) -> Decision {
-        self.with_reason(decide::decide(self.there, image, facts))
+        self.with_reason(decide::decide(self.settings, image, facts))
     }
 
     /// Returns the decision based only on the name, and the facts that must be looked up to allow the image.
-    pub fn decide_by_name(self, image: &ImageName) -> (Decision, Needs) {
-        let (decision, needs) = decide::decide_by_name(self.there, image);
+    pub fn decide_by_name(self, image: &ImageName) -> (Decision, RequiredFacts) {
+        let (decision, needs) = decide::decide_by_name(self.settings, image);
         (self.with_reason(decision), needs)
     }
 
     /// Returns the decision for the local name of an upstream image if a `deny` rule denies it. Only rules with a
     /// literal first path component count.
     pub fn denial_of_local_name(self, image: &ImageName) -> Option<Decision> {
-        let denied = self.there.denies_local_name(image);
-        denied.then(|| self.with_reason(decide::decide_by_name(self.there, image).0))
+        let denied = self.settings.denies_local_name(image);
+        denied.then(|| self.with_reason(decide::decide_by_name(self.settings, image).0))
     }
 
     /// Returns whether the image's rule has its own requirements. A policy-wide `requireDigest` does not count.
-    pub fn rule_requires(self, image: &ImageName) -> bool {
-        self.there.rule_for(image).is_some_and(|rule| rule.required.anything())
+    pub fn rule_has_requirements(self, image: &ImageName) -> bool {
+        self.settings.rule_for(image).is_some_and(|rule| rule.requirements.any())
     }
 
     /// Returns the decision for an invalid image reference, which is denied if a policy is set.
-    pub fn decide_unreadable(self, invalid: &InvalidImage) -> Decision {
+    pub fn decide_invalid_reference(self, invalid: &InvalidImage) -> Decision {
         self.with_reason(Decision {
             image: invalid.text().to_owned(),
-            verdict: if self.policy.set { Verdict::Deny } else { Verdict::Allow },
-            mode: self.there.mode,
+            verdict: if self.policy.is_set { Verdict::Deny } else { Verdict::Allow },
+            mode: self.settings.mode,
             rule: DecidedBy::Unreadable,
-            denial: self.policy.set.then_some(Denial::InvalidReference),
+            denial: self.policy.is_set.then_some(Denial::InvalidReference),
             why: match invalid.text() {
                 "" => "the container has no image".to_owned(),
                 _ => format!("invalid image reference: {}", invalid.why()),
@@ -139,7 +139,7 @@ impl InNamespace<'_> {
 
     /// Replaces the decision's rule and reason if no policy has been set.
     fn with_reason(self, decision: Decision) -> Decision {
-        if self.policy.set {
+        if self.policy.is_set {
             return decision;
         }
         Decision { rule: DecidedBy::NotSet, why: NOT_SET.to_owned(), ..decision }

@@ -2,7 +2,7 @@
 
 use super::index::GlobMap;
 use super::labels::{Labels, has_all};
-use super::read::Override;
+use super::parse::Override;
 
 /// A policy's overrides, indexed by namespace. Each override is identified by its position.
 #[derive(Clone, Debug, Default)]
@@ -13,11 +13,11 @@ pub(super) struct Selectors {
 }
 
 /// The overrides that can apply to a namespace name.
-struct Named {
+struct Candidates {
     /// The overrides that also require labels, in order.
-    asking: Vec<usize>,
+    with_labels: Vec<usize>,
     /// The first override that requires no labels. It always matches, so it shadows all later ones.
-    last: Option<usize>,
+    fallback: Option<usize>,
 }
 
 impl Selectors {
@@ -29,7 +29,7 @@ impl Selectors {
         Selectors { by_name, labels: overrides.iter().map(|over| over.selector.labels.clone()).collect() }
     }
 
-    fn named(&self, name: &str) -> Named {
+    fn candidates(&self, name: &str) -> Candidates {
         let found = self.by_name.matching(name, &mut 0).into_iter().flatten().copied();
         let (mut asking, others): (Vec<_>, Vec<_>) = found.partition(|at| !self.labels[*at].is_empty());
         let last = others.into_iter().min();
@@ -37,7 +37,7 @@ impl Selectors {
         asking.sort_unstable();
         // An override can match through more than one of its name patterns.
         asking.dedup();
-        Named { asking, last }
+        Candidates { with_labels: asking, fallback: last }
     }
 
     /// Returns whether any override selects by label.
@@ -47,19 +47,19 @@ impl Selectors {
 
     /// Returns whether the override for the namespace `name` depends on its labels.
     pub(super) fn need_labels(&self, name: &str) -> bool {
-        !self.named(name).asking.is_empty()
+        !self.candidates(name).with_labels.is_empty()
     }
 
     /// Returns the index of the override for a namespace with this name and these labels.
     pub(super) fn find(&self, name: &str, labels: &Labels) -> Option<usize> {
-        let Named { asking, last } = self.named(name);
+        let Candidates { with_labels: asking, fallback: last } = self.candidates(name);
         asking.into_iter().find(|at| has_all(labels, &self.labels[*at])).or(last)
     }
 
     /// Returns the result of [`Selectors::find`] for this namespace without labels, and its other possible results
     /// with labels.
     pub(super) fn possible(&self, name: &str) -> (Option<usize>, Vec<usize>) {
-        let Named { asking, last } = self.named(name);
+        let Candidates { with_labels: asking, fallback: last } = self.candidates(name);
         let mut possible: Vec<usize> = Vec::new();
         for at in asking {
             // An earlier override may already match every namespace that has these labels.

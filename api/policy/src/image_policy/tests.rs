@@ -43,22 +43,22 @@ fn decide(policy: &Policy, image: &ImageName, namespace: &str, facts: &Facts) ->
 /// The decision in a namespace whose labels are not known.
 fn while_unknown(policy: &Policy, image: &ImageName, namespace: &str, facts: &Facts) -> Decision {
     let scope = policy.scope(namespace, &Fact::Unknown("it rains".to_owned()));
-    let decide = |there: &InNamespace<'_>| there.decide(image, facts);
-    scope.others.iter().map(decide).fold(decide(&scope.plain), |one, other| scope.stricter(one, other))
+    let decide = |there: &EffectivePolicy<'_>| there.decide(image, facts);
+    scope.others.iter().map(decide).fold(decide(&scope.primary), |one, other| scope.stricter(one, other))
 }
 
 /// What must be looked up for it.
-fn needs(policy: &Policy, image: &ImageName, namespace: &str) -> Needs {
+fn needs(policy: &Policy, image: &ImageName, namespace: &str) -> RequiredFacts {
     policy.in_namespace(namespace, &Labels::new()).decide_by_name(image).1
 }
 
 #[test]
 fn a_policy_that_enforces_nowhere_denies_nothing() {
-    let denies = |text: &str| Policy::parse(text).unwrap().denies();
+    let denies = |text: &str| Policy::parse(text).unwrap().is_enforcing();
     assert!(denies("version: 1\n") && denies(EXAMPLE));
     assert!(!denies("version: 1\nmode: audit\nnamespaces:\n  - match: [dev-*]\n    mode: warn\n"));
     assert!(denies("version: 1\nmode: audit\nnamespaces:\n  - match: [prod]\n    mode: enforce\n"));
-    assert!(!Policy::allow_all().denies());
+    assert!(!Policy::allow_all().is_enforcing());
 }
 
 #[test]
@@ -74,12 +74,16 @@ fn each_denial_has_a_type_that_does_not_depend_on_its_message() {
         ("nginx:1", Facts::default(), Some(Denial::DigestRequired)),
         (ours, exists(Fact::Known(false)), Some(Denial::ImageNotFound)),
         (ours, exists(Fact::Unknown("timed out".to_owned())), Some(Denial::LookupFailed)),
-        (ours, replicas(Copies::Missing("failed to check".to_owned())), Some(Denial::NotReplicated)),
-        (ours, replicas(Copies::Enough), None),
+        (
+            ours,
+            replicas(ReplicationStatus::UnderReplicated("failed to check".to_owned())),
+            Some(Denial::NotReplicated),
+        ),
+        (ours, replicas(ReplicationStatus::Complete), None),
     ] {
         let decision = decide(&policy, &image(name), "default", &facts);
         assert_eq!(decision.denial, expected, "{decision:?}");
-        assert_eq!(decision.lacks_fact(), expected == Some(Denial::LookupFailed), "{decision:?}");
+        assert_eq!(decision.is_lookup_failure(), expected == Some(Denial::LookupFailed), "{decision:?}");
     }
 }
 
@@ -87,12 +91,15 @@ fn each_denial_has_a_type_that_does_not_depend_on_its_message() {
 fn a_denial_says_which_image_which_rule_and_what_to_do() {
     let policy = Policy::parse(EXAMPLE).unwrap();
     let decision = decide(&policy, &image("old-x:1"), "default", &Facts::default());
-    let sentence = decision.sentence(Some("web"));
+    let sentence = decision.message(Some("web"));
     let begin = "image \"docker.io/library/old-x:1\" (container \"web\") denied by deny[0] \"docker.io/library/old-*\": ";
     assert!(sentence.starts_with(begin) && sentence.len() > begin.len(), "{sentence}");
-    assert!(!decision.runs());
+    assert!(!decision.is_admitted());
     let warned = decide(&policy, &image("old-x:1"), "dev-1", &Facts::default());
-    assert!(warned.runs() && warned.sentence(None).contains("would be denied by deny[0]"), "{warned:?}");
+    assert!(
+        warned.is_admitted() && warned.message(None).contains("would be denied by deny[0]"),
+        "{warned:?}"
+    );
 }
 
 #[test]
@@ -100,15 +107,21 @@ fn what_is_needed_and_not_known_denies() {
     let policy = Policy::parse(EXAMPLE).unwrap();
     let ours = image("trow.example.com/a:1");
     let needs = needs(&policy, &ours, "default");
-    assert_eq!(needs, Needs { exists: true, replicated: true, ..Needs::default() });
-    let known =
-        Facts { exists: Fact::Known(true), replicated: Fact::Known(Copies::Enough), ..Facts::default() };
+    assert_eq!(needs, RequiredFacts { exists: true, replicated: true, ..RequiredFacts::default() });
+    let known = Facts {
+        exists: Fact::Known(true),
+        replicated: Fact::Known(ReplicationStatus::Complete),
+        ..Facts::default()
+    };
     assert_eq!(decide(&policy, &ours, "default", &known).verdict, Verdict::Allow);
     for (facts, why) in [
         (Facts::default(), "not checked"),
         (Facts { exists: Fact::Known(false), ..known.clone() }, "image not found"),
         (
-            Facts { replicated: Fact::Known(Copies::Missing("n2 lacks it".into())), ..known.clone() },
+            Facts {
+                replicated: Fact::Known(ReplicationStatus::UnderReplicated("n2 lacks it".into())),
+                ..known.clone()
+            },
             "n2 lacks it",
         ),
         (Facts { replicated: Fact::Unknown("the moon is full".into()), ..known }, "the moon is full"),
@@ -126,7 +139,7 @@ fn before_a_policy_is_set_everything_is_allowed() {
     let decision = decide(&policy, &image("nginx"), "default", &Facts::default());
     assert_eq!((decision.verdict, &decision.rule), (Verdict::Allow, &DecidedBy::NotSet));
     let unreadable = policy.in_namespace("default", &Labels::new());
-    let unreadable = unreadable.decide_unreadable(&"NGINX".parse::<ImageName>().unwrap_err());
+    let unreadable = unreadable.decide_invalid_reference(&"NGINX".parse::<ImageName>().unwrap_err());
     assert_eq!((unreadable.verdict, &unreadable.rule), (Verdict::Allow, &DecidedBy::NotSet));
 }
 
@@ -267,11 +280,11 @@ fn a_signature_by_any_of_the_keys_is_enough_and_a_tag_must_stand_for_the_digest_
     assert_eq!(policy.keys().map(|(name, _)| name).collect::<Vec<_>>(), ["a", "b"]);
     let signed = |by: &[&str]| Fact::Known(by.iter().map(|name| (*name).to_owned()).collect());
     for (by, allowed) in
-        [(signed(&["b"]), true), (signed(&["c"]), false), (signed(&[]), false), (Fact::NotAsked, false)]
+        [(signed(&["b"]), true), (signed(&["c"]), false), (signed(&[]), false), (Fact::NotChecked, false)]
     {
         let facts = Facts { signed_by: by, ..Facts::default() };
         let decision = decide(&policy, &image("quay.io/a:1"), "default", &facts);
-        assert_eq!(decision.verdict == Verdict::Allow, allowed, "{}", decision.sentence(None));
+        assert_eq!(decision.verdict == Verdict::Allow, allowed, "{}", decision.message(None));
     }
     let (one, other) = (Digest::sha256(b"1"), Digest::sha256(b"2"));
     for (text, resolved, allowed) in [
@@ -279,16 +292,19 @@ fn a_signature_by_any_of_the_keys_is_enough_and_a_tag_must_stand_for_the_digest_
         ("ghcr.io/a:1".to_owned(), Fact::Known(None), false),
         (format!("ghcr.io/a:1@{one}"), Fact::Known(Some(one)), true),
         (format!("ghcr.io/a:1@{one}"), Fact::Known(Some(other)), false),
-        (format!("ghcr.io/a@{one}"), Fact::NotAsked, true),
+        (format!("ghcr.io/a@{one}"), Fact::NotChecked, true),
         ("ghcr.io/a:1".to_owned(), Fact::Unknown("no".to_owned()), false),
     ] {
         let facts = Facts { digest: resolved, ..Facts::default() };
         let decision = decide(&policy, &image(&text), "default", &facts);
-        assert_eq!(decision.verdict == Verdict::Allow, allowed, "{}", decision.sentence(None));
+        assert_eq!(decision.verdict == Verdict::Allow, allowed, "{}", decision.message(None));
     }
     let (by_name, needs) =
         policy.in_namespace("default", &Labels::new()).decide_by_name(&image("quay.io/a:1"));
-    assert_eq!((by_name.verdict, needs.words()), (Verdict::Allow, vec!["signed by a or b".to_owned()]));
+    assert_eq!(
+        (by_name.verdict, needs.descriptions()),
+        (Verdict::Allow, vec!["signed by a or b".to_owned()])
+    );
 }
 
 #[test]
@@ -322,7 +338,7 @@ fn who_requires_a_digest_and_who_forbids_a_tag_is_said() {
     ] {
         let decision = decide(&policy, &image(name), namespace, &Facts::default());
         assert!(decision.why.ends_with(why), "{name}: {}", decision.why);
-        assert_eq!(decision.rule.listed().map(|listed| &*listed.pattern), listed, "{name}");
+        assert_eq!(decision.rule.rule_ref().map(|listed| &*listed.pattern), listed, "{name}");
         let rule = decision.rule.to_string();
         assert!(["requireDigest", "forbidTags \"old\"", "forbidTags \"latest\""].contains(&&*rule), "{rule}");
     }

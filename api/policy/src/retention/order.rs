@@ -11,7 +11,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use trow_api_spec::image::contents::Pushed;
+use trow_api_spec::image::contents::PushInfo;
 use trow_raft_types::{ClusterId, Digest};
 
 /// A sequence in which positions can be compared.
@@ -30,7 +30,7 @@ pub(super) enum Sequence {
 
 /// A position in a sequence; higher is newer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(super) struct SequencePosition {
     pub(super) sequence: Sequence,
     pub(super) position: u64,
 }
@@ -56,16 +56,16 @@ pub(super) struct Ranking<'t> {
 impl Timeline {
     /// Builds the timeline of `pushes`. `now` is in milliseconds since the Unix epoch.
     pub(super) fn new(
-        pushes: impl Iterator<Item = Pushed>,
+        pushes: impl Iterator<Item = PushInfo>,
         cluster: Option<ClusterId>,
         now: u64,
     ) -> Timeline {
-        let mut pushes: Vec<Pushed> = pushes.collect();
+        let mut pushes: Vec<PushInfo> = pushes.collect();
         pushes.sort_unstable_by_key(|pushed| pushed.order.index);
         let (mut batches, mut arrivals, mut latest) = (BTreeMap::new(), BTreeMap::new(), 0);
         // Times in the future come from a clock that was ahead. The next plausible time replaces them.
         let mut ahead = Vec::new();
-        for Pushed { at, order, .. } in &pushes {
+        for PushInfo { at, order, .. } in &pushes {
             if let Some(batch) = order.source.filter(|source| !source.is_known()) {
                 batches.entry(batch.id).or_insert(order.index);
             }
@@ -81,11 +81,11 @@ impl Timeline {
     }
 
     /// Returns the arrival time in this cluster. It is never earlier than that of a preceding push in the log.
-    pub(super) fn arrival(&self, pushed: Pushed) -> u64 {
+    pub(super) fn arrival(&self, pushed: PushInfo) -> u64 {
         self.arrivals.get(&pushed.order.index).copied().unwrap_or(pushed.at)
     }
 
-    pub(super) fn place(&self, Pushed { order, .. }: Pushed) -> Place {
+    pub(super) fn position(&self, PushInfo { order, .. }: PushInfo) -> SequencePosition {
         let (sequence, position) = match order.source {
             None => (Sequence::Log, order.index),
             Some(batch) if !batch.is_known() => {
@@ -97,22 +97,22 @@ impl Timeline {
             }
             Some(source) => (Sequence::Source(source.id), source.position),
         };
-        Place { sequence, position }
+        SequencePosition { sequence, position }
     }
 
     /// Returns the position by wall-clock time, if the repository has pushes from below feature level 10. Later
     /// pushes rank as newer than all of those.
-    fn place_by_clock(&self, pushed: Pushed) -> Option<Place> {
-        let place = Some(self.place(pushed)).filter(|place| place.sequence == Sequence::Log)?;
+    fn clock_position(&self, pushed: PushInfo) -> Option<SequencePosition> {
+        let place = Some(self.position(pushed)).filter(|place| place.sequence == Sequence::Log)?;
         let position = if place.position > self.last_legacy? { u64::MAX } else { pushed.at };
-        Some(Place { sequence: Sequence::Clock, position })
+        Some(SequencePosition { sequence: Sequence::Clock, position })
     }
 
-    pub(super) fn rank(&self, images: impl Iterator<Item = (Digest, Pushed)>) -> Ranking<'_> {
+    pub(super) fn rank(&self, images: impl Iterator<Item = (Digest, PushInfo)>) -> Ranking<'_> {
         let mut highest: BTreeMap<(Sequence, Digest), u64> = BTreeMap::new();
         for (digest, pushed) in images {
-            for Place { sequence, position } in
-                self.place_by_clock(pushed).into_iter().chain([self.place(pushed)])
+            for SequencePosition { sequence, position } in
+                self.clock_position(pushed).into_iter().chain([self.position(pushed)])
             {
                 let known = highest.entry((sequence, digest)).or_default();
                 *known = position.max(*known);
@@ -129,25 +129,25 @@ impl Timeline {
 
 impl Ranking<'_> {
     /// Returns whether fewer than `count` other images are known to be newer than this push of `digest`.
-    pub(super) fn is_among_newest(&self, digest: Digest, pushed: Pushed, count: usize) -> bool {
-        let place = self.timeline.place(pushed);
+    pub(super) fn is_among_newest(&self, digest: Digest, pushed: PushInfo, count: usize) -> bool {
+        let place = self.timeline.position(pushed);
         let pushed_since = match place.sequence {
             Sequence::Log => &[],
-            _ => self.after(Place { sequence: Sequence::Log, position: pushed.order.index }),
+            _ => self.after(SequencePosition { sequence: Sequence::Log, position: pushed.order.index }),
         };
-        let by_clock = self.timeline.place_by_clock(pushed).filter(|_| pushed.is_legacy);
-        are_fewer([self.after(place), pushed_since], digest, count)
-            || by_clock.is_some_and(|place| are_fewer([self.after(place), &[]], digest, count))
+        let by_clock = self.timeline.clock_position(pushed).filter(|_| pushed.is_legacy);
+        has_fewer_than([self.after(place), pushed_since], digest, count)
+            || by_clock.is_some_and(|place| has_fewer_than([self.after(place), &[]], digest, count))
     }
 
-    fn after(&self, place: Place) -> &[(u64, Digest)] {
+    fn after(&self, place: SequencePosition) -> &[(u64, Digest)] {
         let images = self.sequences.get(&place.sequence).map_or(&[][..], Vec::as_slice);
         &images[..images.partition_point(|(position, _)| *position > place.position)]
     }
 }
 
 /// Returns whether the lists contain fewer than `count` distinct images other than `own`.
-fn are_fewer(lists: [&[(u64, Digest)]; 2], own: Digest, count: usize) -> bool {
+fn has_fewer_than(lists: [&[(u64, Digest)]; 2], own: Digest, count: usize) -> bool {
     if lists[0].len() + lists[1].len() < count {
         return true;
     }
@@ -164,12 +164,12 @@ mod tests {
     #[test]
     fn a_wrong_clock_changes_neither_the_order_nor_the_age_of_other_pushes() {
         // The clock is ahead for the second push, and behind for the fourth.
-        let pushes: Vec<Pushed> = (1..)
+        let pushes: Vec<PushInfo> = (1..)
             .zip([500, 9000, 700, 3])
-            .map(|(index, at)| Pushed { at, order: PushOrder::at(index), is_legacy: false })
+            .map(|(index, at)| PushInfo { at, order: PushOrder::at(index), is_legacy: false })
             .collect();
         let timeline = Timeline::new(pushes.iter().copied(), None, 1000);
-        let image = |pushed: &Pushed| (Digest::sha256(&pushed.at.to_be_bytes()), *pushed);
+        let image = |pushed: &PushInfo| (Digest::sha256(&pushed.at.to_be_bytes()), *pushed);
         let ranking = timeline.rank(pushes.iter().map(image));
         let kept =
             pushes.iter().map(image).map(|(digest, pushed)| ranking.is_among_newest(digest, pushed, 2));

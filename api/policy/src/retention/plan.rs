@@ -11,33 +11,33 @@ use std::time::{Duration, SystemTime};
 
 use trow_api_spec::image;
 use trow_api_spec::image::attachment::Subject;
-use trow_api_spec::image::contents::{Contents, Pushed};
+use trow_api_spec::image::contents::{PushInfo, RepositoryContents};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, Reference, RepoName};
 
-use super::order::{Place, Sequence, Timeline};
-use super::{DeleteRule, Rules, running};
+use super::order::{Sequence, SequencePosition, Timeline};
+use super::{DeleteRule, RetentionPolicy, running};
 
 /// A tag or an untagged manifest that a rule will delete.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Due {
+pub struct PendingDeletion {
     /// The tag or the manifest.
     pub reference: Reference,
     /// The index of the rule in `delete`.
     pub rule: usize,
     /// Whether the notice period has started.
-    pub is_noticed: bool,
+    pub notice_started: bool,
     /// The remaining notice period.
-    pub left: Duration,
+    pub notice_remaining: Duration,
 }
 
 /// The plan for one repository.
 #[derive(Debug, Default)]
 pub struct Plan {
     /// The tags and manifests that are due for deletion, parents first.
-    pub due: Vec<Due>,
+    pub due: Vec<PendingDeletion>,
     /// The references whose notice period has started, but which are no longer due.
-    pub saved: Vec<Reference>,
+    pub no_longer_due: Vec<Reference>,
 }
 
 /// The inputs to planning that are not in the metadata store: the current time and the grace period.
@@ -53,7 +53,7 @@ pub struct Clock {
 struct Image {
     reference: Reference,
     digest: Digest,
-    pushed: Pushed,
+    pushed: PushInfo,
     /// Whether it is an attachment, such as a signature, which does not count as an image.
     is_attachment: bool,
 }
@@ -61,13 +61,13 @@ struct Image {
 struct Planner<'p> {
     view: &'p View,
     repo: &'p RepoName,
-    contents: Contents,
+    contents: RepositoryContents,
     timeline: Timeline,
     /// The wall-clock time in milliseconds since the Unix epoch.
     now: u64,
     grace: Duration,
     /// The cluster time.
-    time: Duration,
+    cluster_time: Duration,
     /// Caches whether each manifest is part of a running image, since many indexes can share a manifest.
     in_use: RefCell<BTreeMap<Digest, bool>>,
 }
@@ -76,11 +76,11 @@ struct Planner<'p> {
 ///
 /// # Errors
 /// Fails if the metadata store cannot be read.
-pub fn plan(view: &View, rules: &Rules, repo: &RepoName, clock: Clock) -> Result<Plan, StateError> {
+pub fn plan(view: &View, rules: &RetentionPolicy, repo: &RepoName, clock: Clock) -> Result<Plan, StateError> {
     let mut noticed: BTreeMap<_, _> = view.due_in(repo)?.into_iter().collect();
     let mut due = Vec::new();
     if rules.delete.iter().any(|rule| rule.repos.matches(repo)) {
-        let (contents, time) = (Contents::read(view, repo)?, Duration::from_millis(view.time()?));
+        let (contents, time) = (RepositoryContents::read(view, repo)?, Duration::from_millis(view.time()?));
         let now = clock.now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
         let timeline = Timeline::new(contents.pushes(), view.cluster()?, now);
         let planner = Planner {
@@ -90,7 +90,7 @@ pub fn plan(view: &View, rules: &Rules, repo: &RepoName, clock: Clock) -> Result
             timeline,
             now,
             grace: clock.grace,
-            time,
+            cluster_time: time,
             in_use: RefCell::default(),
         };
         for (reference, digest, rule) in planner.due(rules)? {
@@ -98,20 +98,25 @@ pub fn plan(view: &View, rules: &Rules, repo: &RepoName, clock: Clock) -> Result
             // A pull restarts the notice period.
             let begins = since.unwrap_or(time).max(planner.last_pull(digest)?.unwrap_or_default());
             let left = begins.saturating_add(rules.delete[rule].notice).saturating_sub(time);
-            due.push(Due { reference, rule, is_noticed: since.is_some(), left });
+            due.push(PendingDeletion {
+                reference,
+                rule,
+                notice_started: since.is_some(),
+                notice_remaining: left,
+            });
         }
     }
-    Ok(Plan { due, saved: noticed.into_keys().collect() })
+    Ok(Plan { due, no_longer_due: noticed.into_keys().collect() })
 }
 
 impl Planner<'_> {
     /// Returns all references that are due, each with its image and the index of the first rule that deletes it.
-    fn due(&self, rules: &Rules) -> Result<Vec<(Reference, Digest, usize)>, StateError> {
+    fn due(&self, rules: &RetentionPolicy) -> Result<Vec<(Reference, Digest, usize)>, StateError> {
         let untagged = self.contents.untagged();
         let mut images = BTreeMap::new();
         for (at, rule) in rules.delete.iter().enumerate().filter(|(_, rule)| rule.repos.matches(self.repo)) {
-            let named = self.named(rules, rule, &untagged)?;
-            for image in self.not_saved(rule, named)? {
+            let named = self.select(rules, rule, &untagged)?;
+            for image in self.unprotected(rule, named)? {
                 images.entry(image.reference).or_insert((image.digest, at));
             }
         }
@@ -133,11 +138,11 @@ impl Planner<'_> {
     }
 
     /// Returns the images that `rule` selects and no `keep` rule protects.
-    fn named(
+    fn select(
         &self,
-        rules: &Rules,
+        rules: &RetentionPolicy,
         rule: &DeleteRule,
-        untagged: &[(Digest, Pushed)],
+        untagged: &[(Digest, PushInfo)],
     ) -> Result<Vec<Image>, StateError> {
         let tags = self.contents.tags.iter().filter(|(tag, ..)| rule.tags.matches(tag));
         let tags = tags.map(|(tag, digest, pushed)| (Some(tag), *digest, *pushed));
@@ -149,7 +154,9 @@ impl Planner<'_> {
             let is_protected = match (&subject, tag) {
                 (Some(subject), _) => subject.exists(self.view)?,
                 // Mirrors tag an image with its own digest to keep it, so a bare `*` does not delete that tag.
-                (None, Some(tag)) => Subject::named_by(tag).is_some() && !rule.tags.matches_explicitly(tag),
+                (None, Some(tag)) => {
+                    Subject::from_tag_name(tag).is_some() && !rule.tags.matches_explicitly(tag)
+                }
                 (None, None) => false,
             };
             if !is_protected && (!rule.build_cache || self.contents.is_build_cache(self.view, &digest)?) {
@@ -165,7 +172,7 @@ impl Planner<'_> {
     }
 
     /// Returns the images that are not in use and that no `unless` condition protects.
-    fn not_saved(&self, rule: &DeleteRule, named: Vec<Image>) -> Result<Vec<Image>, StateError> {
+    fn unprotected(&self, rule: &DeleteRule, named: Vec<Image>) -> Result<Vec<Image>, StateError> {
         let is_within = |age: Duration, limit: Option<Duration>| limit.is_some_and(|limit| age < limit);
         let newest = rule.unless.newest.map(|count| self.newest(&named, count)).unwrap_or_default();
         let fitting = rule.unless.size.map(|size| self.most_recently_used(&named, size)).transpose()?;
@@ -180,7 +187,7 @@ impl Planner<'_> {
                 || fitting.as_ref().is_some_and(|fitting| fitting.contains(&image.digest))
                 || is_within(pushed, rule.unless.pushed)
                 || is_within(self.since_pull(image.digest)?, rule.unless.pulled)
-                || self.runs(image.digest)?;
+                || self.is_in_use(image.digest)?;
             if !is_saved {
                 due.push(image);
             }
@@ -193,7 +200,8 @@ impl Planner<'_> {
     /// An image counts once, regardless of how many tags it and its platforms have. Attachments whose subject no
     /// longer exists never displace an image.
     fn newest(&self, named: &[Image], count: usize) -> BTreeSet<Digest> {
-        let children = named.iter().flat_map(|image| self.contents.parts(image.digest).into_iter().skip(1));
+        let children =
+            named.iter().flat_map(|image| self.contents.with_descendants(image.digest).into_iter().skip(1));
         let merged = self.contents.merged_indexes(named.iter().map(|image| image.digest));
         let parts: BTreeSet<Digest> = children.chain(merged.iter().copied()).collect();
         let push = |image: &Image| (image.digest, image.pushed);
@@ -215,12 +223,12 @@ impl Planner<'_> {
 
     /// Returns the most recently pushed or pulled images that fit into `size` bytes, including all ties.
     fn most_recently_used(&self, named: &[Image], size: u64) -> Result<BTreeSet<Digest>, StateError> {
-        let mut placed: Vec<(Place, &Image)> =
-            named.iter().map(|image| (self.timeline.place(image.pushed), image)).collect();
+        let mut placed: Vec<(SequencePosition, &Image)> =
+            named.iter().map(|image| (self.timeline.position(image.pushed), image)).collect();
         placed.sort_by_key(|(place, image)| (*place, Reverse(image.pushed.order.index)));
         // Copies arrive in any order, so a copy never counts as older than one that precedes it at its source.
         let (mut latest, mut by_use) = (BTreeMap::<Sequence, u64>::new(), Vec::new());
-        for (Place { sequence, position }, image) in placed {
+        for (SequencePosition { sequence, position }, image) in placed {
             let arrival = latest.entry(sequence).or_default();
             *arrival = self.timeline.arrival(image.pushed).max(*arrival);
             let unused_for = self.age(*arrival).min(self.since_pull(image.digest)?);
@@ -247,7 +255,7 @@ impl Planner<'_> {
     }
 
     fn since_pull(&self, digest: Digest) -> Result<Duration, StateError> {
-        Ok(self.last_pull(digest)?.map_or(Duration::MAX, |at| self.time.saturating_sub(at)))
+        Ok(self.last_pull(digest)?.map_or(Duration::MAX, |at| self.cluster_time.saturating_sub(at)))
     }
 
     /// Returns the latest cluster time at which the image, or a part or conversion of it, may have been pulled.
@@ -255,19 +263,19 @@ impl Planner<'_> {
         let pushed = self.contents.manifests.get(&digest).map_or(0, |manifest| manifest.pushed.order.index);
         let unknown = self.view.pulls_unknown_until()?.filter(|until| pushed <= until.index);
         let mut last = unknown.map(|until| Duration::from_millis(until.time));
-        for part in [self.contents.parts(digest), self.contents.conversions(digest)].concat() {
+        for part in [self.contents.with_descendants(digest), self.contents.conversions(digest)].concat() {
             let noted = self.view.pulled(&part)?.map(|pull| Duration::from_millis(pull.time));
             last = last.max(noted.map(|noted| noted + super::pull_resolution(self.grace)));
         }
         Ok(last)
     }
 
-    fn runs(&self, digest: Digest) -> Result<bool, StateError> {
-        for part in self.contents.parts(digest) {
+    fn is_in_use(&self, digest: Digest) -> Result<bool, StateError> {
+        for part in self.contents.with_descendants(digest) {
             let known = self.in_use.borrow().get(&part).copied();
             let is_used = match known {
                 Some(is_used) => is_used,
-                None => !running::users_of_part(self.view, part)?.is_empty(),
+                None => !running::workloads_of_part(self.view, part)?.is_empty(),
             };
             self.in_use.borrow_mut().insert(part, is_used);
             if is_used {
@@ -280,7 +288,7 @@ impl Planner<'_> {
     /// Returns the total size of the image's blobs that are not yet in `counted`, and adds them to it.
     fn size(&self, digest: Digest, counted: &mut BTreeSet<Digest>) -> Result<u64, StateError> {
         let mut size = 0;
-        for part in self.contents.parts(digest) {
+        for part in self.contents.with_descendants(digest) {
             let Some(row) = self.view.manifest(self.repo, &part)? else { continue };
             let blobs = image::blobs(self.view, self.repo, &part, &row)?;
             for blob in blobs.into_iter().filter(|blob| counted.insert(*blob)) {

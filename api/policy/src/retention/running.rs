@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trow_api_spec::image;
 use trow_raft_state::{StateError, View};
-use trow_raft_types::command::Running;
+use trow_raft_types::command::RunningImage;
 use trow_raft_types::{Digest, Reference, RepoName};
 
 /// Resolves a reference to the digest of a manifest in `repo`, if it exists.
@@ -25,16 +25,18 @@ pub fn resolve(view: &View, repo: &RepoName, reference: &Reference) -> Result<Op
 ///
 /// # Errors
 /// Fails if the metadata store cannot be read.
-pub fn users(view: &View, repo: &RepoName, digest: &Digest) -> Result<Vec<Running>, StateError> {
+pub fn workloads(view: &View, repo: &RepoName, digest: &Digest) -> Result<Vec<RunningImage>, StateError> {
     let mut users = BTreeMap::new();
-    for (part, _) in image::parts(view, repo, [*digest])? {
-        users.extend(users_of_part(view, part)?.into_iter().map(|one| ((one.digest, one.via.clone()), one)));
+    for (part, _) in image::with_descendants(view, repo, [*digest])? {
+        users.extend(
+            workloads_of_part(view, part)?.into_iter().map(|one| ((one.digest, one.via.clone()), one)),
+        );
     }
     Ok(users.into_values().collect())
 }
 
 /// Returns the workloads that use a manifest or an index that lists it, in any repository.
-pub(super) fn users_of_part(view: &View, part: Digest) -> Result<Vec<Running>, StateError> {
+pub(super) fn workloads_of_part(view: &View, part: Digest) -> Result<Vec<RunningImage>, StateError> {
     let mut images = BTreeSet::from([part]);
     for repo in view.repos_with_manifest(&part)? {
         images.extend(image::with_parents(view, &repo, part)?);
@@ -50,9 +52,9 @@ pub(super) fn users_of_part(view: &View, part: Digest) -> Result<Vec<Running>, S
 ///
 /// # Errors
 /// Fails if the metadata store cannot be read.
-pub fn refusal(view: &View, repo: &RepoName, digest: &Digest) -> Result<Option<String>, StateError> {
+pub fn in_use_message(view: &View, repo: &RepoName, digest: &Digest) -> Result<Option<String>, StateError> {
     let mut names = BTreeSet::new();
-    for one in users(view, repo, digest)? {
+    for one in workloads(view, repo, digest)? {
         let lately = if one.gone_since.is_some() { " (in the last 14 days)" } else { "" };
         names.extend(one.users.iter().map(|user| format!("{user}{lately}")));
     }

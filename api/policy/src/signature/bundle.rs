@@ -10,13 +10,13 @@ use serde::Deserialize;
 use trow_api_spec::manifest::strict_json::{UnknownKeys, check_unambiguous};
 use trow_raft_types::Digest;
 
-use super::signed::{Descriptor, NotASignature, SIGNATURE_MAX, Signed, decode_base64};
+use super::signed::{Descriptor, NotASignature, SIGNATURE_MAX, UnverifiedSignature, decode_base64};
 
 /// The media type that cosign uses for the bundle, the layer and the artifact.
 pub const BUNDLE: &str = "application/vnd.dev.sigstore.bundle.v0.3+json";
 /// The media type prefix shared by all bundle versions and both spellings (`.v0.3+json` and
 /// `+json;version=0.3`). The fields parsed here are the same in all of them.
-const ANY_BUNDLE: &str = "application/vnd.dev.sigstore.bundle";
+const BUNDLE_TYPE_PREFIX: &str = "application/vnd.dev.sigstore.bundle";
 /// The annotation in which cosign repeats the predicate type, so that attestations need not be fetched.
 const PREDICATE: &str = "dev.sigstore.bundle.predicateType";
 /// The predicate type of signatures.
@@ -96,21 +96,21 @@ struct Subject {
 
 /// Returns whether the annotations of a referrer or its descriptor mark it as a signature, or `None` if they
 /// have no predicate type.
-pub fn says_that_it_signs(annotations: &BTreeMap<String, String>) -> Option<bool> {
+pub fn is_annotated_as_signature(annotations: &BTreeMap<String, String>) -> Option<bool> {
     annotations.get(PREDICATE).map(|predicate| predicate == SIGN)
 }
 
 fn is_bundle(media_type: &str) -> bool {
-    media_type.strip_prefix(ANY_BUNDLE).is_some_and(|version| version.starts_with(['.', '+']))
+    media_type.strip_prefix(BUNDLE_TYPE_PREFIX).is_some_and(|version| version.starts_with(['.', '+']))
 }
 
 /// Returns the descriptor of the bundle in a referrer manifest.
-pub fn content(manifest: &[u8]) -> Result<Descriptor, NotASignature> {
+pub fn bundle_descriptor(manifest: &[u8]) -> Result<Descriptor, NotASignature> {
     check_unambiguous(manifest)
         .map_err(|_| NotASignature("the manifest is invalid JSON or has duplicate keys"))?;
     let manifest: Manifest =
         serde_json::from_slice(manifest).map_err(|_| NotASignature("the manifest does not list layers"))?;
-    if says_that_it_signs(&manifest.annotations) == Some(false) {
+    if is_annotated_as_signature(&manifest.annotations) == Some(false) {
         return Err(NotASignature("the manifest is an attestation"));
     }
     let [layer] = manifest.layers.as_slice() else {
@@ -127,7 +127,11 @@ pub fn content(manifest: &[u8]) -> Result<Descriptor, NotASignature> {
 }
 
 /// Extracts the signature from `bundle`, after checking that it matches `descriptor` and refers to `image`.
-pub fn signed(bundle: &[u8], descriptor: &Descriptor, image: &Digest) -> Result<Signed, NotASignature> {
+pub fn extract_signature(
+    bundle: &[u8],
+    descriptor: &Descriptor,
+    image: &Digest,
+) -> Result<UnverifiedSignature, NotASignature> {
     if bundle.len() as u64 != descriptor.size || descriptor.size > BUNDLE_MAX {
         return Err(NotASignature("the bundle has the wrong size or is too large"));
     }
@@ -151,12 +155,12 @@ pub fn signed(bundle: &[u8], descriptor: &Descriptor, image: &Digest) -> Result<
     let signature = decode_base64(sig, SIGNATURE_MAX).ok_or(NotASignature("the signature is not base64"))?;
     let payload =
         decode_base64(&envelope.payload, bundle.len()).ok_or(NotASignature("the payload is not base64"))?;
-    about(&payload, image)?;
-    Ok(Signed { message: authenticated(&envelope.payload_type, &payload), signature })
+    check_statement(&payload, image)?;
+    Ok(UnverifiedSignature { message: pre_auth_encoding(&envelope.payload_type, &payload), signature })
 }
 
 /// Checks that the statement is a signature of the image.
-fn about(statement: &[u8], image: &Digest) -> Result<(), NotASignature> {
+fn check_statement(statement: &[u8], image: &Digest) -> Result<(), NotASignature> {
     check_unambiguous(statement)
         .map_err(|_| NotASignature("the statement is invalid JSON or has duplicate keys"))?;
     let statement: Statement =
@@ -178,7 +182,7 @@ fn about(statement: &[u8], image: &Digest) -> Result<(), NotASignature> {
 
 /// Returns the message that an envelope's signature covers: DSSE's pre-authentication encoding (PAE), which
 /// length-prefixes each field.
-fn authenticated(payload_type: &str, payload: &[u8]) -> Vec<u8> {
+fn pre_auth_encoding(payload_type: &str, payload: &[u8]) -> Vec<u8> {
     let mut message = format!("DSSEv1 {} {payload_type} {} ", payload_type.len(), payload.len()).into_bytes();
     message.extend_from_slice(payload);
     message

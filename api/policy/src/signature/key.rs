@@ -63,7 +63,7 @@ pub enum InvalidKey {
     OtherBlock(&'static str),
     /// The content of the PEM block is malformed.
     #[error("the PEM block is malformed: expected {0}")]
-    Damaged(&'static str),
+    Malformed(&'static str),
     /// The key type is not supported.
     #[error("{0} is not supported: use ECDSA P-256 or P-384, Ed25519, or RSA of 2048 to 8192 bits")]
     Unsupported(&'static str),
@@ -75,7 +75,7 @@ pub enum InvalidKey {
     },
     /// The key's parameters are mathematically invalid or weak.
     #[error("this {0} is not valid")]
-    Numbers(&'static str),
+    InvalidParameters(&'static str),
 }
 
 impl PublicKey {
@@ -86,25 +86,25 @@ impl PublicKey {
     pub fn from_pem(text: &str) -> Result<PublicKey, InvalidKey> {
         let der = decode(text)?;
         let Ok((rest, spki)) = SubjectPublicKeyInfo::from_der(&der) else {
-            return Err(InvalidKey::Damaged("a SubjectPublicKeyInfo"));
+            return Err(InvalidKey::Malformed("a SubjectPublicKeyInfo"));
         };
         if !rest.is_empty() || spki.subject_public_key.unused_bits != 0 {
-            return Err(InvalidKey::Damaged("a single SubjectPublicKeyInfo"));
+            return Err(InvalidKey::Malformed("a single SubjectPublicKeyInfo"));
         }
         let bytes = spki.subject_public_key.data.as_ref();
         let parameters = spki.algorithm.parameters.as_ref();
         let named = &spki.algorithm.algorithm;
         let kind = if *named == EC {
-            curve(parameters, bytes)?
+            validate_ec_point(parameters, bytes)?
         } else if *named == ED25519 {
             // Small-order keys have signatures that are valid for any message.
             let point = ed25519_dalek::VerifyingKey::try_from(bytes);
             if parameters.is_some() || !point.is_ok_and(|point| !point.is_weak()) {
-                return Err(InvalidKey::Numbers("Ed25519 key"));
+                return Err(InvalidKey::InvalidParameters("Ed25519 key"));
             }
             Kind::Ed25519
         } else if *named == RSA {
-            rsa(bytes)?
+            validate_rsa_key(bytes)?
         } else if *named == RSA_PSS {
             return Err(InvalidKey::Unsupported("RSA with PSS"));
         } else {
@@ -126,14 +126,14 @@ impl PublicKey {
                 verifies(&algorithm::ECDSA_P384_SHA384_ASN1) || verifies(&algorithm::ECDSA_P384_SHA256_ASN1)
             }
             // cosign 3 signs envelopes directly, but prehashes payloads (Ed25519ph).
-            Kind::Ed25519 => verifies(&algorithm::ED25519) || self.verifies_hashed(message, signature),
+            Kind::Ed25519 => verifies(&algorithm::ED25519) || self.verifies_prehashed(message, signature),
             Kind::Rsa => verifies(&algorithm::RSA_PKCS1_2048_8192_SHA256),
         }
     }
 
     /// Verifies an Ed25519ph signature, which ring does not support. Ed25519ph hashes a different prefix than
     /// Ed25519, so the two cannot be confused.
-    fn verifies_hashed(&self, message: &[u8], signature: &[u8]) -> bool {
+    fn verifies_prehashed(&self, message: &[u8], signature: &[u8]) -> bool {
         use ed25519_dalek::Digest as _;
         let key = ed25519_dalek::VerifyingKey::try_from(self.bytes.as_ref());
         let signature = ed25519_dalek::Signature::from_slice(signature);
@@ -186,11 +186,11 @@ fn decode(text: &str) -> Result<Vec<u8>, InvalidKey> {
         return Err(InvalidKey::NotPem);
     }
     let digits: Vec<u8> = body.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
-    STANDARD.decode(digits).map_err(|_| InvalidKey::Damaged("base64"))
+    STANDARD.decode(digits).map_err(|_| InvalidKey::Malformed("base64"))
 }
 
 /// Validates a point and returns its curve.
-fn curve(parameters: Option<&Any<'_>>, point: &[u8]) -> Result<Kind, InvalidKey> {
+fn validate_ec_point(parameters: Option<&Any<'_>>, point: &[u8]) -> Result<Kind, InvalidKey> {
     let named = parameters.filter(|any| any.tag() == Tag::Oid);
     let Some(named) = named.and_then(|any| Oid::try_from(any.clone()).ok()) else {
         return Err(InvalidKey::Unsupported("an unnamed curve"));
@@ -206,15 +206,15 @@ fn curve(parameters: Option<&Any<'_>>, point: &[u8]) -> Result<Kind, InvalidKey>
         return Err(InvalidKey::Unsupported("ECDSA with a compressed point"));
     }
     // ring validates a point only on use, so perform a throwaway key agreement.
-    let invalid = InvalidKey::Numbers("ECDSA key");
+    let invalid = InvalidKey::InvalidParameters("ECDSA key");
     let own = EphemeralPrivateKey::generate(agreement, &SystemRandom::new()).map_err(|_| invalid.clone())?;
     let peer = agreement::UnparsedPublicKey::new(agreement, point);
     agreement::agree_ephemeral(own, &peer, |_| ()).map_err(|_| invalid)?;
     Ok(kind)
 }
 
-fn rsa(pkcs1: &[u8]) -> Result<Kind, InvalidKey> {
-    let invalid = InvalidKey::Numbers("RSA key");
+fn validate_rsa_key(pkcs1: &[u8]) -> Result<Kind, InvalidKey> {
+    let invalid = InvalidKey::InvalidParameters("RSA key");
     let Ok((rest, key)) = RSAPublicKey::from_der(pkcs1) else { return Err(invalid) };
     let exponent = key.try_exponent().map_err(|_| invalid.clone())?;
     let modulus = match key.modulus {

@@ -11,7 +11,7 @@ pub const SIGNATURE_MAX: usize = 2048;
 
 /// A signature that refers to the image but has not been verified against a key yet.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Signed {
+pub struct UnverifiedSignature {
     /// The bytes that were signed.
     pub message: Vec<u8>,
     /// The signature.

@@ -11,7 +11,9 @@ use serde::Deserialize;
 use trow_api_spec::manifest::strict_json::{UnknownKeys, check_unambiguous};
 use trow_raft_types::{Digest, Tag};
 
-use super::signed::{Descriptor, NotASignature, SIGNATURE_MAX, SIGNATURES_MAX, Signed, decode_base64};
+use super::signed::{
+    Descriptor, NotASignature, SIGNATURE_MAX, SIGNATURES_MAX, UnverifiedSignature, decode_base64,
+};
 
 /// The artifact type of a signature manifest that is stored as a referrer.
 pub const ARTIFACT: &str = "application/vnd.dev.cosign.artifact.sig.v1+json";
@@ -31,11 +33,11 @@ pub fn tag(image: &Digest) -> Option<Tag> {
 
 /// The signatures in a manifest.
 #[derive(Debug, Default)]
-pub struct Listed {
+pub struct SignatureList {
     /// The payload descriptors and their signatures, newest first.
     pub signatures: Vec<(Descriptor, Vec<u8>)>,
     /// Whether the manifest has more signatures than the limit.
-    pub more: bool,
+    pub truncated: bool,
 }
 
 #[derive(Deserialize)]
@@ -83,12 +85,12 @@ struct Image {
 }
 
 /// Returns the signatures in a manifest, skipping layers that cannot be signatures.
-pub fn signatures(manifest: &[u8]) -> Result<Listed, NotASignature> {
+pub fn signatures(manifest: &[u8]) -> Result<SignatureList, NotASignature> {
     check_unambiguous(manifest)
         .map_err(|_| NotASignature("the manifest is invalid JSON or has duplicate keys"))?;
     let manifest: Manifest =
         serde_json::from_slice(manifest).map_err(|_| NotASignature("the manifest does not list layers"))?;
-    let mut listed = Listed::default();
+    let mut listed = SignatureList::default();
     for layer in manifest.layers.iter().rev().filter(|layer| layer.media_type == LAYER) {
         let signature = layer.annotations.get(SIGNATURE).and_then(|text| decode_base64(text, SIGNATURE_MAX));
         let (Some(signature), Ok(digest)) = (signature, layer.digest.parse()) else { continue };
@@ -96,7 +98,7 @@ pub fn signatures(manifest: &[u8]) -> Result<Listed, NotASignature> {
             continue;
         }
         if listed.signatures.len() == SIGNATURES_MAX {
-            listed.more = true;
+            listed.truncated = true;
             break;
         }
         listed.signatures.push((Descriptor { digest, size: layer.size }, signature));
@@ -105,12 +107,12 @@ pub fn signatures(manifest: &[u8]) -> Result<Listed, NotASignature> {
 }
 
 /// Pairs `signature` with `payload`, after checking that the payload matches `descriptor` and refers to `image`.
-pub fn signed(
+pub fn extract_signature(
     payload: &[u8],
     descriptor: &Descriptor,
     signature: &[u8],
     image: &Digest,
-) -> Result<Signed, NotASignature> {
+) -> Result<UnverifiedSignature, NotASignature> {
     if payload.len() as u64 != descriptor.size || descriptor.size > PAYLOAD_MAX {
         return Err(NotASignature("the payload has the wrong size or is too large"));
     }
@@ -127,5 +129,5 @@ pub fn signed(
     if critical.image.digest.parse() != Ok(*image) {
         return Err(NotASignature("the payload refers to another image"));
     }
-    Ok(Signed { message: payload.to_vec(), signature: signature.to_vec() })
+    Ok(UnverifiedSignature { message: payload.to_vec(), signature: signature.to_vec() })
 }

@@ -48,24 +48,29 @@ fn named(bytes: &[u8]) -> Descriptor {
 }
 
 /// The keys that made it.
-fn by(signed: Result<Signed, NotASignature>) -> Result<Vec<&'static str>, NotASignature> {
-    let Signed { message, signature } = signed?;
+fn by(signed: Result<UnverifiedSignature, NotASignature>) -> Result<Vec<&'static str>, NotASignature> {
+    let UnverifiedSignature { message, signature } = signed?;
     let made = |key: &PublicKey| key.verifies(&message, &signature);
     Ok(keys().into_iter().filter(|(_, key)| made(key)).map(|(name, _)| name).collect())
 }
 
 fn by_bundle(bundle: &str, image: &str) -> Result<Vec<&'static str>, NotASignature> {
-    by(bundle::signed(bundle.as_bytes(), &named(bundle.as_bytes()), &digest(image)))
+    by(bundle::extract_signature(bundle.as_bytes(), &named(bundle.as_bytes()), &digest(image)))
 }
 
 fn by_payload(payload: &str, signature: &[u8], image: &str) -> Result<Vec<&'static str>, NotASignature> {
-    by(simple_signing::signed(payload.as_bytes(), &named(payload.as_bytes()), signature, &digest(image)))
+    by(simple_signing::extract_signature(
+        payload.as_bytes(),
+        &named(payload.as_bytes()),
+        signature,
+        &digest(image),
+    ))
 }
 
 #[test]
 fn a_bundle_is_its_keys_signature_and_no_other_keys() {
     for (key, bundle, manifest) in BUNDLES {
-        let found = bundle::content(manifest.as_bytes()).unwrap();
+        let found = bundle::bundle_descriptor(manifest.as_bytes()).unwrap();
         assert_eq!(found, named(bundle.as_bytes()), "{key}");
         assert_eq!(by_bundle(bundle, APP), Ok(vec![key]));
     }
@@ -86,7 +91,7 @@ fn a_layer_under_the_tag_is_its_keys_signature_and_no_other_keys() {
         .collect();
     let latest_first = ["other-key", "ecdsa-p384", "rsa-2048", "ed25519", "ecdsa-p256"];
     assert_eq!(found, latest_first.map(|key| vec![key]));
-    assert!(!listed.more);
+    assert!(!listed.truncated);
     assert_eq!(simple_signing::tag(&digest(APP)).unwrap().as_str(), format!("{}.sig", APP.replace(':', "-")));
     // 128 digits do not fit a tag.
     assert_eq!(simple_signing::tag(&Digest::of(trow_raft_types::Algorithm::Sha512, b"")), None);
@@ -120,10 +125,13 @@ fn a_signature_of_another_image_is_none() {
 fn an_attestation_is_no_signature() {
     let (manifest, bundle) =
         (cosign!("app.attestation.manifest.json"), cosign!("app.attestation.bundle.json"));
-    assert_eq!(bundle::content(manifest.as_bytes()), Err(NotASignature("the manifest is an attestation")));
+    assert_eq!(
+        bundle::bundle_descriptor(manifest.as_bytes()),
+        Err(NotASignature("the manifest is an attestation"))
+    );
     // Not even if the manifest says that it is a signature.
     let lying = manifest.replace("https://example.com/built", "https://sigstore.dev/cosign/sign/v1");
-    assert_eq!(bundle::content(lying.as_bytes()), Ok(named(bundle.as_bytes())));
+    assert_eq!(bundle::bundle_descriptor(lying.as_bytes()), Ok(named(bundle.as_bytes())));
     assert_eq!(by_bundle(bundle, APP), Err(NotASignature("the statement is an attestation")));
 }
 
@@ -237,10 +245,10 @@ fn a_bundle_counts_only_as_it_was_made() {
     assert_eq!(by_bundle(&long, APP), Err(why));
     let image = digest(APP);
     let shorter = Descriptor { size: 1, ..named(good.as_bytes()) };
-    assert_eq!(bundle::signed(good.as_bytes(), &shorter, &image), Err(why));
+    assert_eq!(bundle::extract_signature(good.as_bytes(), &shorter, &image), Err(why));
     let another = Descriptor { digest: image, ..named(good.as_bytes()) };
     let why = NotASignature("the bundle does not match its digest");
-    assert_eq!(bundle::signed(good.as_bytes(), &another, &image), Err(why));
+    assert_eq!(bundle::extract_signature(good.as_bytes(), &another, &image), Err(why));
 }
 
 #[test]
@@ -263,7 +271,7 @@ fn a_referrer_is_looked_into_only_if_it_is_one_bundle() {
         (layer(|l| l["digest"] = "sha256:00".into()), "the manifest's layer is not a bundle"),
         (layer(|l| l["size"] = json!(bundle::BUNDLE_MAX + 1)), "the bundle is too large"),
     ] {
-        assert_eq!(bundle::content(manifest.as_bytes()), Err(NotASignature(why)), "{manifest}");
+        assert_eq!(bundle::bundle_descriptor(manifest.as_bytes()), Err(NotASignature(why)), "{manifest}");
     }
 }
 
@@ -299,7 +307,7 @@ fn a_payload_counts_only_as_it_was_made() {
     let image = digest(APP);
     let another = Descriptor { digest: image, ..named(good.as_bytes()) };
     let why = NotASignature("the payload does not match its digest");
-    assert_eq!(simple_signing::signed(good.as_bytes(), &another, signature, &image), Err(why));
+    assert_eq!(simple_signing::extract_signature(good.as_bytes(), &another, signature, &image), Err(why));
 }
 
 #[test]
@@ -324,11 +332,11 @@ fn of_what_a_tag_lists_the_latest_are_looked_at() {
         signature("AAA"),
         signature(&"A".repeat(4096)),
     ]);
-    assert!(none.signatures.is_empty() && !none.more);
+    assert!(none.signatures.is_empty() && !none.truncated);
     let many = |n: usize| listed((0..n).map(|n| signature(&format!("{n:04}"))).collect());
-    assert!(!many(SIGNATURES_MAX).more);
+    assert!(!many(SIGNATURES_MAX).truncated);
     let all = many(1000);
-    assert!(all.more);
+    assert!(all.truncated);
     assert_eq!(all.signatures.len(), SIGNATURES_MAX);
     assert_eq!(Some(all.signatures[0].1.clone()), decode_base64("0999", 4));
     for text in ["", "[]", "{\"layers\":[{}]}", "{\"layers\":[],\"layers\":[]}"] {
@@ -341,12 +349,13 @@ fn no_turned_bit_leaves_a_signature_of_other_bytes() {
     let image = digest(APP);
     let key = &keys()[0].1;
     let good = BUNDLES[0].1.as_bytes();
-    let made = bundle::signed(good, &named(good), &image).unwrap();
+    let made = bundle::extract_signature(good, &named(good), &image).unwrap();
     for at in 0..good.len() {
         let mut bytes = good.to_vec();
         bytes[at] ^= 1 << (at % 7);
         // Parts that are not signed, such as the hint, may be anything.
-        if let Ok(Signed { message, signature }) = bundle::signed(&bytes, &named(&bytes), &image)
+        if let Ok(UnverifiedSignature { message, signature }) =
+            bundle::extract_signature(&bytes, &named(&bytes), &image)
             && key.verifies(&message, &signature)
         {
             assert_eq!(message, made.message, "byte {at}");

@@ -8,7 +8,7 @@ use std::str::FromStr;
 use super::{Field, Node, Position, Value};
 
 /// The maximum number of errors reported.
-const MISTAKES_MAX: usize = 100;
+const ERRORS_MAX: usize = 100;
 
 /// A validation error in a policy.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, thiserror::Error)]
@@ -29,90 +29,90 @@ fn prefix(field: &str) -> String {
 }
 
 /// A node with its field path, such as `allow[2].image`.
-pub(crate) struct Place<'n> {
+pub(crate) struct FieldValue<'n> {
     pub(crate) field: String,
     pub(crate) node: &'n Node,
 }
 
-impl<'n> Place<'n> {
-    pub(crate) fn of(field: &str, node: &'n Node) -> Place<'n> {
-        Place { field: field.to_owned(), node }
+impl<'n> FieldValue<'n> {
+    pub(crate) fn new(field: &str, node: &'n Node) -> FieldValue<'n> {
+        FieldValue { field: field.to_owned(), node }
     }
 
-    fn item(&self, index: usize, node: &'n Node) -> Place<'n> {
-        Place { field: format!("{}[{index}]", self.field), node }
+    fn item(&self, index: usize, node: &'n Node) -> FieldValue<'n> {
+        FieldValue { field: format!("{}[{index}]", self.field), node }
     }
 }
 
 /// The fields of a mapping.
 pub(crate) struct Fields<'n> {
-    within: String,
+    path: String,
     pub(crate) at: Position,
-    pub(crate) stated: Vec<&'n Field>,
+    pub(crate) entries: Vec<&'n Field>,
 }
 
 impl<'n> Fields<'n> {
     /// Returns the path of the field `key`, for error messages.
-    pub(crate) fn named(&self, key: &str) -> String {
-        if self.within.is_empty() { key.to_owned() } else { format!("{}.{key}", self.within) }
+    pub(crate) fn path_of(&self, key: &str) -> String {
+        if self.path.is_empty() { key.to_owned() } else { format!("{}.{key}", self.path) }
     }
 
     /// Returns whether the field is present, even if it is empty.
     pub(crate) fn has(&self, key: &str) -> bool {
-        self.stated.iter().any(|field| field.key == key)
+        self.entries.iter().any(|field| field.key == key)
     }
 
     /// Returns the value of a field, or `None` if it is missing or null.
-    pub(crate) fn get(&self, key: &str) -> Option<Place<'n>> {
-        let field = self.stated.iter().find(|field| field.key == key)?;
-        let empty = matches!(field.node.value, Value::Nothing);
-        (!empty).then(|| Place { field: self.named(key), node: &field.node })
+    pub(crate) fn get(&self, key: &str) -> Option<FieldValue<'n>> {
+        let field = self.entries.iter().find(|field| field.key == key)?;
+        let empty = matches!(field.node.value, Value::Null);
+        (!empty).then(|| FieldValue { field: self.path_of(key), node: &field.node })
     }
 }
 
 /// Reads values and collects validation errors.
 #[derive(Default)]
 pub(crate) struct Reader {
-    mistakes: Vec<Invalid>,
+    errors: Vec<Invalid>,
 }
 
 impl Reader {
     /// Returns `read` if there were no errors, and otherwise the errors in source order.
     pub(crate) fn finish<T>(mut self, read: T) -> Result<T, Vec<Invalid>> {
-        if self.mistakes.is_empty() {
+        if self.errors.is_empty() {
             return Ok(read);
         }
-        self.mistakes.sort_by_key(|mistake| (mistake.line, mistake.column));
-        self.mistakes.truncate(MISTAKES_MAX);
-        Err(self.mistakes)
+        self.errors.sort_by_key(|mistake| (mistake.line, mistake.column));
+        self.errors.truncate(ERRORS_MAX);
+        Err(self.errors)
     }
 
-    pub(crate) fn mistake(&mut self, field: &str, at: Position, why: impl ToString) {
+    pub(crate) fn error(&mut self, field: &str, at: Position, why: impl ToString) {
         let Position { line, column } = at;
-        self.mistakes.push(Invalid { field: field.to_owned(), line, column, why: why.to_string() });
+        self.errors.push(Invalid { field: field.to_owned(), line, column, why: why.to_string() });
     }
 
     /// Returns the fields of a mapping, and reports unknown and duplicate fields. An empty `known` allows any key.
-    pub(crate) fn fields<'n>(&mut self, place: &Place<'n>, known: &[&str]) -> Option<Fields<'n>> {
-        let Value::Fields(all) = &place.node.value else {
+    pub(crate) fn fields<'n>(&mut self, place: &FieldValue<'n>, known: &[&str]) -> Option<Fields<'n>> {
+        let Value::Mapping(all) = &place.node.value else {
             let kind = place.node.value.kind();
             let which = if known.is_empty() { "NAME: VALUE".to_owned() } else { known.join(", ") };
             let why = format!("found {kind}, expected a mapping: {which}");
-            self.mistake(&place.field, place.node.at, why);
+            self.error(&place.field, place.node.at, why);
             return None;
         };
-        let mut fields = Fields { within: place.field.clone(), at: place.node.at, stated: Vec::new() };
+        let mut fields = Fields { path: place.field.clone(), at: place.node.at, entries: Vec::new() };
         let mut lines: HashMap<&str, u64> = HashMap::new();
         for field in all {
-            let name = fields.named(&field.key);
+            let name = fields.path_of(&field.key);
             if !known.is_empty() && !known.contains(&field.key.as_str()) {
                 let why = format!("unknown field; expected one of {}", known.join(", "));
-                self.mistake(&name, field.at, why);
+                self.error(&name, field.at, why);
             } else if let Some(first) = lines.get(field.key.as_str()) {
-                self.mistake(&name, field.at, format!("duplicate field, first set on line {first}"));
+                self.error(&name, field.at, format!("duplicate field, first set on line {first}"));
             } else {
                 lines.insert(&field.key, field.at.line);
-                fields.stated.push(field);
+                fields.entries.push(field);
             }
         }
         Some(fields)
@@ -120,85 +120,90 @@ impl Reader {
 
     /// Returns the value of an optional field, and reports an error if it is present but empty. An empty field
     /// would appear to require something while having no effect.
-    pub(crate) fn not_empty<'n>(&mut self, fields: &Fields<'n>, key: &str, why: &str) -> Option<Place<'n>> {
-        let field = fields.stated.iter().find(|field| field.key == key)?;
+    pub(crate) fn not_empty<'n>(
+        &mut self,
+        fields: &Fields<'n>,
+        key: &str,
+        why: &str,
+    ) -> Option<FieldValue<'n>> {
+        let field = fields.entries.iter().find(|field| field.key == key)?;
         let empty = match &field.node.value {
-            Value::Nothing => true,
+            Value::Null => true,
             Value::List(items) => items.is_empty(),
-            Value::Fields(fields) => fields.is_empty(),
+            Value::Mapping(fields) => fields.is_empty(),
             _ => false,
         };
         if empty {
-            self.mistake(&fields.named(key), field.node.at, why);
+            self.error(&fields.path_of(key), field.node.at, why);
         }
-        (!empty).then(|| Place { field: fields.named(key), node: &field.node })
+        (!empty).then(|| FieldValue { field: fields.path_of(key), node: &field.node })
     }
 
     /// Reports an error if the field is missing.
     pub(crate) fn require(&mut self, fields: &Fields<'_>, key: &str, remedy: &str) {
         if !fields.has(key) {
-            self.mistake(&fields.named(key), fields.at, format!("is missing: {remedy}"));
+            self.error(&fields.path_of(key), fields.at, format!("is missing: {remedy}"));
         }
     }
 
     /// Parses a string value as a `T`.
-    pub(crate) fn parsed<T: FromStr<Err: ToString>>(&mut self, place: &Place<'_>) -> Option<T> {
-        self.text(place)?.parse().map_err(|why| self.mistake(&place.field, place.node.at, why)).ok()
+    pub(crate) fn parsed<T: FromStr<Err: ToString>>(&mut self, place: &FieldValue<'_>) -> Option<T> {
+        self.text(place)?.parse().map_err(|why| self.error(&place.field, place.node.at, why)).ok()
     }
 
     /// Reads each item of a list with `read`.
     pub(crate) fn items<'n, T>(
         &mut self,
-        list: Option<Place<'n>>,
-        mut read: impl FnMut(&mut Self, Place<'n>) -> Option<T>,
+        list: Option<FieldValue<'n>>,
+        mut read: impl FnMut(&mut Self, FieldValue<'n>) -> Option<T>,
     ) -> Vec<T> {
         let Some(place) = list else { return Vec::new() };
         let Value::List(items) = &place.node.value else {
             let why = format!("found {}, expected a list", place.node.value.kind());
-            self.mistake(&place.field, place.node.at, why);
+            self.error(&place.field, place.node.at, why);
             return Vec::new();
         };
         items.iter().enumerate().filter_map(|(at, node)| read(self, place.item(at, node))).collect()
     }
 
-    pub(crate) fn text<'n>(&mut self, place: &Place<'n>) -> Option<&'n str> {
+    pub(crate) fn text<'n>(&mut self, place: &FieldValue<'n>) -> Option<&'n str> {
         match &place.node.value {
             Value::Text(text) => Some(text),
             Value::Bool(_) | Value::Number(_) => {
                 let why = format!("found {}, expected a string: put it in quotes", place.node.value.kind());
-                self.mistake(&place.field, place.node.at, why);
+                self.error(&place.field, place.node.at, why);
                 None
             }
             other => {
-                self.mistake(
-                    &place.field,
-                    place.node.at,
-                    format!("found {}, expected a string", other.kind()),
-                );
+                self.error(&place.field, place.node.at, format!("found {}, expected a string", other.kind()));
                 None
             }
         }
     }
 
-    pub(crate) fn flag(&mut self, place: Option<Place<'_>>) -> Option<bool> {
+    pub(crate) fn flag(&mut self, place: Option<FieldValue<'_>>) -> Option<bool> {
         let place = place?;
         match place.node.value {
             Value::Bool(flag) => Some(flag),
             _ => {
-                self.mistake(&place.field, place.node.at, "must be true or false");
+                self.error(&place.field, place.node.at, "must be true or false");
                 None
             }
         }
     }
 
     /// Reads a string that must be one of `words`, and returns the associated value.
-    pub(crate) fn word<T: Copy>(&mut self, place: Option<Place<'_>>, words: &[(&str, T)]) -> Option<T> {
+    pub(crate) fn one_of<T: Copy>(
+        &mut self,
+        place: Option<FieldValue<'_>>,
+        words: &[(&str, T)],
+    ) -> Option<T> {
         let place = place?;
         let text = self.text(&place)?;
         let found = words.iter().find(|(word, _)| *word == text).map(|(_, value)| *value);
         if found.is_none() {
             let words: Vec<&str> = words.iter().map(|(word, _)| *word).collect();
-            self.mistake(&place.field, place.node.at, format!("{text:?} is not one of {}", words.join(", ")));
+            self.error(&place.field, place.node.at, format!("{text:?} is not one of {}", words.join(", ")));
         }
         found
     }

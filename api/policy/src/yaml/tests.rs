@@ -3,7 +3,7 @@
 use super::*;
 
 fn fields(node: &Node) -> &[Field] {
-    let Value::Fields(fields) = &node.value else { panic!("{node:?}") };
+    let Value::Mapping(fields) = &node.value else { panic!("{node:?}") };
     fields
 }
 

@@ -72,7 +72,7 @@ impl Subject {
     }
 
     /// Parses the subject from a tag's name, regardless of the tag's target.
-    pub fn named_by(tag: &Tag) -> Option<Subject> {
+    pub fn from_tag_name(tag: &Tag) -> Option<Subject> {
         let text = tag.as_str();
         let prefixed = || {
             let (stem, _) = text.rsplit_once('.').filter(|(_, suffix)| COSIGN_SUFFIXES.contains(suffix))?;
@@ -85,11 +85,11 @@ impl Subject {
     /// Returns the subject to which `tag` attaches `target`. An image tagged with its own digest, as oc-mirror
     /// does, is not an attachment.
     pub fn of_tag(tag: &Tag, target: &Digest) -> Option<Subject> {
-        Subject::named_by(tag).filter(|subject| !subject.is(target))
+        Subject::from_tag_name(tag).filter(|subject| !subject.matches(target))
     }
 
     /// Returns whether this subject identifies the manifest `digest`.
-    pub fn is(&self, digest: &Digest) -> bool {
+    pub fn matches(&self, digest: &Digest) -> bool {
         digest.algorithm() == self.algorithm && digest.as_bytes().starts_with(&self.bytes)
     }
 
@@ -116,8 +116,8 @@ impl Subject {
 
     fn is_stored(&self, view: &View, is_wanted: impl Fn(&str) -> bool) -> Result<bool, StateError> {
         let mut found = false;
-        view.manifests_beginning(&self.bytes, &mut |digest, repo| {
-            found = self.is(&digest) && is_wanted(repo);
+        view.manifests_with_prefix(&self.bytes, &mut |digest, repo| {
+            found = self.matches(&digest) && is_wanted(repo);
             Ok(!found)
         })?;
         Ok(found)
@@ -242,7 +242,7 @@ mod tests {
             let stem = format!("{}-{}", image.algorithm().as_str(), &image.hex()[..64]);
             let subject = |tag: &str| Subject::of_tag(&tag.replace('@', &stem).parse().unwrap(), &target);
             for tag in ["@", "@.sig", "@.att", "@.sbom", "@.other", "team-@.sig", "v1.2@.att"] {
-                assert!(subject(tag).is_some_and(|subject| subject.is(&image)), "{tag}");
+                assert!(subject(tag).is_some_and(|subject| subject.matches(&image)), "{tag}");
             }
             for tag in ["v1", "v1.sig", "sha256-abc.sig", "@-amd64", "@0", "app-@"] {
                 assert_eq!(subject(tag), None, "{tag}");

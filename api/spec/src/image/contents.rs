@@ -19,31 +19,31 @@ const RUNNABLE: [&str; 3] = [
 ];
 
 /// A snapshot of a repository's tags and manifests.
-pub struct Contents {
+pub struct RepositoryContents {
     /// The manifests, by digest.
-    pub manifests: BTreeMap<Digest, Manifest>,
+    pub manifests: BTreeMap<Digest, ManifestNode>,
     /// The tags, each with its target manifest and push time.
-    pub tags: Vec<(Tag, Digest, Pushed)>,
+    pub tags: Vec<(Tag, Digest, PushInfo)>,
     /// The manifests whose subject is in another repository.
     attached_elsewhere: Vec<Digest>,
 }
 
 /// A manifest's push time and its relationships to other manifests in the repository.
-pub struct Manifest {
+pub struct ManifestNode {
     /// The time and order of its push.
-    pub pushed: Pushed,
+    pub pushed: PushInfo,
     /// Whether it has a `subject` field.
     pub has_subject: bool,
     children: Vec<Digest>,
     referrers: Vec<Digest>,
     is_runnable: bool,
-    is_artifact_of_buildkit: bool,
+    is_buildkit_artifact: bool,
     lists_blobs_as_manifests: bool,
 }
 
 /// The time and order of a push.
 #[derive(Clone, Copy)]
-pub struct Pushed {
+pub struct PushInfo {
     /// The push time on the receiving node's clock, in milliseconds since the Unix epoch.
     pub at: u64,
     /// Its position in the push order.
@@ -53,17 +53,17 @@ pub struct Pushed {
     pub is_legacy: bool,
 }
 
-impl Contents {
+impl RepositoryContents {
     /// Reads all tags and manifests of `repo`.
     ///
     /// # Errors
     /// Fails if the metadata store cannot be read.
-    pub fn read(view: &View, repo: &RepoName) -> Result<Contents, StateError> {
+    pub fn read(view: &View, repo: &RepoName) -> Result<RepositoryContents, StateError> {
         let (mut manifests, mut subjects, mut attached_elsewhere) = (BTreeMap::new(), Vec::new(), Vec::new());
         for found in Page::all(|from| view.manifests_of(repo, from)) {
             let (digest, row) = found?;
             subjects.extend(row.subject.map(|subject| (subject, digest)));
-            manifests.insert(digest, Manifest::of(row));
+            manifests.insert(digest, ManifestNode::of(row));
         }
         for (subject, referrer) in subjects {
             manifests.entry(subject).and_modify(|subject| subject.referrers.push(referrer));
@@ -77,10 +77,14 @@ impl Contents {
             Ok((
                 tag,
                 row.digest,
-                Pushed { at: row.at, order: row.push_order(), is_legacy: row.order.is_none() },
+                PushInfo { at: row.at, order: row.push_order(), is_legacy: row.order.is_none() },
             ))
         });
-        Ok(Contents { manifests, tags: tags.collect::<Result<_, StateError>>()?, attached_elsewhere })
+        Ok(RepositoryContents {
+            manifests,
+            tags: tags.collect::<Result<_, StateError>>()?,
+            attached_elsewhere,
+        })
     }
 
     /// Returns the manifests that belong to a tagged image, or to an image in another repository.
@@ -91,7 +95,7 @@ impl Contents {
     }
 
     /// Returns the untagged manifests that are neither children nor attachments of another manifest.
-    pub fn untagged(&self) -> Vec<(Digest, Pushed)> {
+    pub fn untagged(&self) -> Vec<(Digest, PushInfo)> {
         let named = self.manifests.values().flat_map(|one| one.children.iter().chain(&one.referrers));
         let named: BTreeSet<&Digest> = named.chain(self.roots()).collect();
         let untagged = self.manifests.iter().filter(|(digest, _)| !named.contains(digest));
@@ -103,18 +107,19 @@ impl Contents {
     }
 
     /// Returns the push information of all tags and manifests.
-    pub fn pushes(&self) -> impl Iterator<Item = Pushed> {
+    pub fn pushes(&self) -> impl Iterator<Item = PushInfo> {
         self.tags.iter().map(|(.., pushed)| *pushed).chain(self.manifests.values().map(|one| one.pushed))
     }
 
     /// Returns the manifest and, if it is an index, its descendants.
-    pub fn parts(&self, digest: Digest) -> Vec<Digest> {
+    pub fn with_descendants(&self, digest: Digest) -> Vec<Digest> {
         self.walk([digest], false, &mut BTreeSet::new())
     }
 
     /// Returns the runnable images whose subject is this manifest or a descendant, such as Nydus conversions.
     pub fn conversions(&self, digest: Digest) -> Vec<Digest> {
-        let referrers = self.parts(digest).into_iter().flat_map(|part| &self.manifests[&part].referrers);
+        let referrers =
+            self.with_descendants(digest).into_iter().flat_map(|part| &self.manifests[&part].referrers);
         referrers.filter(|referrer| self.manifests[referrer].is_runnable).copied().collect()
     }
 
@@ -175,19 +180,19 @@ impl Contents {
     pub fn is_build_cache(&self, view: &View, digest: &Digest) -> Result<bool, StateError> {
         let Some(manifest) = self.manifests.get(digest) else { return Ok(false) };
         let index = if manifest.lists_blobs_as_manifests { view.body(digest)? } else { None };
-        Ok(manifest.is_artifact_of_buildkit
+        Ok(manifest.is_buildkit_artifact
             || index.is_some_and(|index| String::from_utf8_lossy(&index).contains(BUILD_CACHE)))
     }
 }
 
-impl Manifest {
-    fn of(row: ManifestRow) -> Manifest {
+impl ManifestNode {
+    fn of(row: ManifestRow) -> ManifestNode {
         let is_index = row.media_type.contains(".index.") || row.media_type.contains(".list.");
-        Manifest {
-            pushed: Pushed { at: row.pushed_at, order: row.push_order(), is_legacy: row.order.is_none() },
+        ManifestNode {
+            pushed: PushInfo { at: row.pushed_at, order: row.push_order(), is_legacy: row.order.is_none() },
             has_subject: row.subject.is_some(),
             is_runnable: row.artifact_type.as_deref().is_some_and(|kind| RUNNABLE.contains(&kind)),
-            is_artifact_of_buildkit: row.artifact_type.as_deref() == Some(BUILD_CACHE),
+            is_buildkit_artifact: row.artifact_type.as_deref() == Some(BUILD_CACHE),
             lists_blobs_as_manifests: is_index && !row.blobs.is_empty(),
             children: row.children,
             referrers: Vec::new(),

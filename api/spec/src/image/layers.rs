@@ -41,10 +41,13 @@ pub fn blobs(
 ///
 /// # Errors
 /// Fails if the metadata store cannot be read.
-pub fn users_of(view: &View, blobs: &BTreeSet<Digest>) -> Result<BTreeSet<(RepoName, Digest)>, StateError> {
+pub fn manifests_referencing(
+    view: &View,
+    blobs: &BTreeSet<Digest>,
+) -> Result<BTreeSet<(RepoName, Digest)>, StateError> {
     let mut users = BTreeSet::new();
     for blob in blobs {
-        users.extend(view.users_of(blob)?);
+        users.extend(view.manifests_referencing(blob)?);
     }
     if view.are_layers_migrated()? {
         return Ok(users);
@@ -71,7 +74,7 @@ pub fn users_of(view: &View, blobs: &BTreeSet<Digest>) -> Result<BTreeSet<(RepoN
 /// # Errors
 /// Fails if the metadata store cannot be read.
 pub fn is_listed_as_foreign(view: &View, repo: &RepoName, blob: &Digest) -> Result<bool, StateError> {
-    let Some(manifest) = view.lists(repo, blob)? else { return Ok(false) };
+    let Some(manifest) = view.first_manifest_referencing(repo, blob)? else { return Ok(false) };
     Ok(view.manifest(repo, &manifest)?.is_some_and(|row| row.foreign_layers.contains(blob)))
 }
 

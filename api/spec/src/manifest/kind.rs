@@ -43,19 +43,19 @@ pub fn is_manifest_type(content_type: &str) -> bool {
 }
 
 /// Returns the media type of a manifest from its content and `Content-Type`, or `None` if neither identifies it.
-pub fn of(bytes: &Bytes, content_type: Option<&str>) -> Option<String> {
+pub fn detect(bytes: &Bytes, content_type: Option<&str>) -> Option<String> {
     let document: Option<KindFields> = serde_json::from_slice(bytes).ok();
     let stated = document.as_ref().and_then(|document| document.media_type.as_deref());
     let stated = stated.filter(|stated| !stated.is_empty());
     let is_known = |media_type: &&str| known(media_type).is_some() || SCHEMA_1.contains(media_type);
     let in_header = content_type.filter(|media_type| is_manifest_type(media_type));
-    let by_fields = || document.as_ref().and_then(type_by_fields);
+    let by_fields = || document.as_ref().and_then(infer_type);
     let found = stated.filter(is_known).or(in_header).or(stated).or_else(by_fields).or(content_type);
     found.map(str::to_owned)
 }
 
 /// Infers the media type of a manifest without `mediaType` from its other fields.
-fn type_by_fields(document: &KindFields) -> Option<&'static str> {
+fn infer_type(document: &KindFields) -> Option<&'static str> {
     match (document.schema_version, &document.config, &document.layers, &document.manifests) {
         (Some(1), ..) => Some(SCHEMA_1[usize::from(document.signatures.is_some())]),
         (Some(2), None, None, Some(_)) => Some(INDEX),
@@ -96,18 +96,18 @@ mod tests {
                 (&json!("text"), vague),
             ] {
                 let bytes = document.to_string().into();
-                assert_eq!(of(&bytes, Some(vague)).as_deref(), Some(expected), "{vague} {document}");
+                assert_eq!(detect(&bytes, Some(vague)).as_deref(), Some(expected), "{vague} {document}");
             }
         }
         // If both types are known the manifest's counts, otherwise the registry's.
         let bytes = |document: &Value| document.to_string().into();
-        assert_eq!(of(&bytes(&stated), Some(IMAGE)).as_deref(), Some(DOCKER_IMAGE));
-        assert_eq!(of(&bytes(&own), Some(IMAGE)).as_deref(), Some(IMAGE));
+        assert_eq!(detect(&bytes(&stated), Some(IMAGE)).as_deref(), Some(DOCKER_IMAGE));
+        assert_eq!(detect(&bytes(&own), Some(IMAGE)).as_deref(), Some(IMAGE));
         assert_eq!(
-            of(&bytes(&image), Some("application/vnd.x+json")).as_deref(),
+            detect(&bytes(&image), Some("application/vnd.x+json")).as_deref(),
             Some("application/vnd.x+json")
         );
-        assert_eq!(of(&bytes(&image), None).as_deref(), Some(IMAGE));
-        assert_eq!(of(&Bytes::from_static(b"{}"), None), None);
+        assert_eq!(detect(&bytes(&image), None).as_deref(), Some(IMAGE));
+        assert_eq!(detect(&Bytes::from_static(b"{}"), None), None);
     }
 }

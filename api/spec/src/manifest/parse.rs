@@ -18,7 +18,7 @@ use crate::text::excerpt;
 
 /// A parsed manifest and the sizes that it declares.
 #[derive(Debug)]
-pub struct Parsed {
+pub struct ParsedManifest {
     /// The manifest as it is written to the Raft log.
     pub manifest: NewManifest,
     /// The size that the descriptors declare for each digest.
@@ -58,7 +58,7 @@ struct Descriptor {
 const DESCRIPTOR_KEYS: [&str; 4] = ["mediaType", "digest", "size", "urls"];
 
 /// The keys that determine the meaning of a manifest.
-const KEYS: [&str; 9] = [
+const MANIFEST_KEYS: [&str; 9] = [
     "schemaVersion",
     "mediaType",
     "artifactType",
@@ -74,14 +74,14 @@ const KEYS: [&str; 9] = [
 ///
 /// # Errors
 /// `ManifestInvalid`, or `DigestInvalid` or `SizeInvalid` for an invalid descriptor.
-pub fn parse(digest: Digest, content_type: Option<&str>, bytes: Bytes) -> Result<Parsed, Error> {
+pub fn parse(digest: Digest, content_type: Option<&str>, bytes: Bytes) -> Result<ParsedManifest, Error> {
     let malformed = |why: serde_json::Error| {
         invalid(format!("the manifest is not valid JSON: {why}"))
             .detail(json!({ "line": why.line(), "column": why.column() }))
     };
     check_unambiguous(&bytes).map_err(malformed)?;
     let document: ManifestFields = serde_json::from_slice(&bytes).map_err(malformed)?;
-    check_case(&document.others, &KEYS)?;
+    check_case(&document.others, &MANIFEST_KEYS)?;
     let (media_type, kind) = media_type_of(content_type, document.media_type.as_deref())?;
     check_shape(kind, &document).map_err(|error| error.detail(json!({ "mediaType": media_type })))?;
 
@@ -101,7 +101,7 @@ pub fn parse(digest: Digest, content_type: Option<&str>, bytes: Bytes) -> Result
         }
     }
     let subject = match &document.subject {
-        Some(subject) => Some(references.note(subject)?),
+        Some(subject) => Some(references.record(subject)?),
         None => None,
     };
 
@@ -131,7 +131,7 @@ pub fn parse(digest: Digest, content_type: Option<&str>, bytes: Bytes) -> Result
         descriptor,
         source_order: None,
     };
-    Ok(Parsed { manifest, sizes })
+    Ok(ParsedManifest { manifest, sizes })
 }
 
 fn invalid(why: impl Into<std::borrow::Cow<'static, str>>) -> Error {
@@ -202,7 +202,7 @@ struct References {
 
 impl References {
     fn blob(&mut self, descriptor: &Descriptor) -> Result<(), Error> {
-        let digest = self.note(descriptor)?;
+        let digest = self.record(descriptor)?;
         // Clients can get a foreign layer elsewhere, so it need not be pushed.
         let has_urls = descriptor.urls.as_ref().is_some_and(|urls| !urls.is_empty());
         if has_urls || media_type::is_nondistributable(&descriptor.media_type) {
@@ -214,12 +214,12 @@ impl References {
     }
 
     fn child(&mut self, descriptor: &Descriptor) -> Result<(), Error> {
-        let digest = self.note(descriptor)?;
+        let digest = self.record(descriptor)?;
         self.children.insert(digest);
         Ok(())
     }
 
-    fn note(&mut self, descriptor: &Descriptor) -> Result<Digest, Error> {
+    fn record(&mut self, descriptor: &Descriptor) -> Result<Digest, Error> {
         check_case(&descriptor.others, &DESCRIPTOR_KEYS)?;
         let digest = crate::text::parse_digest(&descriptor.digest)?;
         let size = descriptor.size.as_u64().filter(|size| i64::try_from(*size).is_ok()).ok_or_else(|| {
@@ -227,14 +227,14 @@ impl References {
                 .detail(json!({ "digest": digest, "size": descriptor.size }))
         })?;
         match self.sizes.insert(digest, size) {
-            Some(other) if other != size => Err(size_differs(&digest, size, other)),
+            Some(other) if other != size => Err(size_mismatch(&digest, size, other)),
             _ => Ok(digest),
         }
     }
 }
 
 /// Returns the 400 error for a descriptor that declares `size` for content of `known` bytes.
-pub fn size_differs(digest: &Digest, size: u64, known: u64) -> Error {
+pub fn size_mismatch(digest: &Digest, size: u64, known: u64) -> Error {
     Error::new(Problem::SizeInvalid, "a descriptor's size does not match its content")
         .detail(json!({ "digest": digest, "size": size, "known": known }))
 }

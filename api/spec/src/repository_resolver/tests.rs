@@ -28,7 +28,7 @@ fn named(path: &str, ns: Option<&str>) -> String {
         resolver.resolve(route.repo().unwrap(), &namespace)
     };
     match named() {
-        Ok(Repository::Own(repo)) => format!("own {repo}"),
+        Ok(Repository::Local(repo)) => format!("own {repo}"),
         Ok(Repository::Upstream(name)) => format!("{} {}", name.host(), name.repo()),
         Err(error) => format!("{} {}", error.problem().status().as_u16(), error.problem().code()),
     }

@@ -20,10 +20,10 @@ fn a_repository_has_one_name_here() {
         let name = name(host, repo);
         assert_eq!(name.as_stored().as_str(), stored);
         assert!(name.as_stored().is_cached() && stored.starts_with(&name.host().stored_prefix()));
-        assert_eq!(UpstreamName::of_stored(name.as_stored()), Some(name));
+        assert_eq!(UpstreamName::from_stored(name.as_stored()), Some(name));
     }
     for own in ["f", "f/docker.io", "app/f/docker.io/x", "library/nginx"] {
-        assert_eq!(UpstreamName::of_stored(&own.parse().unwrap()), None, "{own}");
+        assert_eq!(UpstreamName::from_stored(&own.parse().unwrap()), None, "{own}");
     }
 }
 

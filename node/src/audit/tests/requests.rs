@@ -7,19 +7,19 @@ use crate::audit::request_queue::QUEUE_MAX;
 
 fn pull() -> RequestEvent<'static> {
     RequestEvent {
-        who: Some("alice"),
-        from: Some([10, 1, 2, 3].into()),
-        agent: Some("docker/29.4.0"),
+        actor: Some("alice"),
+        client_ip: Some([10, 1, 2, 3].into()),
+        user_agent: Some("docker/29.4.0"),
         registry: Some("trow.example.com"),
         repository: Some("team/app"),
         tag: Some("v1"),
         digest: Some("sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"),
-        ..RequestEvent::of(RequestKind::Pulled)
+        ..RequestEvent::new(RequestKind::Pulled)
     }
 }
 
 fn denial(who: &str) -> RequestEvent<'_> {
-    RequestEvent { who: Some(who), ..RequestEvent::of(RequestKind::Denied) }
+    RequestEvent { actor: Some(who), ..RequestEvent::new(RequestKind::Denied) }
 }
 
 #[tokio::test]
@@ -35,7 +35,7 @@ async fn settings_turn_pulls_and_addresses_off() {
 #[tokio::test]
 async fn a_clients_texts_are_cut_and_cannot_forge_a_line() {
     let (node, text) = (Node::new(), "\"}}\n{\"ä\u{1b}".repeat(100_000));
-    node.audit.record(&RequestEvent { agent: Some(&text), reason: Some(&text), ..denial(&text) });
+    node.audit.record(&RequestEvent { user_agent: Some(&text), reason: Some(&text), ..denial(&text) });
     let lines = lines(&[&node]).await;
     assert!(lines.len() == 1 && text.starts_with(lines[0]["data"]["who"].as_str().unwrap()));
     assert!(node.size("requests") < 4096);
@@ -57,7 +57,7 @@ async fn repeated_refusals_are_counted_and_none_is_lost_when_there_are_too_many_
 async fn a_flood_of_requests_becomes_gaps_and_pushes_out_no_change() {
     let (node, long) = (Node::with(AuditSettings { max_size: 1 << 20, ..SETTINGS }), "x".repeat(512));
     node.push(0, 1);
-    let event = RequestEvent { who: Some(&long), repository: Some(&long), ..pull() };
+    let event = RequestEvent { actor: Some(&long), repository: Some(&long), ..pull() };
     let sent = QUEUE_MAX as u64 / 1024;
     (0..sent).for_each(|_| node.audit.record(&event));
     node.write();

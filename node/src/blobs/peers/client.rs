@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 use trow_api_oci::ByteStream;
 use trow_api_oci::http::request_id;
-use trow_raft_consensus::Silence;
+use trow_raft_consensus::SinceContact;
 use trow_raft_types::NodeId;
 
 use super::PeerError;
@@ -44,7 +44,7 @@ pub type Call =
 #[derive(Clone)]
 pub struct PeerBlobs {
     call: Call,
-    silence: Silence,
+    silence: SinceContact,
     disks: SlowDisks,
 }
 
@@ -61,7 +61,7 @@ impl PeerBlobs {
     }
 
     /// Over any transport.
-    pub fn new(call: Call, silence: Silence) -> PeerBlobs {
+    pub fn new(call: Call, silence: SinceContact) -> PeerBlobs {
         PeerBlobs { call, silence, disks: SlowDisks::default() }
     }
 
@@ -71,13 +71,13 @@ impl PeerBlobs {
     }
 
     /// As [`PeerBlobs::silence_fn`], but a node whose disk is slow was never heard of.
-    pub fn silence_unless_slow(&self) -> Silence {
+    pub fn silence_unless_slow(&self) -> SinceContact {
         let peers = self.clone();
         Arc::new(move |node| peers.silence(node).filter(|_| !peers.disks.is_slow(node)))
     }
 
     /// [`PeerBlobs::silence`] as a function.
-    pub fn silence_fn(&self) -> Silence {
+    pub fn silence_fn(&self) -> SinceContact {
         Arc::clone(&self.silence)
     }
 

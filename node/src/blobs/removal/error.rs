@@ -2,7 +2,7 @@
 
 use trow_raft_consensus::ProposeError;
 use trow_raft_state::StateError;
-use trow_raft_types::Refusal;
+use trow_raft_types::Rejection;
 
 use crate::blobs::store::StoreError;
 
@@ -17,7 +17,7 @@ pub enum RemovalError {
     Propose(#[from] ProposeError),
     /// The cluster refused the fence.
     #[error("the fence was rejected: {0}")]
-    Refused(Refusal),
+    Refused(Rejection),
     /// The cluster agreed on the fence, but this node has not applied it.
     #[error("timed out waiting for the fence to be applied")]
     Lagging,

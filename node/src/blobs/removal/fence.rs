@@ -49,7 +49,7 @@ impl Fence {
         let member = (self.state.view)()?.member(me)?.ok_or(RemovalError::NotMember)?;
         let generation = self.store.reserve_generation(member.generation).await?;
         let applied = (self.state.propose)(SYSTEM, Command::FenceStore { node: me, generation }).await?;
-        if let Outcome::Refused(refusal) = applied.outcome {
+        if let Outcome::Rejected(refusal) = applied.outcome {
             return Err(RemovalError::Refused(refusal));
         }
         let mut batches = self.state.applied.clone();

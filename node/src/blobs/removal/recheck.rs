@@ -118,7 +118,7 @@ impl Removal {
     /// Tells the cluster that these blobs are usable again, in case they are recorded as lost.
     async fn announce(&self, digests: &[Digest]) {
         // Repair and removal look at them too, and retry if this fails.
-        digests.iter().for_each(|digest| self.state.changes.note_blob(digest));
+        digests.iter().for_each(|digest| self.state.changes.touch_blob(digest));
         if let Err(err) = self.unlinker.report_lost(digests).await {
             tracing::debug!(cause = with_causes(&err), "failed to report recovered blobs");
         }

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use trow_raft_consensus::News;
+use trow_raft_consensus::ChangeSet;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, PartitionId, Planted, Variant};
 
@@ -41,7 +41,7 @@ impl Search {
     /// keep its blobs any more.
     pub(super) fn add_changes(
         &self,
-        news: &News,
+        news: &ChangeSet,
         searched: &mut Searched,
         worklist: &mut Worklist,
     ) -> Result<(), StateError> {
@@ -54,7 +54,7 @@ impl Search {
             }
         }
         found.candidates.into_iter().for_each(|digest| worklist.add_blob(digest));
-        for id in news.placed.union(&news.partitions) {
+        for id in news.placements.union(&news.partitions) {
             let partition = view.partition(*id)?;
             // After a snapshot, the metadata may list files that were unknown.
             if news.partitions.contains(id) && self.store.unknown().any_in_bucket(bucket_of_partition(*id)) {

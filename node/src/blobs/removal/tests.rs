@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 #[cfg(debug_assertions)]
 use trow_raft_types::Variant;
-use trow_raft_types::{Command, Digest, NodeId, Outcome, Planted, Refusal};
+use trow_raft_types::{Command, Digest, NodeId, Outcome, Planted, Rejection};
 
 use super::worklist::Worklist;
 use super::{Removal, RemovalError, Removed};
@@ -55,7 +55,10 @@ async fn restart_between_hold_and_commit(planted: Planted) -> Result<(), String>
     survives(&sim, &digest)?;
     // The proposer gathers evidence again.
     if committed != Some(Outcome::Done) {
-        assert!(matches!(committed, Some(Outcome::Refused(Refusal::StaleEvidence { .. }))), "{committed:?}");
+        assert!(
+            matches!(committed, Some(Outcome::Rejected(Rejection::StaleEvidence { .. }))),
+            "{committed:?}"
+        );
         let again = sim.hold(2, &bytes).await;
         let committed = sim.commit_blob(&bytes, &[(1, first.generation), (2, again.generation)]);
         assert_eq!(committed, Some(Outcome::Done));
@@ -200,7 +203,7 @@ async fn a_partition_that_comes_and_goes_between_two_looks_leaves_no_copy() {
     sim.push(&bytes, &[1, 2, 3]).await;
     let (removal, id) = (removal(&sim, 4, Planted::NONE), digest.partition());
     let (mut searched, mut worklist) = (super::Searched::default(), Worklist::default());
-    let news = trow_raft_consensus::News { placed: [id].into(), ..Default::default() };
+    let news = trow_raft_consensus::ChangeSet { placements: [id].into(), ..Default::default() };
     removal.search.add_changes(&news, &mut searched, &mut worklist).unwrap();
     removal.pass(&mut worklist, false).await.unwrap();
 

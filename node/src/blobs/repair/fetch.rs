@@ -109,8 +109,8 @@ async fn from(
         staged.hold(&digest).await.map_err(store_failed)?;
         let after = (agreed.view)().map_err(unreadable)?;
         if wanted(&after, agreed.me, &digest).map_err(unreadable)?.is_none() {
-            agreed.changes.note_blob(&digest);
-            agreed.collected.note_dropped(&before, &after, &digest).map_err(unreadable)?;
+            agreed.changes.touch_blob(&digest);
+            agreed.collected.record_dropped(&before, &after, &digest).map_err(unreadable)?;
         }
     }
     Ok(())

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use trow_raft_consensus::{News, Touched};
+use trow_raft_consensus::{ChangeSet, Touched};
 use trow_raft_state::{BlobRow, StateError, View};
 use trow_raft_types::{Digest, PartitionId};
 
@@ -111,14 +111,14 @@ impl Comparison {
         // What is wrong now and was not before is so since then, or later.
         let since = before.as_ref().map_or(0, |before| before.index);
         let news = match &before {
-            Some(before) => self.state.changes.news(before.position),
-            None => News { placed: PartitionId::all().collect(), ..News::default() },
+            Some(before) => self.state.changes.change_set_since(before.position),
+            None => ChangeSet { placements: PartitionId::all().collect(), ..ChangeSet::default() },
         };
         for id in &news.partitions {
             self.compare_anew(*id);
             self.blobs[at(*id)].store(UNKNOWN, Ordering::Relaxed);
         }
-        for id in &news.placed {
+        for id in &news.placements {
             let owned = now.view.partition(*id)?.owned_by(self.state.me);
             if std::mem::replace(&mut self.partitions[at(*id)].owned, owned) != owned {
                 self.compare_anew(*id);
@@ -149,7 +149,7 @@ impl Comparison {
     /// The state now, with its position in the changes. None if it changes all the time.
     fn see(&self) -> Result<Option<Seen>, CountError> {
         for _ in 0..TRIES {
-            if let Some((view, position)) = self.state.changes.at_rest(|| (self.state.view)()) {
+            if let Some((view, position)) = self.state.changes.read_quiescent(|| (self.state.view)()) {
                 let view = view?;
                 let index = view.applied()?;
                 return Ok(Some(Seen { view, position, index }));

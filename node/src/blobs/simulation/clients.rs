@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use tokio::sync::oneshot;
 use trow_raft_types::command::NewManifest;
-use trow_raft_types::{Command, Digest, Evidence, NodeId, Outcome, Refusal, RepoName};
+use trow_raft_types::{Command, Digest, Evidence, NodeId, Outcome, Rejection, RepoName};
 
 use super::clock::{sleep, timeout};
 use super::faults::crash;
@@ -131,7 +131,7 @@ impl Request {
             let (repo, size) = (self.repo.clone(), bytes.len() as u64);
             let command = Command::CommitBlob { repo, digest, size, evidence: evidence.clone() };
             let outcome = self.process.propose(command).await?;
-            if !matches!(outcome, Outcome::Refused(Refusal::StaleEvidence { .. })) {
+            if !matches!(outcome, Outcome::Rejected(Rejection::StaleEvidence { .. })) {
                 return Some(outcome);
             }
             for Evidence { node, .. } in std::mem::take(&mut evidence) {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use trow_raft_state::Position;
 use trow_raft_state::controller::{Observed, Step, decide};
-use trow_raft_state::level_rise::Noted;
+use trow_raft_state::level_rise::StoredWindow;
 use trow_raft_types::command::LEVEL;
 use trow_raft_types::{Command, MemberState, NodeId, Outcome};
 
@@ -96,13 +96,13 @@ fn next_step(world: &World, process: &Process) -> Option<Step> {
         partitions: &partitions(&view),
         base: view.partitions_base().unwrap(),
         away: &away,
-        silence: &silence,
+        since_last_contact: &silence,
         lag: &lag,
         grace: GRACE,
         rf: view.rf().unwrap(),
         level: view.level().unwrap(),
         supported: LEVEL,
-        noted: &Noted::default(),
+        rollback_window: &StoredWindow::default(),
         level_delay: 0,
         time: view.time().unwrap(),
     })

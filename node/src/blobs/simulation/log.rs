@@ -12,7 +12,7 @@ use tokio::sync::{oneshot, watch};
 use trow_raft_consensus::ProposeError;
 use trow_raft_state::{ApplyEntry, State, View};
 use trow_raft_types::command::SYSTEM;
-use trow_raft_types::{Applied, Command, Envelope, NodeId, Outcome, Planted, Refusal};
+use trow_raft_types::{Applied, Command, Envelope, NodeId, Outcome, Planted, Rejection};
 
 use super::clock::{sleep, timeout};
 use super::referee;
@@ -142,7 +142,8 @@ async fn deliver(world: Arc<World>, envelope: Envelope, answer: oneshot::Sender<
     if world.has_quorum() && world.phase() == Phase::Faults {
         world.count(Event::EntryRepeated);
         let again = append(&world, &envelope, true);
-        let is_void = matches!(again.outcome, Outcome::Refused(Refusal::StaleSequence | Refusal::Removed));
+        let is_void =
+            matches!(again.outcome, Outcome::Rejected(Rejection::StaleSequence | Rejection::Removed));
         if again != first && !is_void {
             world.fail(format!("a repeated entry gave {again:?} after {first:?}"));
         }

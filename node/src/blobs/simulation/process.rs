@@ -167,8 +167,8 @@ async fn follow(
         }
         let entries = world.log.after(index, 1 + below(40) as usize);
         let commands = entries.iter().flat_map(|entry| &entry.envelope).map(|envelope| &envelope.command);
-        agreed.changes.during(commands, || state.apply(&entries)).unwrap();
-        agreed.collected.note_entries(&entries, || state.view().unwrap());
+        agreed.changes.track(commands, || state.apply(&entries)).unwrap();
+        agreed.collected.record_entries(&entries, || state.view().unwrap());
         applied.send_replace(index + entries.len() as u64);
         referee::look_at_state(&world, node, &state.view().unwrap());
         if one_in(100) {

@@ -4,7 +4,7 @@
 
 use trow_raft_consensus::Touched;
 use trow_raft_state::View;
-use trow_raft_types::{Command, Digest, MemberState, NodeId, Outcome, Refusal};
+use trow_raft_types::{Command, Digest, MemberState, NodeId, Outcome, Rejection};
 
 use super::process;
 use super::scheduler::now;
@@ -13,8 +13,8 @@ use super::world::{BLOBS, GC, World};
 
 /// An entry led from one state to the other.
 pub fn look_at_entry(world: &World, command: &Command, outcome: &Outcome, before: &View, after: &View) {
-    if let Outcome::Refused(refusal) = outcome {
-        if matches!((command, refusal), (Command::CommitBlob { .. }, Refusal::StaleEvidence { .. })) {
+    if let Outcome::Rejected(refusal) = outcome {
+        if matches!((command, refusal), (Command::CommitBlob { .. }, Rejection::StaleEvidence { .. })) {
             world.count(Event::StaleEvidenceRefused);
         }
         return;

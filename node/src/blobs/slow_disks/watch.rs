@@ -47,10 +47,10 @@ impl DiskWatch {
     async fn judge(&self) {
         let (me, log, mut judge) = (self.metadata.id(), self.metadata.log_write_times(), Judge::default());
         loop {
-            let waiting = Some(log.waiting()).filter(|waiting| *waiting >= OVERDUE);
+            let waiting = Some(log.longest_in_progress()).filter(|waiting| *waiting >= OVERDUE);
             let others = self.peers.disk_speeds(HEALTHY);
             let theirs: Vec<_> = others.values().copied().collect();
-            let mine = judge.look(log.usual().max(waiting.unwrap_or_default()), &theirs);
+            let mine = judge.look(log.median().max(waiting.unwrap_or_default()), &theirs);
             match (self.disks.is_slow(me), mine.slow) {
                 (false, true) => tracing::warn!(
                     write_ms = mine.write_us / 1000,
@@ -72,7 +72,7 @@ impl DiskWatch {
         loop {
             let all = self.disks.0.load_full();
             // A push that waits for this disk adds nothing to the log.
-            let blob_waits = all.len() > 2 && self.store.write_times().waiting() >= LOOK;
+            let blob_waits = all.len() > 2 && self.store.write_times().longest_in_progress() >= LOOK;
             if (blob_waits || all.values().any(|speed| speed.behind)) && log.is_idle_for(FRESH) {
                 self.metadata.touch_log().await;
             }

@@ -244,5 +244,5 @@ pub(super) fn forget(inner: &Inner, digest: &Digest, size: u64) {
     inner.index.remove(digest);
     inner.cached.remove(digest);
     inner.unreadable.remove(digest);
-    inner.changes.note_blob(digest);
+    inner.changes.touch_blob(digest);
 }

@@ -88,7 +88,7 @@ fn install<'a>(
         sync::directory(&dir)?;
     }
     inner.unreadable.remove(digest);
-    inner.changes.note_blob(digest);
+    inner.changes.touch_blob(digest);
     // Without a row in the index the file's own time counts, which for a new small blob is now.
     if before.is_some() || sums.length() > SMALL {
         inner.index.set_verified(digest);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use trow_api_oci::Blobs as _;
-use trow_raft_types::{Applied, Command, Digest, MemberState, NodeId, Outcome, Refusal};
+use trow_raft_types::{Applied, Command, Digest, MemberState, NodeId, Outcome, Rejection};
 
 use super::super::AgreedState;
 use super::harness::*;
@@ -157,7 +157,7 @@ async fn holders_that_the_state_wanted_before_members_left_are_not_waited_for() 
         }
         let drain = |node| ledger.propose(Command::SetMemberState { node, state: MemberState::Draining });
         let index = [id(2), id(3)].map(drain)[0].index;
-        let outcome = Outcome::Refused(Refusal::StaleEvidence { needed: 2 });
+        let outcome = Outcome::Rejected(Rejection::StaleEvidence { needed: 2 });
         async move { Ok(Applied { index, outcome }) }.boxed()
     };
     let blobs = nodes.stranger_with(9, AgreedState { propose: Arc::new(refusing), ..calm });

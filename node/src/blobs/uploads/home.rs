@@ -148,14 +148,14 @@ impl Home {
         let body = match short {
             Ok(rest) => {
                 let held = async move { this.finish_short(&session, &mut state, &digest, rest).await };
-                return task::to_the_end(held, Fault::unavailable).await;
+                return task::run_to_completion(held, Fault::unavailable).await;
             }
             Err(body) => body,
         };
         self.receive(&session, &mut state, body, have - begin).await?;
         failpoint::reached(Point::WholeWritten).await;
         let held = async move { this.hold(&session, &mut state, &digest).await };
-        task::to_the_end(held, Fault::unavailable).await
+        task::run_to_completion(held, Fault::unavailable).await
     }
 
     /// Makes this node and every mirror verify what was written and hold it. A mirror that does not is left

@@ -141,7 +141,7 @@ impl Mirror {
         let (session, mut state) = self.lock(repo, ticket).await?;
         let (this, digest) = (Arc::clone(self), *digest);
         let held = async move { this.hold_locked(&session, &mut state, &digest, length).await };
-        task::to_the_end(held, Fault::unavailable).await
+        task::run_to_completion(held, Fault::unavailable).await
     }
 
     async fn hold_locked(
@@ -167,7 +167,7 @@ impl Mirror {
                 self.sessions.note_closed(session.id);
                 // A home that did not wait for this disk has committed the blob already, so removal must look again.
                 if (self.agreed.view)().and_then(|view| view.blob(digest)).is_ok_and(|row| row.is_some()) {
-                    self.agreed.changes.note_blob(digest);
+                    self.agreed.changes.touch_blob(digest);
                 }
                 held
             }

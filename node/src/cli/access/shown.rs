@@ -1,6 +1,6 @@
 //! The answers of `trow access explain` and `who`, for people.
 
-use trow_api_policy::access::explain::{Explanation, RightHolder};
+use trow_api_policy::access::explain::{Explanation, Grantee};
 
 use crate::cli::table::Table;
 use crate::server::admin::document::access::AccessAnswer;
@@ -36,7 +36,7 @@ fn explanation(caller: &Explanation, repo: &str) -> String {
     format!("{} on {repo}, {groups}{notes}\n\n{table}", caller.who)
 }
 
-fn holders(holders: &[RightHolder]) -> String {
+fn holders(holders: &[Grantee]) -> String {
     let mut table = Table::new(["IDENTITY", "GROUP", "PERMISSIONS", "RULE"]);
     for one in holders {
         let can: Vec<String> = one.can.iter().map(ToString::to_string).collect();

@@ -50,7 +50,7 @@ pub async fn repositories(registry: &Registry, selection: &Selection) -> Result<
             for tag in tags {
                 if is_whole {
                     references.insert(Reference::Tag(tag));
-                } else if let Some(subject) = Subject::named_by(&tag) {
+                } else if let Some(subject) = Subject::from_tag_name(&tag) {
                     discovery.attachment_tags.entry(subject).or_default().push(tag);
                 }
             }

@@ -69,7 +69,7 @@ pub async fn everything(
 fn batch(contents: &Contents) -> SourceOrder {
     let tags = contents.tags.iter().map(|(tag, digest)| format!("{tag}@{digest}\n"));
     let names: String = tags.chain(contents.manifests.keys().map(Digest::to_string)).collect();
-    SourceOrder::unknown(Digest::sha256(names.as_bytes()).number())
+    SourceOrder::unknown(Digest::sha256(names.as_bytes()).prefix_u64())
 }
 
 /// The push of one repository.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use clap::Args;
-use trow_api_admission::{Assumed, Offline};
+use trow_api_admission::{AssumedFacts, OfflineEvaluator};
 use trow_api_policy::image_policy::{Labels, Policy as Rules};
 use trow_api_spec::{Host, Prefixes};
 
@@ -69,7 +69,7 @@ impl OfflineFlags {
             None => (Vec::new(), Prefixes::default()),
         };
         hostnames.extend(self.hostnames.iter().map(ToString::to_string));
-        let offline = Offline::new(policy, &hostnames, &prefixes);
+        let offline = OfflineEvaluator::new(policy, &hostnames, &prefixes);
         let offline = match assumed {
             Some(assumed) => offline.assuming(assumed),
             None => offline,
@@ -84,11 +84,11 @@ impl OfflineFlags {
         Ok(ExplainDocument { namespace, labels, decisions, ..ExplainDocument::default() })
     }
 
-    fn assumed(&self, policy: &Rules) -> Result<Option<Assumed>, Failure> {
+    fn assumed(&self, policy: &Rules) -> Result<Option<AssumedFacts>, Failure> {
         if self.assume.is_empty() {
             return Ok(None);
         }
-        let mut assumed = Assumed::default();
+        let mut assumed = AssumedFacts::default();
         for assumption in &self.assume {
             match assumption {
                 Assumption::None => {}

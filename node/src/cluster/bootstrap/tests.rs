@@ -63,8 +63,8 @@ impl Node {
             cluster: None,
         };
         let peers = Peers::new(settings).unwrap();
-        let mut raft = Settings::alone(peers.id(), dir.join("raft"));
-        (raft.connect, raft.silence) = (peers.connect(), peers.silence_fn());
+        let mut raft = Settings::single_node(peers.id(), dir.join("raft"));
+        (raft.connect, raft.since_contact) = (peers.connect(), peers.silence_fn());
         let metadata = open(raft).await;
         let of = metadata.clone();
         poll::start(

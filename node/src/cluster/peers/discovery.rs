@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::timeout;
-use trow_raft_consensus::metadata::Find;
+use trow_raft_consensus::metadata::DiscoverPeers;
 use trow_raft_types::{ClusterId, Member, NodeId};
 
 use super::dial::{self, DialError};
@@ -101,7 +101,7 @@ pub async fn reachable(peers: &Peers, named: &[Member]) -> Vec<HelloAnswer> {
 }
 
 /// Looks for the members before the metadata is open: where the state on disk had them, and at the join addresses.
-pub fn find(peers: &Peers) -> Find {
+pub fn find(peers: &Peers) -> DiscoverPeers {
     let peers = peers.clone();
     Arc::new(move |known| {
         let peers = peers.clone();

@@ -271,7 +271,7 @@ impl Caller {
     ) -> Result<Reply, Status> {
         self.admit(path).map_err(Status::permission_denied)?;
         let span = request_context::span(&headers, self.node, self.greeting.kind, path);
-        traced(span, raft.answer(PeerId(self.node), call)).await
+        traced(span, raft.handle_direct(PeerId(self.node), call)).await
     }
 
     /// Checks that the caller may ask for `path` now. The error is what it is told.

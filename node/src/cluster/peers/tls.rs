@@ -152,7 +152,7 @@ pub(super) fn is_for_another_node(error: &std::io::Error) -> bool {
 /// The node that `cert` is for. The CA's signature has been checked already.
 pub(super) fn node_of(cert: &CertificateDer<'_>) -> Result<NodeId, WrongNode> {
     let (_, cert) = x509_parser::parse_x509_certificate(cert).map_err(|_| WrongNode::Unreadable)?;
-    let actual = NodeId::of_key(cert.public_key().raw);
+    let actual = NodeId::from_public_key(cert.public_key().raw);
     let names =
         cert.subject_alternative_name().map_err(|_| WrongNode::Unreadable)?.ok_or(WrongNode::NoNode)?;
     let [x509_parser::extensions::GeneralName::DNSName(named)] = names.value.general_names[..] else {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use http::Method;
 use maud::{Markup, html};
 use serde::de::IgnoredAny;
-use trow_api_policy::access::ClusterRight;
+use trow_api_policy::access::ClusterPermission;
 
 use crate::console::markup::{self, State};
 use crate::console::{Failure, Page, Reply, Visit, route};
@@ -14,11 +14,11 @@ const PLATFORMS: [&str; 3] = ["linux/amd64", "linux/arm64", ALL];
 const ALL: &str = "all";
 
 pub(super) fn may_change(visit: &Visit) -> bool {
-    visit.is_logged_in() && visit.may_cluster(ClusterRight::Admin)
+    visit.is_logged_in() && visit.may_cluster(ClusterPermission::Admin)
 }
 
 pub(super) async fn answer(visit: &Visit, action: &str) -> Result<Reply, Failure> {
-    visit.require(ClusterRight::Admin)?;
+    visit.require(ClusterPermission::Admin)?;
     let list = visit.link_here(&[("do", ""), ("image", "")]);
     let (method, path, image) = match (action, visit.is_post(), visit.field("image").map(str::trim)) {
         ("pin", true, Some(image)) => (Method::PUT, "cache/pins", image),

@@ -3,14 +3,14 @@
 use bytes::Bytes;
 use http::Method;
 use maud::{Markup, html};
-use trow_api_policy::access::ClusterRight;
+use trow_api_policy::access::ClusterPermission;
 
 use super::nodes::condition;
 use crate::console::{Failure, Page, Reply, Visit, route};
 use crate::server::admin::document::{MemberDocument, StatusDocument};
 
 pub(super) async fn answer(visit: &Visit) -> Result<Reply, Failure> {
-    visit.require(ClusterRight::Admin)?;
+    visit.require(ClusterPermission::Admin)?;
     let status: StatusDocument = visit.get(super::STATUS).await?;
     // By its id: a new node may have taken the name since the page was made.
     let Some(id) = visit.field("node") else { return Ok(choice(visit, &status).into()) };

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use http::request::Builder;
 use http::{Request, Response, StatusCode, header};
 use maud::{Markup, html};
-use trow_api_policy::access::ClusterRight;
+use trow_api_policy::access::ClusterPermission;
 use trow_raft_types::{Digest, Reference};
 
 use super::{ImageName, called, pullers, pushed, repo_link, short, trail};
@@ -47,7 +47,7 @@ pub(super) async fn answer(visit: &Visit, name: &ImageName, action: &str) -> Res
 
 async fn ask(visit: &Visit, name: &ImageName, change: Change) -> Result<Page, Failure> {
     let pulled = async {
-        let is_wanted = visit.may_cluster(ClusterRight::Audit) && !visit.is_poll();
+        let is_wanted = visit.may_cluster(ClusterPermission::Audit) && !visit.is_poll();
         if is_wanted { Some(pullers::ask(visit, name).await) } else { None }
     };
     let route = route("image", &[("name", &name.full())]);

@@ -4,7 +4,7 @@ mod parts;
 mod states;
 
 use maud::{Markup, html};
-use trow_api_policy::access::ClusterRight;
+use trow_api_policy::access::ClusterPermission;
 use trow_raft_types::Reference;
 
 use super::{ImageName, artifact, commands, pullers, pushed, trail};
@@ -20,7 +20,7 @@ pub(super) async fn page(visit: &Visit, name: &ImageName) -> Result<Page, Failur
     let page = super::page(format!("{}{}", name.repo, name.short_suffix()), main)
         .json("GET", &route)
         .stale(detail.stale);
-    if !visit.may_cluster(ClusterRight::Audit) {
+    if !visit.may_cluster(ClusterPermission::Audit) {
         return Ok(page);
     }
     let (visit, name) = (visit.clone(), name.with(Reference::Digest(detail.image.digest)));

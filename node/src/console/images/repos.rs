@@ -1,7 +1,7 @@
 //! Images: which repositories are there, and how big?
 
 use maud::{Markup, html};
-use trow_api_policy::access::{ClusterRight, Verb};
+use trow_api_policy::access::{ClusterPermission, Verb};
 use trow_raft_types::Digest;
 
 use super::{commands, pushed, repo_link};
@@ -20,7 +20,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
 }
 
 fn empty(visit: &Visit) -> Markup {
-    let sees_all = visit.may_cluster(ClusterRight::View) || visit.rights().rules().revision().is_none();
+    let sees_all = visit.may_cluster(ClusterPermission::View) || visit.rights().rules().revision().is_none();
     html! {
         h1 { @if sees_all { "There are no images yet." } @else { "There are no images that you can pull." } }
         (markup::newer("none"))
@@ -46,7 +46,7 @@ fn list(visit: &Visit, repos: &ReposDocument) -> Markup {
         }
         p.lede {
             (rights(visit, repos))
-            @if visit.may_cluster(ClusterRight::View) {
+            @if visit.may_cluster(ClusterPermission::View) {
                 " Upstream images are listed in the " a href=(visit.link("cache/", &[])) { "cache" } "."
             }
         }

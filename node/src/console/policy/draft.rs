@@ -2,7 +2,7 @@
 
 use http::{Method, StatusCode};
 use maud::{Markup, html};
-use trow_api_policy::access::ClusterRight;
+use trow_api_policy::access::ClusterPermission;
 
 use super::effects::Effects;
 use super::{EXPLAIN, explain, text};
@@ -22,7 +22,7 @@ struct Draft<'a> {
 }
 
 pub(super) async fn answer(visit: &Visit) -> Result<Reply, Failure> {
-    visit.require(ClusterRight::View)?;
+    visit.require(ClusterPermission::View)?;
     if visit.is_poll() {
         return Ok(Page::unchanged(TITLE, visit).into());
     }
@@ -138,7 +138,7 @@ fn fields(visit: &Visit, draft: &Draft<'_>) -> Markup {
         @if visit.is_logged_in() {
             p.acts {
                 button name="do" value="try" { @if visit.is_post() { "Preview again" } @else { "Preview" } }
-                @if visit.may_cluster(ClusterRight::Admin) { (visit.change_button(&set, "main")) }
+                @if visit.may_cluster(ClusterPermission::Admin) { (visit.change_button(&set, "main")) }
             }
         } @else {
             p { "Log in to preview a change." }

@@ -60,15 +60,15 @@ impl Server {
         lock(&self.pages).insert(path.to_owned(), (status.to_owned(), body.to_owned()));
     }
 
-    async fn said(&self, issuer: &Issuer) -> String {
+    async fn said(&self, issuer: &OidcProvider) -> String {
         match self.node.check(issuer).await {
-            Some(IssuerProblem::Mistake(why)) => format!("mistake: {why}"),
-            Some(IssuerProblem::Warning(why)) => format!("warning: {why}"),
+            Some(ProviderProblem::Error(why)) => format!("mistake: {why}"),
+            Some(ProviderProblem::Warning(why)) => format!("warning: {why}"),
             None => "fine".to_owned(),
         }
     }
 
-    async fn believes(&self, issuer: &Issuer) -> bool {
+    async fn believes(&self, issuer: &OidcProvider) -> bool {
         let token = self.signer.token(json!({ "iss": issuer.url }));
         self.node.verify(std::slice::from_ref(issuer), &token).await.is_ok()
     }
@@ -133,7 +133,7 @@ async fn a_private_issuer_is_believed_with_its_ca_alone() {
     let tls = rustls::ServerConfig::builder().with_no_client_auth();
     let tls = tls.with_single_cert(vec![own.cert.der().clone()], key).unwrap();
     let server = Server::start(Some(Arc::new(tls).into())).await;
-    let with = |ca: Option<String>| Issuer { ca, ..issuer(Some(&server.url), None) };
+    let with = |ca: Option<String>| OidcProvider { ca, ..issuer(Some(&server.url), None) };
     assert_eq!(server.said(&with(Some(own.cert.pem()))).await, "fine");
     assert!(server.believes(&with(Some(own.cert.pem()))).await);
     for entry in [with(None), with(Some(other.cert.pem()))] {

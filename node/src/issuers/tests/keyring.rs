@@ -192,7 +192,7 @@ async fn a_token_of_kubernetes_needs_the_iss_that_its_discovery_names() {
 #[tokio::test]
 async fn outside_of_kubernetes_the_administrator_is_told_why_its_tokens_are_refused() {
     let (node, kubernetes) = (Issuers::new(Path::new("/nowhere"), None), issuer(None, None));
-    assert_eq!(node.check(&kubernetes).await, Some(IssuerProblem::Warning(NO_KUBERNETES.to_owned())));
+    assert_eq!(node.check(&kubernetes).await, Some(ProviderProblem::Warning(NO_KUBERNETES.to_owned())));
     let refusal = node.verify(&[kubernetes], &Signer::new("1").token(json!({}))).await.unwrap_err();
-    assert!(matches!(refusal, TokenRefusal::Invalid(_)), "{refusal:?}");
+    assert!(matches!(refusal, TokenRejection::Invalid(_)), "{refusal:?}");
 }

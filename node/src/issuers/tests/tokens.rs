@@ -11,9 +11,9 @@ const ALGORITHMS: [&str; 9] =
     ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "EdDSA"];
 
 /// The name of the issuer. Nothing is fetched, so nothing is waited for.
-fn verify(issuers: &[Issuer], token: &str) -> Result<String, Flaw> {
+fn verify(issuers: &[OidcProvider], token: &str) -> Result<String, Flaw> {
     let verifier = Issuers::new(Path::new("/nowhere"), None);
-    verifier.verify_now(issuers, token).now_or_never().unwrap().map(|token| token.issuer)
+    verifier.verify_now(issuers, token).now_or_never().unwrap().map(|token| token.provider)
 }
 
 fn check(key: &Value, token: &str) -> Result<(), Flaw> {
@@ -106,7 +106,7 @@ fn clocks_may_differ_by_five_minutes_at_the_start_and_half_a_minute_at_the_end()
 #[test]
 fn issuers_with_one_url_are_told_apart_by_audience_and_by_keys() {
     let (one, two) = (Signer::new("k"), Signer::new("k"));
-    let entry = |name: &str, audience: &str, signer: &Signer| Issuer {
+    let entry = |name: &str, audience: &str, signer: &Signer| OidcProvider {
         name: name.to_owned(),
         audience: audience.to_owned(),
         ..issuer(Some(URL), Some(signer.set()))
@@ -122,7 +122,7 @@ fn issuers_with_one_url_are_told_apart_by_audience_and_by_keys() {
 #[test]
 fn another_issuer_cannot_make_a_service_account_of_kubernetes() {
     let (cluster, other) = (Signer::new("k"), Signer::new("k"));
-    let kubernetes = Issuer { name: "k8s".to_owned(), ..issuer(None, Some(cluster.set())) };
+    let kubernetes = OidcProvider { name: "k8s".to_owned(), ..issuer(None, Some(cluster.set())) };
     let all = [kubernetes, issuer(Some(URL), Some(other.set()))];
     let iss = json!({ "iss": "https://kubernetes.invalid" });
     assert_eq!(verify(&all, &cluster.token(iss.clone())).unwrap(), "k8s");

@@ -24,7 +24,7 @@ async fn environment(node: &NamespaceLabels, namespace: &str) -> Result<String, 
 /// The metadata of a cluster of one.
 pub(super) async fn metadata(dir: &std::path::Path) -> Metadata {
     let me = NodeId(1);
-    let metadata = Metadata::open(trow_raft_consensus::Settings::alone(me, dir)).await.unwrap();
+    let metadata = Metadata::open(trow_raft_consensus::Settings::single_node(me, dir)).await.unwrap();
     metadata.initialize(BTreeSet::from([me])).await.unwrap();
     let member = Member {
         id: me,

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use serde_json::{Value, json};
 use trow_api_policy::retention::plan::{Clock, plan};
-use trow_api_policy::retention::{Rules, running};
+use trow_api_policy::retention::{RetentionPolicy, running};
 use trow_api_spec::manifest::parse::parse;
 use trow_raft_types::{Command, Digest, Outcome, RepoName};
 
@@ -76,10 +76,11 @@ async fn a_pod_protects_its_tag_and_every_index_with_its_platform_manifest() {
         () = eventually("the Pods are recorded", async || update(&steps, Some(&list)).await.unwrap()) => {}
     }
 
-    let rules = Rules::parse("{version: 1, delete: [{repos: [app], tags: ['*'], untagged: true}]}").unwrap();
+    let rules = RetentionPolicy::parse("{version: 1, delete: [{repos: [app], tags: ['*'], untagged: true}]}")
+        .unwrap();
     let (view, clock) = (metadata.local(), Clock { now: SystemTime::now(), grace: Duration::ZERO });
     let due = plan(&view, &rules, &app(), clock).unwrap().due;
     assert_eq!(due.iter().map(|due| due.reference.to_string()).collect::<Vec<_>>(), ["unused"]);
-    let users = running::users(&view, &app(), &builds[2].parse().unwrap()).unwrap();
+    let users = running::workloads(&view, &app(), &builds[2].parse().unwrap()).unwrap();
     assert!(users.iter().any(|one| one.users == ["Pod shop/build-2"]), "{users:?}");
 }

@@ -24,7 +24,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use trow_api_oci::Blobs as _;
 use trow_api_oci::http::task;
-use trow_api_oci::proxy::{Content, PullError};
+use trow_api_oci::upstreams::{PullError, PulledBlob};
 use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, Evidence, NodeId, RepoName};
 
@@ -153,11 +153,11 @@ impl UpstreamBlobs {
         name: &UpstreamName,
         digest: &Digest,
         range: &(dyn for<'s> Fn(u64) -> Option<Range<u64>> + Send + Sync),
-    ) -> Result<Content, PullError> {
+    ) -> Result<PulledBlob, PullError> {
         let size = self.blob_size(name, digest).await?;
         let range = range(size).filter(|range| range.start <= range.end && range.end <= size);
         let range = range.ok_or(PullError::Range { size })?;
-        let content = |body| Content { size, range: range.clone(), body };
+        let content = |body| PulledBlob { size, range: range.clone(), body };
         if self.is_durable(digest, size)
             && self.local.origins.may_give(name, digest)
             && let Ok(body) = self.cluster_blobs.open(digest, size, range.clone()).await

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use trow_api_oci::proxy::PullError;
+use trow_api_oci::upstreams::PullError;
 use trow_raft_state::StateError;
 
 use crate::blobs::peers::PeerError;

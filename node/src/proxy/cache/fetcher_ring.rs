@@ -8,7 +8,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use hashring::HashRing;
-use trow_raft_consensus::Silence;
+use trow_raft_consensus::SinceContact;
 use trow_raft_types::{MemberState, NodeId};
 
 use crate::blobs::AgreedState;
@@ -22,7 +22,7 @@ const PLACES: u16 = 256;
 pub struct FetcherRing {
     me: NodeId,
     agreed: AgreedState,
-    silence: Silence,
+    silence: SinceContact,
     /// Rebuilt only when the set of healthy members changes.
     ring: Arc<Mutex<Arc<Ring>>>,
 }
@@ -48,7 +48,7 @@ impl Ring {
 
 impl FetcherRing {
     /// The ring as node `me` sees it. `silence` tells how long ago each member was last heard.
-    pub fn new(me: NodeId, agreed: AgreedState, silence: Silence) -> FetcherRing {
+    pub fn new(me: NodeId, agreed: AgreedState, silence: SinceContact) -> FetcherRing {
         FetcherRing { me, agreed, silence, ring: Arc::default() }
     }
 

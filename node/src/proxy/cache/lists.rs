@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use tracing::debug;
-use trow_api_oci::proxy::{PullError, Relayed};
+use trow_api_oci::upstreams::{PullError, UpstreamList};
 use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, RepoName};
 
@@ -35,7 +35,7 @@ pub struct Lists {
     peers: PeerBlobs,
     /// Used when this node is the fetcher.
     fetcher: Arc<ListFetcher>,
-    under_way: SingleFlight<(RepoName, List), Result<Relayed, PullError>>,
+    under_way: SingleFlight<(RepoName, List), Result<UpstreamList, PullError>>,
 }
 
 impl Lists {
@@ -60,7 +60,7 @@ impl Lists {
         name: &UpstreamName,
         n: Option<usize>,
         last: Option<&str>,
-    ) -> Result<Relayed, PullError> {
+    ) -> Result<UpstreamList, PullError> {
         self.list(name, List::Tags { n, last: last.map(str::to_owned) }).await
     }
 
@@ -74,7 +74,7 @@ impl Lists {
         name: &UpstreamName,
         subject: &Digest,
         artifact_type: Option<&str>,
-    ) -> Result<Relayed, PullError> {
+    ) -> Result<UpstreamList, PullError> {
         let artifact_type = artifact_type.map(str::to_owned);
         self.list(name, List::Referrers { subject: *subject, artifact_type }).await
     }
@@ -89,13 +89,13 @@ impl Lists {
         subject: &Digest,
         artifact_type: Option<&str>,
         last: &str,
-    ) -> Result<Relayed, PullError> {
+    ) -> Result<UpstreamList, PullError> {
         let (artifact_type, last) = (artifact_type.map(str::to_owned), last.to_owned());
         self.list(name, List::ReferrersFrom { subject: *subject, artifact_type, last }).await
     }
 
     /// Asks the fetcher, and the next one if it does not answer. As a last resort this node does the work.
-    async fn list(&self, name: &UpstreamName, list: List) -> Result<Relayed, PullError> {
+    async fn list(&self, name: &UpstreamName, list: List) -> Result<UpstreamList, PullError> {
         if RepoRules::of(&self.registries, name)?.offline {
             // Every node can list what is cached.
             return self.fetcher.list(name, &list).await;
@@ -110,7 +110,7 @@ impl Lists {
             }
             match self.peers.list(node, left, &question).await {
                 Ok((ListAnswer { next, filtered, stale, .. }, json)) => {
-                    return Ok(Relayed { json, next, filtered, stale });
+                    return Ok(UpstreamList { json, next, filtered, stale });
                 }
                 Err(error @ PeerError::Fault(Fault::Upstream { .. })) => {
                     return Err(errors::from_peer(error));
@@ -125,7 +125,7 @@ impl Lists {
     }
 
     /// Joins the running request to the upstream, or starts one.
-    async fn list_here(&self, name: &UpstreamName, list: List) -> Result<Relayed, PullError> {
+    async fn list_here(&self, name: &UpstreamName, list: List) -> Result<UpstreamList, PullError> {
         let (fetcher, key) = (Arc::clone(&self.fetcher), (name.as_stored().clone(), list.clone()));
         let of = name.clone();
         let flight = self.under_way.join(key, move || async move { fetcher.list(&of, &list).await });
@@ -138,10 +138,10 @@ impl Lists {
     /// Answers a node that takes this one for the fetcher. The request is never forwarded.
     pub async fn for_peer(&self, question: AskList) -> Result<Vec<u8>, Fault> {
         let AskList { repo, list, for_user } = question;
-        let name = UpstreamName::of_stored(&repo).ok_or(Fault::Unknown)?;
+        let name = UpstreamName::from_stored(&repo).ok_or(Fault::Unknown)?;
         may_tell(&self.registries, &name, for_user)?;
         let relayed = self.list_here(&name, list).await.map_err(errors::to_peer)?;
-        let Relayed { json, next, filtered, stale } = relayed;
+        let UpstreamList { json, next, filtered, stale } = relayed;
         Ok(ListAnswer { size: json.len() as u64, next, filtered, stale }.write(&json))
     }
 }

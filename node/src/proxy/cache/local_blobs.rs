@@ -5,7 +5,7 @@ use std::ops::Range;
 use futures::stream;
 use trow_api_oci::ByteStream;
 use trow_api_oci::current_rules::CurrentRules;
-use trow_api_oci::proxy::PullError;
+use trow_api_oci::upstreams::PullError;
 use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, RepoName};
 

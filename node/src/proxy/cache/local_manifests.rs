@@ -5,7 +5,7 @@
 pub mod recent;
 
 use bytes::Bytes;
-use trow_api_oci::proxy::{PullError, Pulled};
+use trow_api_oci::upstreams::{PullError, PulledManifest};
 use trow_api_spec::UpstreamName;
 use trow_api_spec::manifest::parse;
 use trow_raft_state::{StateError, View};
@@ -47,8 +47,8 @@ pub struct RecordedTag {
 
 impl LocalManifest {
     /// The answer to a request by digest. For a HEAD it has no bytes.
-    pub fn into_answer(self, head: bool) -> Pulled {
-        Pulled {
+    pub fn into_answer(self, head: bool) -> PulledManifest {
+        PulledManifest {
             digest: self.digest,
             media_type: self.media_type,
             size: self.bytes.len() as u64,
@@ -139,7 +139,7 @@ fn recorded(state: &View, repo: &RepoName, digest: &Digest) -> Result<Option<Loc
 }
 
 fn listed_size(state: &View, repo: &RepoName, blob: &Digest) -> Result<Option<u64>, StateError> {
-    let Some(manifest) = state.lists(repo, blob)? else { return Ok(None) };
+    let Some(manifest) = state.first_manifest_referencing(repo, blob)? else { return Ok(None) };
     let (Some(row), Some(bytes)) = (state.manifest(repo, &manifest)?, state.body(&manifest)?) else {
         return Ok(None);
     };

@@ -17,7 +17,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use prometheus_client::registry::Registry;
 use tracing::debug;
-use trow_api_oci::proxy::{PullError, Pulled};
+use trow_api_oci::upstreams::{PullError, PulledManifest};
 use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, Reference, RepoName};
 
@@ -108,7 +108,7 @@ impl Manifests {
         name: &UpstreamName,
         reference: &Reference,
         head: bool,
-    ) -> Result<Pulled, PullError> {
+    ) -> Result<PulledManifest, PullError> {
         check_allowed(&self.registries, name)?;
         let here = match reference {
             Reference::Digest(digest) => self.fetcher.local(name, digest, head)?,
@@ -131,7 +131,7 @@ impl Manifests {
         name: &UpstreamName,
         reference: &Reference,
         head: bool,
-    ) -> Result<Pulled, PullError> {
+    ) -> Result<PulledManifest, PullError> {
         let (begun, mut failed) = (Instant::now(), Vec::new());
         while let Some(node) = self.ring.other_fetcher(name.as_stored().as_str(), &failed) {
             let left = WAIT.saturating_sub(begun.elapsed());
@@ -183,7 +183,7 @@ impl Manifests {
         told: ManifestAnswer,
         bytes: Bytes,
         head: bool,
-    ) -> Result<Option<Pulled>, PullError> {
+    ) -> Result<Option<PulledManifest>, PullError> {
         let ManifestAnswer { digest, mut media_type, size, index, stale, follows } = told;
         let bytes = match (head, follows) {
             (true, _) => None,
@@ -199,16 +199,16 @@ impl Manifests {
                 None => return Ok(None),
             },
         };
-        Ok(Some(Pulled { digest, media_type, size, bytes, index, stale }))
+        Ok(Some(PulledManifest { digest, media_type, size, bytes, index, stale }))
     }
 
     /// Answers a node that takes this one for the fetcher. The request is never forwarded.
     pub async fn for_peer(&self, question: AskManifest) -> Result<Vec<u8>, Fault> {
         let AskManifest { repo, reference, head, have, for_user } = question;
-        let name = UpstreamName::of_stored(&repo).ok_or(Fault::Unknown)?;
+        let name = UpstreamName::from_stored(&repo).ok_or(Fault::Unknown)?;
         may_tell(&self.registries, &name, for_user)?;
         let pulled = self.fetcher.manifest(&name, &reference.into(), head).await.map_err(errors::to_peer)?;
-        let Pulled { digest, media_type, size, bytes, index, stale } = pulled;
+        let PulledManifest { digest, media_type, size, bytes, index, stale } = pulled;
         let bytes = bytes.filter(|_| have != Some(digest));
         let told = ManifestAnswer { digest, media_type, size, index, stale, follows: bytes.is_some() };
         Ok(told.write(&bytes.unwrap_or_default()))

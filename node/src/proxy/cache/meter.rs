@@ -4,7 +4,7 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
-use trow_api_oci::proxy::{PullError, Pulled};
+use trow_api_oci::upstreams::{PullError, PulledManifest};
 
 /// The result of refreshing a tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +83,7 @@ impl Meter {
     }
 
     /// A client was answered.
-    pub fn answered(&self, answer: &Result<Pulled, PullError>) {
+    pub fn answered(&self, answer: &Result<PulledManifest, PullError>) {
         let result = match answer {
             Ok(pulled) if pulled.stale.is_some() => "stale",
             Ok(_) => "given",

@@ -108,12 +108,12 @@ impl Origins {
 
     /// Whether the origin is known to be private.
     pub(super) fn needs_user(&self, origin: Option<&RepoName>) -> bool {
-        origin.and_then(UpstreamName::of_stored).is_some_and(|name| self.registries.needs_user(&name))
+        origin.and_then(UpstreamName::from_stored).is_some_and(|name| self.registries.needs_user(&name))
     }
 
     /// Whether bytes of this origin may be served to everybody.
     fn is_public(&self, origin: Option<&RepoName>) -> bool {
-        match origin.and_then(UpstreamName::of_stored) {
+        match origin.and_then(UpstreamName::from_stored) {
             Some(name) => !self.registries.needs_user(&name),
             None => !self.registries.had_logins(),
         }

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use trow_raft_consensus::Touched;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::Digest;
-use trow_raft_types::name::CACHED;
+use trow_raft_types::name::CACHED_PREFIX;
 
 use super::EvictError;
 use crate::blobs::AgreedState;
@@ -158,7 +158,7 @@ fn each_listed(
     loop {
         let view = (state.view)()?;
         let start = after.as_ref().map(|(repo, digest)| (repo, digest));
-        let page = view.cached(CACHED, start, PAGE)?;
+        let page = view.cached(CACHED_PREFIX, start, PAGE)?;
         for cached in &page {
             let row = view.manifest(&cached.repo, &cached.digest)?;
             for digest in row.iter().flat_map(|row| row.referenced_blobs()) {

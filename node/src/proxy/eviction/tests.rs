@@ -205,7 +205,7 @@ async fn nothing_goes_before_this_process_has_fenced_the_store() {
     assert_eq!(node.evictor.inner.unlinker.evict(u64::MAX).await.unwrap().blobs, 1);
     assert!(node.store().ledger().is_fenced());
     let refused = node.sim.commit_blob(&content(1), &[(1, before.generation)]);
-    assert!(matches!(refused, Some(Outcome::Refused(_))), "{refused:?}");
+    assert!(matches!(refused, Some(Outcome::Rejected(_))), "{refused:?}");
 }
 
 #[tokio::test]

@@ -31,14 +31,14 @@ async fn done(metadata: &Metadata, command: Command) {
 }
 
 fn left(metadata: &Metadata) -> BTreeSet<Digest> {
-    let cached = metadata.local().cached(CACHED, None, 99).unwrap();
+    let cached = metadata.local().cached(CACHED_PREFIX, None, 99).unwrap();
     cached.into_iter().map(|one| one.digest).collect()
 }
 
 /// A cluster of one.
 async fn alone() -> (Metadata, tempfile::TempDir) {
     let (dir, me) = (tempfile::tempdir().unwrap(), NodeId(1));
-    let metadata = Metadata::open(trow_raft_consensus::Settings::alone(me, dir.path())).await.unwrap();
+    let metadata = Metadata::open(trow_raft_consensus::Settings::single_node(me, dir.path())).await.unwrap();
     metadata.initialize(BTreeSet::from([me])).await.unwrap();
     let member = Member {
         id: me,

@@ -44,7 +44,7 @@ impl UsageRecorder {
 
 /// Whether no pull of the last day is recorded.
 pub(super) fn is_due(view: &View, repo: &RepoName, digest: &Digest) -> Result<bool, StateError> {
-    let Some(at) = view.asked_for(repo, digest)? else { return Ok(false) };
+    let Some(at) = view.requested_at(repo, digest)? else { return Ok(false) };
     Ok(view.time()?.saturating_sub(at) >= DAY.as_millis() as u64)
 }
 

@@ -100,7 +100,7 @@ pub(super) async fn fetch(
     if Digest::of(digest.algorithm(), &bytes) != digest {
         return Err(registry.bad(format_args!("sent a manifest whose digest is not {digest}")));
     }
-    let media_type = kind::of(&bytes, media_type.as_deref()).filter(|kind| is_media_type(kind));
+    let media_type = kind::detect(&bytes, media_type.as_deref()).filter(|kind| is_media_type(kind));
     let media_type = media_type.ok_or_else(|| registry.bad("sent a manifest without a media type"))?;
     Ok(Manifest { digest, media_type, bytes })
 }

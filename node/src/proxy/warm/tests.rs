@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use async_trait::async_trait;
 use bytes::Bytes;
 use serde_json::json;
-use trow_api_oci::proxy::{Content, Relayed};
+use trow_api_oci::upstreams::{PulledBlob, UpstreamList};
 use trow_raft_types::Evidence;
 
 use super::*;
@@ -65,13 +65,18 @@ impl FakeUpstreams {
 
 #[async_trait]
 impl Upstreams for FakeUpstreams {
-    fn needs_user(&self, _: &UpstreamName) -> bool {
+    fn requires_auth(&self, _: &UpstreamName) -> bool {
         false
     }
 
-    async fn manifest(&self, _: &UpstreamName, reference: &Reference, _: bool) -> Result<Pulled, PullError> {
+    async fn manifest(
+        &self,
+        _: &UpstreamName,
+        reference: &Reference,
+        _: bool,
+    ) -> Result<PulledManifest, PullError> {
         let (media, bytes) = self.manifests.get(&reference.to_string()).ok_or(PullError::NotFound)?;
-        Ok(Pulled {
+        Ok(PulledManifest {
             digest: Digest::sha256(bytes),
             media_type: (*media).to_owned(),
             size: bytes.len() as u64,
@@ -90,7 +95,7 @@ impl Upstreams for FakeUpstreams {
         _: &UpstreamName,
         digest: &Digest,
         range: &(dyn for<'s> Fn(u64) -> Option<std::ops::Range<u64>> + Send + Sync),
-    ) -> Result<Content, PullError> {
+    ) -> Result<PulledBlob, PullError> {
         let bytes = self.blobs.get(digest).cloned().ok_or(PullError::NotFound)?;
         let size = bytes.len() as u64;
         let range = range(size).ok_or(PullError::Range { size })?;
@@ -118,18 +123,28 @@ impl Upstreams for FakeUpstreams {
                 }
             }
         });
-        Ok(Content { size, range, body: Box::pin(body) })
+        Ok(PulledBlob { size, range, body: Box::pin(body) })
     }
 
-    async fn tags(&self, _: &UpstreamName, _: Option<usize>, _: Option<&str>) -> Result<Relayed, PullError> {
+    async fn tags(
+        &self,
+        _: &UpstreamName,
+        _: Option<usize>,
+        _: Option<&str>,
+    ) -> Result<UpstreamList, PullError> {
         Err(PullError::NotFound)
     }
 
-    async fn referrers(&self, _: &UpstreamName, _: &Digest, _: Option<&str>) -> Result<Relayed, PullError> {
+    async fn referrers(
+        &self,
+        _: &UpstreamName,
+        _: &Digest,
+        _: Option<&str>,
+    ) -> Result<UpstreamList, PullError> {
         Err(PullError::NotFound)
     }
 
-    async fn hold(&self, _: &UpstreamName, _: &Digest) -> Option<(u64, Vec<Evidence>)> {
+    async fn make_durable(&self, _: &UpstreamName, _: &Digest) -> Option<(u64, Vec<Evidence>)> {
         None
     }
 }
@@ -251,10 +266,10 @@ fn images_are_named_as_a_kubelet_names_them() {
         ("registry.k8s.io/pause:3.10", "registry.k8s.io/pause:3.10".to_owned()),
         (&format!("quay.io/a/b:1@{digest}"), format!("quay.io/a/b@{digest}")),
     ] {
-        assert_eq!(text.parse::<Image>().unwrap().to_string(), name);
+        assert_eq!(text.parse::<UpstreamImage>().unwrap().to_string(), name);
     }
     for bad in ["", "UPPER", "a:", "a@sha256:0", "quay.io/", ":tag", "a b", "a:b:c", "http://quay.io/a"] {
-        assert!(bad.parse::<Image>().is_err(), "{bad:?}");
+        assert!(bad.parse::<UpstreamImage>().is_err(), "{bad:?}");
     }
     for bad in ["linux", "linux/", "linux/a/b/c", "", "Linux/amd64"] {
         assert!(bad.parse::<Platform>().is_err(), "{bad:?}");

@@ -59,7 +59,7 @@ impl Cluster {
         let level_delay = Duration::from_secs(3600);
         let settings = trow_raft_consensus::Settings {
             level_delay,
-            ..trow_raft_consensus::Settings::alone(ME, dir.path())
+            ..trow_raft_consensus::Settings::single_node(ME, dir.path())
         };
         let metadata = Metadata::open(settings).await.unwrap();
         metadata.initialize(BTreeSet::from([ME])).await.unwrap();
@@ -122,13 +122,13 @@ async fn nothing_is_collected_until_foreign_layers_are_referenced() {
     }
     assert!(matches!(cluster.collect().await, Err(ReclaimError::Paused(_))));
     assert!(cluster.serves("app", "garbage"));
-    let users = image::users_of(&cluster.view(), &[digest("base")].into()).unwrap();
+    let users = image::manifests_referencing(&cluster.view(), &[digest("base")].into()).unwrap();
     assert_eq!(users, [(repo("app"), image)].into(), "a purge must know the layer's users meanwhile");
 
     cluster.upgrade().await;
     assert_eq!(cluster.collect().await.unwrap(), 1);
     assert!(cluster.serves("app", "base") && !cluster.serves("app", "garbage"));
-    assert_eq!(cluster.view().users_of(&digest("base")).unwrap(), [(repo("app"), image)]);
+    assert_eq!(cluster.view().manifests_referencing(&digest("base")).unwrap(), [(repo("app"), image)]);
 }
 
 #[tokio::test]
@@ -213,7 +213,7 @@ async fn a_cached_manifest_gets_its_references() {
 
 #[tokio::test]
 async fn a_tag_pushed_before_the_upgrade_is_kept_if_the_log_or_the_clock_makes_it_the_newest() {
-    use trow_api_policy::retention::{Rules, plan};
+    use trow_api_policy::retention::{RetentionPolicy, plan};
 
     let cluster = Cluster::at_level_9().await;
     let push = async |tag: &str| {
@@ -225,8 +225,10 @@ async fn a_tag_pushed_before_the_upgrade_is_kept_if_the_log_or_the_clock_makes_i
             .await;
     };
     let due = || {
-        let rules =
-            Rules::parse("{version: 1, delete: [{repos: [app], tags: ['*'], unless: {newest: 1}}]}").unwrap();
+        let rules = RetentionPolicy::parse(
+            "{version: 1, delete: [{repos: [app], tags: ['*'], unless: {newest: 1}}]}",
+        )
+        .unwrap();
         let clock = plan::Clock { now: std::time::SystemTime::now(), grace: Duration::ZERO };
         let due = plan::plan(&cluster.view(), &rules, &repo("app"), clock).unwrap().due;
         due.iter().map(|due| due.reference.to_string()).collect::<Vec<_>>()

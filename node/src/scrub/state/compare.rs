@@ -57,7 +57,7 @@ impl Comparison {
         loop {
             let (found, is_final) = self.once(max_age + began.elapsed()).await;
             let is_late = *give_up.get_or_insert(Instant::now() + PATIENCE) <= Instant::now();
-            if (is_final || is_late) && found.installs == *self.metadata.installed().borrow() {
+            if (is_final || is_late) && found.installs == *self.metadata.snapshot_installs().borrow() {
                 return found;
             }
             sleep(PAUSE).await;

@@ -34,7 +34,7 @@ impl OwnRows {
     pub(super) async fn read(&self, metadata: &Metadata, max_age: Duration) -> Reading {
         let asked = Instant::now();
         let mut last = self.last.clone().lock_owned().await;
-        let installs = *metadata.installed().borrow();
+        let installs = *metadata.snapshot_installs().borrow();
         let counts = |last: &Reading| {
             last.installs == installs && asked.saturating_duration_since(last.ended) <= max_age
         };
@@ -45,9 +45,9 @@ impl OwnRows {
         let (metadata, limit) = (metadata.clone(), self.limit.clone());
         let reading = tokio::spawn(async move {
             let pace = |bytes| limit.take(bytes);
-            let damage = match metadata.state_damage(pace).await {
+            let damage = match metadata.verify_state(pace).await {
                 // What a second reading does not find was not on the disk.
-                Some(_) => metadata.state_damage(pace).await,
+                Some(_) => metadata.verify_state(pace).await,
                 None => None,
             };
             last.insert(Reading { damage, installs, ended: Instant::now() }).clone()

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use axum::Router;
 use axum::extract::Request;
 use tower::util::MapRequestLayer;
-use trow_api_oci::http::middleware::Refused;
+use trow_api_oci::http::middleware::RejectedRequest;
 use trow_api_spec::Problem;
 
 use super::StateScrub;
@@ -26,7 +26,7 @@ impl StateScrub {
         let refuses = self.refuses.clone();
         router.layer(MapRequestLayer::new(move |mut request: Request| {
             if refuses.load(Ordering::Relaxed) && !STILL_ANSWERED.contains(&request.uri().path()) {
-                request.extensions_mut().insert(Refused(Problem::Unavailable, WHY));
+                request.extensions_mut().insert(RejectedRequest(Problem::Unavailable, WHY));
             }
             request
         }))

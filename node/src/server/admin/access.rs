@@ -10,13 +10,13 @@ use futures::future::join_all;
 use http::{Method, Uri};
 use serde::Deserialize;
 use trow_api_oci::Auth;
-use trow_api_policy::access::check::{Accounts, Check};
-use trow_api_policy::access::issuer::{IssuerProblem, TokenRefusal};
-use trow_api_policy::access::{AccessDocument, Caller, Rights, explain};
+use trow_api_policy::access::check::{Accounts, Validator};
+use trow_api_policy::access::oidc::{ProviderProblem, TokenRejection};
+use trow_api_policy::access::{AccessPolicy, Caller, Permissions, explain};
 use trow_api_policy::image_policy::{Invalid, LENGTH_MAX};
 use trow_api_spec::Prefixes;
 use trow_raft_types::command::ACCESS_LEVEL;
-use trow_raft_types::{Command, Outcome, Refusal};
+use trow_raft_types::{Command, Outcome, Rejection};
 
 use super::document::access::{AccessAnswer, AccessQuestion, LogIdDocument};
 use super::document::policy::{PolicyDocument, PolicySetDocument};
@@ -39,7 +39,7 @@ struct SetQuery {
 pub(super) async fn answer(
     auth: &Auth,
     prefixes: &Prefixes,
-    rights: &Rights,
+    rights: &Permissions,
     route: (&Method, &[&str]),
     uri: &Uri,
     body: Body,
@@ -68,8 +68,8 @@ async fn get(auth: &Auth, prefixes: &Prefixes) -> Result<PolicyDocument, AdminEr
     let (text, limits) = (String::from_utf8_lossy(&row.document).into_owned(), rules.limits());
     let prefixes = prefixes.clone();
     let get = move || {
-        let document = AccessDocument::parse(&text).map_err(AdminError::Policy)?;
-        let warnings = Check::new(&document, &accounts).warnings(limits, &prefixes);
+        let document = AccessPolicy::parse(&text).map_err(AdminError::Policy)?;
+        let warnings = Validator::new(&document, &accounts).warnings(limits, &prefixes);
         Ok(PolicyDocument { revision: Some(row.revision), document: Some(text), warnings, stale })
     };
     blocking(get).await
@@ -85,18 +85,18 @@ async fn set(
     let (metadata, limits) = (&auth.parts().metadata, auth.parts().rules.limits());
     let text = request::text(body, "an access policy", LENGTH_MAX).await?;
     metadata.check_level(ACCESS_LEVEL)?;
-    let (document, text) = blocking(move || (AccessDocument::parse(&text), text)).await;
+    let (document, text) = blocking(move || (AccessPolicy::parse(&text), text)).await;
     let document = document.map_err(AdminError::Policy)?;
     let current = metadata.read(CONFIRM_FOR_CHANGE).await?.access()?;
     let accounts = auth.accounts()?;
-    let check = Check::new(&document, &accounts);
-    let (mut mistakes, mut warnings) = (check.mistakes(), check.warnings(limits, prefixes));
+    let check = Validator::new(&document, &accounts);
+    let (mut mistakes, mut warnings) = (check.errors(), check.warnings(limits, prefixes));
     let problems = join_all(document.issuers.iter().map(|issuer| auth.parts().verifier.check(issuer))).await;
     for (issuer, problem) in document.issuers.iter().zip(problems) {
         let (field, line) = (format!("issuers.{}", issuer.name), issuer.line);
         match problem {
-            Some(IssuerProblem::Mistake(why)) => mistakes.push(Invalid { field, line, column: 1, why }),
-            Some(IssuerProblem::Warning(why)) => warnings.push(format!("line {line}: {field}: {why}")),
+            Some(ProviderProblem::Error(why)) => mistakes.push(Invalid { field, line, column: 1, why }),
+            Some(ProviderProblem::Warning(why)) => warnings.push(format!("line {line}: {field}: {why}")),
             None => {}
         }
     }
@@ -108,7 +108,7 @@ async fn set(
     }
     let command = Command::SetAccess { base: query.revision, document: text.into() };
     let applied = metadata.propose(caller.name(), command).await?;
-    if let Outcome::Refused(Refusal::RevisionDiffers { current }) = applied.outcome {
+    if let Outcome::Rejected(Rejection::RevisionDiffers { current }) = applied.outcome {
         return Err(AdminError::Conflict(format!(
             "the access policy was not set, because it has changed to revision {current}: see `trow access diff`"
         )));
@@ -122,8 +122,8 @@ async fn set(
 
 /// Refuses to replace the `current` document by one without administrators, if it has any.
 fn check_lockout(current: &str, accounts: &Accounts, caller: &Caller, force: bool) -> Result<(), AdminError> {
-    let current = AccessDocument::parse(current).unwrap_or_default();
-    let Some(line) = Check::new(&current, accounts).administrator_line() else { return Ok(()) };
+    let current = AccessPolicy::parse(current).unwrap_or_default();
+    let Some(line) = Validator::new(&current, accounts).administrator_line() else { return Ok(()) };
     let why = format!(
         "the access policy was not set: it grants `cluster: [admin]` to no existing user or robot account, so all \
          current administrators (line {line} of the current policy) would be locked out; add one, or use --force \
@@ -153,19 +153,19 @@ async fn explain(
     };
     match (question.who, question.token) {
         (None, None) => {
-            answer.holders = Some(blocking(move || explain::holders(&rules, &accounts, &repo)).await)
+            answer.holders = Some(blocking(move || explain::grantees(&rules, &accounts, &repo)).await)
         }
         (Some(who), None) => {
             let explained = explain::for_name(&rules, Some(&accounts), &who, question.claims, &repo);
             answer.caller = Some(explained.map_err(AdminError::BadRequest)?);
         }
-        (None, Some(token)) => match auth.holder_of(&rules, token.trim()).await {
+        (None, Some(token)) => match auth.verify_oidc_token(&rules, token.trim()).await {
             Ok((holder, _)) => {
                 answer.caller =
-                    Some(explain::for_rights(&rules.rights(Caller::Issued(Arc::new(holder))), &repo));
+                    Some(explain::for_permissions(&rules.permissions(Caller::Oidc(Arc::new(holder))), &repo));
             }
-            Err(TokenRefusal::Invalid(why)) => answer.refused = Some(why),
-            Err(TokenRefusal::Unavailable(why)) => return Err(AdminError::Unavailable(why)),
+            Err(TokenRejection::Invalid(why)) => answer.refused = Some(why),
+            Err(TokenRejection::Unavailable(why)) => return Err(AdminError::Unavailable(why)),
         },
         (Some(_), Some(_)) => {
             return Err(AdminError::BadRequest("specify either `who` or `token`".to_owned()));

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use trow_api_oci::Auth;
-use trow_api_policy::access::ClusterRight;
+use trow_api_policy::access::ClusterPermission;
 
 use super::error::AdminError;
 use super::json;
@@ -96,7 +96,7 @@ async fn send(
         let Some((auth, head, closing)) = &follower else { return Ok(()) };
         let is_closing = tokio::time::timeout(FOLLOW_EVERY, closing.cancelled()).await.is_ok();
         // A right that is taken away must not last as long as a connection does.
-        if is_closing || auth.require(ClusterRight::Audit, head, &auth.client(head)).await.is_err() {
+        if is_closing || auth.require(ClusterPermission::Audit, head, &auth.client(head)).await.is_err() {
             return Ok(());
         }
     }

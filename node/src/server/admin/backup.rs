@@ -18,7 +18,7 @@ use trow_api_oci::Blobs as _;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::backup;
 use trow_raft_types::command::{BACKUP_LEVEL, DATA_SAFETY_LEVEL};
-use trow_raft_types::{BackupId, ClusterId, Command, Digest, Outcome, Refusal};
+use trow_raft_types::{BackupId, ClusterId, Command, Digest, Outcome, Rejection};
 
 use super::error::AdminError;
 use super::metadata::{CONFIRM_FOR_CHANGE, change};
@@ -126,8 +126,8 @@ async fn change_hold(metadata: &Metadata, actor: &str, command: Command) -> Resu
     }
     match metadata.propose(actor, command).await?.outcome {
         Outcome::Done => Ok(()),
-        Outcome::Refused(Refusal::NotFound) => Err(hold_is_gone()),
-        Outcome::Refused(refusal) => {
+        Outcome::Rejected(Rejection::NotFound) => Err(hold_is_gone()),
+        Outcome::Rejected(refusal) => {
             Err(AdminError::Conflict(format!("failed to update the backup hold: {refusal}")))
         }
     }

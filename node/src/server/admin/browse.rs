@@ -25,7 +25,7 @@ use std::time::Duration;
 use axum::response::{IntoResponse as _, Response};
 use http::request::Parts;
 use tokio::sync::Semaphore;
-use trow_api_policy::access::{ClusterRight, Rights, Verb};
+use trow_api_policy::access::{ClusterPermission, Permissions, Verb};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::RepoName;
@@ -67,7 +67,7 @@ pub struct Browse {
 /// A caller who looks at repositories.
 #[derive(Clone)]
 struct Viewer {
-    rights: Rights,
+    rights: Permissions,
     sees_all: bool,
 }
 
@@ -116,8 +116,8 @@ impl Browse {
 }
 
 impl Viewer {
-    fn new(rights: Rights) -> Viewer {
-        Viewer { sees_all: rights.decide_cluster(ClusterRight::View).is_some(), rights }
+    fn new(rights: Permissions) -> Viewer {
+        Viewer { sees_all: rights.decide_cluster(ClusterPermission::View).is_some(), rights }
     }
 
     fn sees(&self, repo: &RepoName) -> bool {
@@ -164,22 +164,23 @@ pub(super) async fn serve(admin: &Admin, path: &str, head: &Parts) -> Response {
         Err(Refused::Failed(error)) => error.into_response(),
         Err(Refused::Untagged(repo)) => {
             let why = format!("listing the untagged images of {repo} requires push or delete permission");
-            admin.auth.refuse(&viewer.rights, head, &client, why).into_response()
+            admin.auth.deny(&viewer.rights, head, &client, why).into_response()
         }
         Err(Refused::Hidden(repo)) => {
             let (who, what) =
                 (viewer.rights.caller().name(), repo.as_ref().map_or("any repository", RepoName::as_str));
             let why = format!("{who} may not pull from {what}: this requires a rule with `can: [pull]`");
-            admin.auth.refuse(&viewer.rights, head, &client, why).into_response()
+            admin.auth.deny(&viewer.rights, head, &client, why).into_response()
         }
     }
 }
 
 async fn answer(admin: &Admin, viewer: &Viewer, path: &str, head: &Parts) -> Result<Response, Refused> {
-    if !(viewer.sees_all || viewer.rights.has_name() || viewer.rights.may_below(Verb::Pull, "")) {
+    if !(viewer.sees_all || viewer.rights.is_authenticated() || viewer.rights.may_below(Verb::Pull, "")) {
         return Err(Refused::Hidden(None));
     }
-    let _turn = if viewer.rights.has_name() { None } else { admin.browse.strangers.acquire().await.ok() };
+    let _turn =
+        if viewer.rights.is_authenticated() { None } else { admin.browse.strangers.acquire().await.ok() };
     let uri = &head.uri;
     Ok(match path {
         "repos" => json(repos::list(admin, viewer, query(uri)?).await?),
@@ -191,9 +192,9 @@ async fn answer(admin: &Admin, viewer: &Viewer, path: &str, head: &Parts) -> Res
 
 /// Whether the caller is told the digests of images without a tag. `/v2` lists none, so removing a tag hides what was
 /// pushed by mistake from those who only pull.
-pub fn sees_untagged(rights: &Rights, repo: &RepoName) -> bool {
+pub fn sees_untagged(rights: &Permissions, repo: &RepoName) -> bool {
     let may_change = [Verb::Create, Verb::Delete].into_iter().any(|verb| rights.may(verb, repo));
-    may_change || rights.decide_cluster(ClusterRight::View).is_some()
+    may_change || rights.decide_cluster(ClusterPermission::View).is_some()
 }
 
 fn page_size(n: Option<usize>) -> usize {

@@ -12,7 +12,7 @@ mod registries;
 use axum::response::Response;
 use http::Uri;
 use serde::Deserialize;
-use trow_api_spec::Image;
+use trow_api_spec::UpstreamImage;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::Command;
 
@@ -51,7 +51,7 @@ pub(super) async fn unpin(metadata: &Metadata, actor: &str, uri: &Uri) -> Result
 async fn set_pin(
     metadata: &Metadata,
     actor: &str,
-    image: &Image,
+    image: &UpstreamImage,
     pinned: bool,
 ) -> Result<Response, AdminError> {
     let pin = vec![(image.name.as_stored().clone(), image.reference.clone())];

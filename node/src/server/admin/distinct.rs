@@ -43,7 +43,8 @@ mod tests {
     /// Count and sample of a member that has the blobs of `range`.
     fn member(range: std::ops::Range<u32>) -> (u64, Vec<u64>) {
         let count = range.len() as u64;
-        let mut all: Vec<u64> = range.map(|number| Digest::sha256(&number.to_be_bytes()).number()).collect();
+        let mut all: Vec<u64> =
+            range.map(|number| Digest::sha256(&number.to_be_bytes()).prefix_u64()).collect();
         all.sort_unstable();
         all.truncate(SAMPLE);
         (count, all)

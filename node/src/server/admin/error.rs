@@ -6,7 +6,7 @@ use http::StatusCode;
 use trow_api_policy::image_policy::Invalid;
 use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::{ProposeError, Unconfirmed};
-use trow_raft_types::Refusal;
+use trow_raft_types::Rejection;
 
 use crate::reclaim::steps::ReclaimError;
 use crate::recovery::RecoveryError;
@@ -64,17 +64,17 @@ impl From<Unconfirmed> for AdminError {
 impl From<ProposeError> for AdminError {
     fn from(error: ProposeError) -> Self {
         match error {
-            ProposeError::Refused(why) => AdminError::Conflict(why),
+            ProposeError::Rejected(why) => AdminError::Conflict(why),
             ProposeError::Level { .. } => AdminError::Conflict(error.to_string()),
             other => AdminError::Unavailable(other.to_string()),
         }
     }
 }
 
-impl From<Refusal> for AdminError {
-    fn from(refusal: Refusal) -> Self {
+impl From<Rejection> for AdminError {
+    fn from(refusal: Rejection) -> Self {
         match refusal {
-            Refusal::UnknownMember | Refusal::NotFound | Refusal::Removed => {
+            Rejection::UnknownMember | Rejection::NotFound | Rejection::Removed => {
                 AdminError::NotFound(refusal.to_string())
             }
             other => AdminError::Conflict(other.to_string()),

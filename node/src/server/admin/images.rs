@@ -11,8 +11,8 @@ mod undelete;
 use axum::body::Body;
 use axum::response::Response;
 use http::{Method, Uri};
-use trow_api_oci::registry::recount::Recount;
-use trow_api_policy::access::Rights;
+use trow_api_oci::registry::cached_count::CachedCount;
+use trow_api_policy::access::Permissions;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::command::RECLAIM_LEVEL;
 
@@ -33,14 +33,14 @@ pub struct Images {
     metadata: Metadata,
     settings: Settings,
     meter: Meter,
-    untagged: Recount<Untagged>,
+    untagged: CachedCount<Untagged>,
     files: AskMembers,
 }
 
 impl Images {
     /// With the settings of this node.
     pub fn new(metadata: Metadata, settings: Settings, meter: Meter, files: AskMembers) -> Images {
-        Images { metadata, settings, meter, files, untagged: Recount::new(untagged::count) }
+        Images { metadata, settings, meter, files, untagged: CachedCount::new(untagged::count) }
     }
 
     /// This node's `gc.grace`.
@@ -55,7 +55,7 @@ impl Images {
 
     pub(super) async fn answer(
         &self,
-        rights: &Rights,
+        rights: &Permissions,
         method: &Method,
         path: &str,
         uri: &Uri,

@@ -15,7 +15,7 @@ use serde::Deserialize;
 use trow_api_admission::Explainer;
 use trow_api_policy::image_policy::{self, Invalid, LENGTH_MAX, Policy};
 use trow_raft_consensus::{Metadata, ProposeError};
-use trow_raft_types::{Applied, Command, Outcome, Refusal};
+use trow_raft_types::{Applied, Command, Outcome, Rejection};
 
 use super::document::policy::{PolicyDocument, PolicySetDocument};
 use super::error::{AdminError, NO_QUORUM};
@@ -115,7 +115,8 @@ pub async fn change(
     let warnings = explainer.warnings(policy)?;
     let command = Command::SetPolicy { base, document: document.into() };
     let applied = metadata.propose(actor, command).await.map_err(not_set)?;
-    if let (Some(base), Outcome::Refused(Refusal::RevisionDiffers { current })) = (base, &applied.outcome) {
+    if let (Some(base), Outcome::Rejected(Rejection::RevisionDiffers { current })) = (base, &applied.outcome)
+    {
         return Err(AdminError::Conflict(other_revision(base, *current)));
     }
     let applied = accepted(applied)?;

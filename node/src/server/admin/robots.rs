@@ -10,8 +10,8 @@ use http::header::CACHE_CONTROL;
 use http::{HeaderValue, Method};
 use trow_api_oci::Auth;
 use trow_api_oci::auth::robot::{new_secret, now};
-use trow_api_policy::access::{Caller, ROBOT_PREFIX, RobotCaller, is_plain_name};
-use trow_raft_types::{Command, Outcome, Refusal, Robot, RobotSecret};
+use trow_api_policy::access::{Caller, ROBOT_PREFIX, RobotCaller, is_valid_name};
+use trow_raft_types::{Command, Outcome, Rejection, Robot, RobotSecret};
 
 use super::blob::rfc3339;
 use super::document::access::{
@@ -38,7 +38,7 @@ impl FromStr for RobotName {
         let name = text.strip_prefix(ROBOT_PREFIX).unwrap_or(text);
         let why = "a robot account name must be at most 64 lower-case letters, digits, '.', '_' and '-', and start \
             with a letter or digit";
-        is_plain_name(name).then(|| RobotName(name.to_owned())).ok_or(why)
+        is_valid_name(name).then(|| RobotName(name.to_owned())).ok_or(why)
     }
 }
 
@@ -90,7 +90,7 @@ async fn create(
         groups: groups(asked.groups.unwrap_or_default())?,
         secret: RobotSecret { hash, expires_at: life.map(|life| now() + life) },
         previous: None,
-        life,
+        secret_lifetime: life,
         created_at: now(),
         created_by: actor.to_owned(),
     };
@@ -107,7 +107,7 @@ async fn rotate(
     let row =
         auth.parts().metadata.read(CONFIRM_FOR_CHANGE).await?.robot(&name)?.ok_or_else(|| unknown(&name))?;
     let (old, (secret, hash)) = (row.robot, new_secret());
-    let life = asked.expires.as_deref().map_or(Ok(old.life), life)?;
+    let life = asked.expires.as_deref().map_or(Ok(old.secret_lifetime), life)?;
     let until = (now() + overlap.unwrap_or(OVERLAP.as_millis() as u64))
         .min(old.secret.expires_at.unwrap_or(u64::MAX));
     let robot = Robot {
@@ -115,7 +115,7 @@ async fn rotate(
         secret: RobotSecret { hash, expires_at: life.map(|life| now() + life) },
         // Without an overlap it is gone at once, whatever the clocks of other nodes say.
         previous: (overlap != Some(0)).then_some(RobotSecret { expires_at: Some(until), ..old.secret }),
-        life,
+        secret_lifetime: life,
         ..old
     };
     put(auth, actor, (name, row.revision), robot, secret).await
@@ -131,7 +131,7 @@ async fn put(
 ) -> Result<Response, AdminError> {
     let (metadata, shown) = (&auth.parts().metadata, document(&name, &robot));
     let applied = metadata.propose(actor, Command::PutRobot { name: name.clone(), base, robot }).await?;
-    if let Outcome::Refused(Refusal::RevisionDiffers { .. }) = applied.outcome {
+    if let Outcome::Rejected(Rejection::RevisionDiffers { .. }) = applied.outcome {
         return Err(AdminError::Conflict(match base {
             0 => {
                 format!("{} already exists: use `trow robot rotate {name}` for a new secret", shown.name)
@@ -143,7 +143,7 @@ async fn put(
     let missed = propagate_access(metadata, applied.index).await;
     tracing::info!(robot = shown.name, index = applied.index, "issued robot account secret");
     let caller = RobotCaller { name: shown.name.clone(), groups: shown.groups.clone(), expires_at: None };
-    let is_named = auth.parts().rules.get()?.rights(Caller::Robot(Arc::new(caller))).is_in_a_rule();
+    let is_named = auth.parts().rules.get()?.permissions(Caller::Robot(Arc::new(caller))).has_explicit_rule();
     let warning = format!(
         "no rule matches {} or its groups yet, so it has only the permissions of `anyone`: see `trow access`",
         shown.name
@@ -158,7 +158,7 @@ async fn put(
 async fn delete(auth: &Auth, actor: &str, RobotName(name): RobotName) -> Result<Response, AdminError> {
     let metadata = &auth.parts().metadata;
     let applied = metadata.propose(actor, Command::RemoveRobot { name: name.clone() }).await?;
-    if applied.outcome == Outcome::Refused(Refusal::NotFound) {
+    if applied.outcome == Outcome::Rejected(Rejection::NotFound) {
         return Err(unknown(&name));
     }
     let applied = accepted(applied)?;
@@ -208,7 +208,7 @@ fn milliseconds(field: &str, text: &str) -> Result<u64, AdminError> {
 fn groups(mut groups: Vec<String>) -> Result<Vec<String>, AdminError> {
     groups.sort();
     groups.dedup();
-    match groups.iter().find(|group| !is_plain_name(group)) {
+    match groups.iter().find(|group| !is_valid_name(group)) {
         Some(bad) => Err(AdminError::BadRequest(format!(
             "{bad:?}: a group name must be at most 64 lower-case letters, digits, '.', '_' and '-', without the \
              group: prefix"

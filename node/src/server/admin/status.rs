@@ -73,7 +73,7 @@ async fn ask(admin: &Admin) -> Result<StatusDocument, AdminError> {
         voters: metadata.voters().into_iter().collect(),
         answers: answers.into_iter().map(|answer| (answer.node, answer)).collect(),
         me: metadata.id(),
-        grace: metadata.grace(),
+        grace: metadata.repair_grace(),
         blobs_in: blobs_in.clone(),
         stateful_set: stateful_set(),
         asked_at,
@@ -146,8 +146,10 @@ impl ClusterView {
                 cached: distinct(self.answers.values().map(MemberReport::cached)),
             },
             policy_revision: view.policy_revision()?,
-            level_rise: LevelRise::next(view)?
-                .map(|rise| LevelRiseDocument { level: rise.level, in_ms: rise.left.as_millis() as u64 }),
+            level_rise: LevelRise::next(view)?.map(|rise| LevelRiseDocument {
+                level: rise.level,
+                in_ms: rise.remaining.as_millis() as u64,
+            }),
             stateful_set: self.stateful_set.clone(),
             restoring: view.is_restoring()?,
             last_backup_at: view.last_backup_at()?.and_then(rfc3339),
@@ -262,7 +264,7 @@ impl ClusterView {
         let answers = self.answers.values().filter(|answer| self.is_live(answer.node));
         answers.for_each(|answer| add(answer.missing()));
         let goal =
-            (self.view.rf()? as usize).min(members.iter().filter(|member| member.state.counts()).count());
+            (self.view.rf()? as usize).min(members.iter().filter(|member| member.state.has_joined()).count());
         for (partition, id) in partitions.iter().zip(PartitionId::all()) {
             let alive = partition.owners.iter().filter(|owner| self.is_live(owner.node)).count();
             if alive < goal {

@@ -77,8 +77,10 @@ impl Node {
         let (log, data) = (dir.path().join("raft"), dir.path().join("data"));
         std::fs::create_dir_all(&log).unwrap();
         std::fs::create_dir_all(&data).unwrap();
-        let settings =
-            trow_raft_consensus::Settings { level_delay, ..trow_raft_consensus::Settings::alone(ME, &log) };
+        let settings = trow_raft_consensus::Settings {
+            level_delay,
+            ..trow_raft_consensus::Settings::single_node(ME, &log)
+        };
         let metadata = Metadata::open(settings).await.unwrap();
         metadata.initialize(BTreeSet::from([ME])).await.unwrap();
         let member = Member {
@@ -175,8 +177,8 @@ impl Node {
                 rules: trow_api_oci::AuthSettings::default().rules(metadata.clone()),
                 admin_token: AdminToken::new(TOKEN),
                 token_key: Arc::new(|_, _| [0; 32]),
-                verifier: Arc::new(trow_api_policy::access::issuer::NoVerifier),
-                trail: Arc::new(trow_api_oci::audit::NoTrail),
+                verifier: Arc::new(trow_api_policy::access::oidc::NoVerifier),
+                audit: Arc::new(trow_api_oci::audit::NoopAuditSink),
                 settings: trow_api_oci::AuthSettings::default(),
             }),
             trust: Trust::new((&metadata).into(), Arc::new(cluster), true, None),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use trow_raft_consensus::Metadata;
 use trow_raft_state::LevelRise;
-use trow_raft_types::{Member, Outcome, Refusal};
+use trow_raft_types::{Member, Outcome, Rejection};
 
 use super::document::UpgradeDocument;
 use super::error::AdminError;
@@ -28,8 +28,8 @@ pub(super) async fn finish(metadata: &Metadata, actor: &str) -> Result<UpgradeDo
         match metadata.propose(actor, command).await?.outcome {
             Outcome::Done => return risen(metadata, level).await,
             // The leader was faster, and wrote something of its own.
-            Outcome::Refused(Refusal::RevisionDiffers { .. }) => {}
-            Outcome::Refused(refusal) => return Err(refusal.into()),
+            Outcome::Rejected(Rejection::RevisionDiffers { .. }) => {}
+            Outcome::Rejected(refusal) => return Err(refusal.into()),
         }
     }
 }

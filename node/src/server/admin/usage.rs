@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trow_api_oci::registry::recount::Recount;
+use trow_api_oci::registry::cached_count::CachedCount;
 use trow_raft_state::{Page, StateError, View};
 use trow_raft_types::{Digest, RepoName};
 
@@ -27,13 +27,13 @@ const GROWTH_DAYS: u64 = 30;
 #[derive(Clone)]
 pub struct Usage {
     settings: Settings,
-    grew_per_day: Recount<Option<u64>>,
+    grew_per_day: CachedCount<Option<u64>>,
 }
 
 impl Usage {
     /// With the settings of this node.
     pub fn new(settings: Settings) -> Usage {
-        Usage { settings, grew_per_day: Recount::new(grew_per_day) }
+        Usage { settings, grew_per_day: CachedCount::new(grew_per_day) }
     }
 }
 

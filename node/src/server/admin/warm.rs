@@ -9,7 +9,7 @@ use http::header::CONTENT_TYPE;
 
 use super::error::AdminError;
 use crate::proxy::warm::event::Request;
-use crate::proxy::warm::{Image, Platform, Platforms, Warmer};
+use crate::proxy::warm::{Platform, Platforms, UpstreamImage, Warmer};
 
 /// The largest request, in bytes.
 const REQUEST: usize = 1 << 20;
@@ -25,7 +25,7 @@ pub(super) async fn warm(warmer: &Warmer, body: Body) -> Result<Response, AdminE
     if asked.images.is_empty() || asked.images.len() > IMAGES {
         return Err(bad(format!("specify between 1 and {IMAGES} images")));
     }
-    let images: Result<Vec<Image>, _> = asked.images.iter().map(|image| image.parse()).collect();
+    let images: Result<Vec<UpstreamImage>, _> = asked.images.iter().map(|image| image.parse()).collect();
     let images = images.map_err(|error| bad(error.to_string()))?;
     let platforms: Result<Vec<Platform>, _> =
         asked.platforms.iter().map(|platform| platform.parse()).collect();

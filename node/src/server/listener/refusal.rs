@@ -4,7 +4,7 @@
 //! replaced by another request, which the router answers with the error. Its path is random, so that no client can send it.
 
 use http::{HeaderMap, HeaderValue, Request, Uri};
-use trow_api_oci::http::middleware::Refused;
+use trow_api_oci::http::middleware::RejectedRequest;
 use trow_api_oci::http::request_id::{self, RequestId};
 use trow_api_spec::Problem;
 
@@ -44,7 +44,7 @@ impl Refusals {
         .into_bytes()
     }
 
-    /// Marks `request` as [`Refused`] if it is the replacement.
+    /// Marks `request` as [`RejectedRequest`] if it is the replacement.
     pub(super) fn mark<B>(&self, request: &mut Request<B>) {
         if request.uri().path() != self.path {
             return;
@@ -65,6 +65,6 @@ impl Refusals {
             _ => (Problem::HeadTooLarge, "the request headers are too large"),
         };
         *request.uri_mut() = Uri::from_static("/");
-        request.extensions_mut().insert(Refused(problem, message));
+        request.extensions_mut().insert(RejectedRequest(problem, message));
     }
 }

@@ -43,7 +43,7 @@ async fn start(limits: Limits) -> Server {
         .route("/big", get(big))
         .route("/slow", get(slow))
         .route("/early", put(early))
-        .layer(axum::middleware::from_fn(trow_api_oci::http::middleware::refuse))
+        .layer(axum::middleware::from_fn(trow_api_oci::http::middleware::reject_marked))
         .layer(axum::middleware::from_fn(named));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use time::OffsetDateTime;
 use trow_raft_consensus::ProposeError;
 use trow_raft_state::{StateError, View};
-use trow_raft_types::{Command, Outcome, Refusal};
+use trow_raft_types::{Command, Outcome, Rejection};
 
 use super::authority::{Authorities, AuthorityError};
 use super::leaf::LeafError;
@@ -41,7 +41,7 @@ pub enum WebhookCaError {
     Propose(#[from] ProposeError),
     /// The state refuses it.
     #[error("failed to create the webhook CA: {0}")]
-    Refused(Refusal),
+    Refused(Rejection),
 }
 
 /// The authorities in the state.
@@ -102,8 +102,8 @@ impl Keyring {
         let applied = (self.agreed.propose)(actor, command).await?;
         match applied.outcome {
             Outcome::Done => Ok(Some(applied.index)),
-            Outcome::Refused(Refusal::RevisionDiffers { .. }) => Ok(None),
-            Outcome::Refused(refusal) => Err(WebhookCaError::Refused(refusal)),
+            Outcome::Rejected(Rejection::RevisionDiffers { .. }) => Ok(None),
+            Outcome::Rejected(refusal) => Err(WebhookCaError::Refused(refusal)),
         }
     }
 }

@@ -107,7 +107,7 @@ impl World {
         let (dir, me) = (tempfile::tempdir().unwrap(), NodeId(1));
         let raft = dir.path().join("raft");
         std::fs::create_dir_all(&raft).unwrap();
-        let metadata = Metadata::open(trow_raft_consensus::Settings::alone(me, &raft)).await.unwrap();
+        let metadata = Metadata::open(trow_raft_consensus::Settings::single_node(me, &raft)).await.unwrap();
         metadata.initialize(BTreeSet::from([me])).await.unwrap();
         let member = Member {
             id: me,

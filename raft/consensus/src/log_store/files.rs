@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use super::Loss;
 use super::table::{BYTES, COMMITTED, ENTRIES, LOSS, META, PURGED, VOTE, WAL};
-use super::wal::{RECORD_MAX, Wal, join};
+use super::wal::{RECORD_MAX, Wal, merge_records};
 use super::writer::Op;
 use crate::proto::raft::WalRecord;
 use crate::proto::raft::wal_record::Indexed;
@@ -19,14 +19,14 @@ use crate::wire;
 pub(super) struct Files {
     db: Arc<Database>,
     wal: Wal,
-    wal_use: WalUse,
+    wal_use: WalState,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum WalUse {
-    NotYet,
+enum WalState {
+    Disabled,
     /// The file is initialized, and is used from the next commit on.
-    Wanted,
+    Enabled,
     /// This process will not use the WAL.
     Never,
 }
@@ -34,7 +34,7 @@ enum WalUse {
 impl Files {
     /// Replays the records that a crashed process left in the WAL. The database then contains the whole log.
     pub(super) fn recover(db: Arc<Database>, wal: Wal, has_loss: bool) -> Result<Files, redb::Error> {
-        let mut files = Files { db, wal, wal_use: WalUse::NotYet };
+        let mut files = Files { db, wal, wal_use: WalState::Disabled };
         if files.wal.is_in_use() {
             // Record the loss in the same commit, because the next WAL turn overwrites the evidence.
             let loss = files.wal.has_unreadable_end().then_some(Loss::Entries).filter(|_| !has_loss);
@@ -52,8 +52,8 @@ impl Files {
             return Ok(());
         }
         if ops.iter().any(|op| matches!(op, Op::Close)) {
-            self.wal_use = WalUse::Never;
-        } else if self.wal_use == WalUse::NotYet && ops.iter().any(|op| matches!(op, Op::UseWal)) {
+            self.wal_use = WalState::Never;
+        } else if self.wal_use == WalState::Disabled && ops.iter().any(|op| matches!(op, Op::UseWal)) {
             self.prepare_wal()?;
         }
         self.commit(ops)
@@ -67,10 +67,10 @@ impl Files {
     fn prepare_wal(&mut self) -> Result<(), redb::Error> {
         if let Err(error) = self.wal.prepare() {
             tracing::warn!(cause = %error, "failed to write raft/log.wal, using slower writes");
-            self.wal_use = WalUse::Never;
+            self.wal_use = WalState::Never;
             return Ok(());
         }
-        self.wal_use = WalUse::Wanted;
+        self.wal_use = WalState::Enabled;
         // Commit an empty turn. If redb later discards a corrupt commit, the previous one also has a mark, so
         // the loss is detected.
         self.commit(&[])
@@ -78,7 +78,7 @@ impl Files {
 
     /// Commits the WAL's records and then `ops` to the database.
     fn commit(&mut self, ops: &[Op]) -> Result<(), redb::Error> {
-        let mark = self.wal.next_mark(self.wal_use == WalUse::Wanted);
+        let mark = self.wal.next_mark(self.wal_use == WalState::Enabled);
         let txn = self.db.begin_write()?;
         {
             let mut tables = Tables { entries: txn.open_table(ENTRIES)?, meta: txn.open_table(META)? };
@@ -102,7 +102,7 @@ fn small_appends(ops: &[Op]) -> Option<WalRecord> {
         return None;
     }
     ops.iter().try_fold(WalRecord::default(), |all, op| match op {
-        Op::Append { record, .. } => Some(join(all, record.clone())),
+        Op::Append { record, .. } => Some(merge_records(all, record.clone())),
         _ => None,
     })
 }

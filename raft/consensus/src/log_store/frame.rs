@@ -11,8 +11,8 @@ use trow_raft_disk::checksum::crc64;
 
 pub(crate) const PAGE: usize = 4 << 10;
 /// The size of the header before the content, in bytes.
-pub(super) const HEAD: usize = 12;
-const CRC: usize = 8;
+pub(super) const HEADER_LEN: usize = 12;
+const CRC_LEN: usize = 8;
 /// The header bits that contain the length.
 const LENGTH_BITS: Range<usize> = 64..96;
 /// The polynomial of CRC-64/NVME, reflected.
@@ -20,7 +20,7 @@ const POLYNOMIAL: u64 = 0x9a6c_9329_ac4b_c9b5;
 
 /// Returns the size on disk of a frame with this content.
 pub(super) fn size(content: &[u8]) -> usize {
-    (HEAD + content.len() + CRC).next_multiple_of(PAGE)
+    (HEADER_LEN + content.len() + CRC_LEN).next_multiple_of(PAGE)
 }
 
 /// Encodes a frame for offset `at`, padded to whole pages.
@@ -37,7 +37,7 @@ pub(super) fn encode(secret: u64, turn: u64, at: usize, content: &[u8]) -> Vec<u
 /// Returns the turn and content of the frame at offset `at`, if it is intact.
 pub(super) fn decode(secret: u64, file: &[u8], at: usize) -> Option<(u64, &[u8])> {
     let (covered, stored) = split(file, at)?;
-    (stored == checksum(secret, at, covered)).then_some((claimed_turn(file, at)?, &covered[HEAD..]))
+    (stored == checksum(secret, at, covered)).then_some((claimed_turn(file, at)?, &covered[HEADER_LEN..]))
 }
 
 /// Returns the turn field at `at` without verifying the frame.
@@ -71,7 +71,7 @@ fn flipped_bit(secret: u64, file: &[u8], at: usize) -> Option<usize> {
     let (mismatch, bits) = (stored ^ checksum(secret, at, covered), covered.len() * 8);
     if mismatch.is_power_of_two() {
         let bit = mismatch.trailing_zeros() as usize;
-        return Some(bits + (CRC - 1 - bit / 8) * 8 + bit % 8);
+        return Some(bits + (CRC_LEN - 1 - bit / 8) * 8 + bit % 8);
     }
     let mut register = 1_u64;
     (0..bits).rev().find(|_| {
@@ -83,7 +83,7 @@ fn flipped_bit(secret: u64, file: &[u8], at: usize) -> Option<usize> {
 /// Returns the bytes that the CRC covers, and the stored CRC.
 fn split(file: &[u8], at: usize) -> Option<(&[u8], u64)> {
     let length = file.get(at + 8..)?.try_get_u32().ok()? as usize;
-    let (covered, mut rest) = file[at..].split_at_checked(HEAD.checked_add(length)?)?;
+    let (covered, mut rest) = file[at..].split_at_checked(HEADER_LEN.checked_add(length)?)?;
     Some((covered, rest.try_get_u64().ok()?))
 }
 
@@ -100,7 +100,7 @@ mod tests {
     #[test]
     fn every_single_flipped_bit_is_corrected() {
         let intact = encode(7, 3, 0, CONTENT);
-        for bit in 0..(HEAD + CONTENT.len() + CRC) * 8 {
+        for bit in 0..(HEADER_LEN + CONTENT.len() + CRC_LEN) * 8 {
             let mut file = intact.clone();
             file[bit / 8] ^= 1 << (bit % 8);
             assert!(correct(7, &mut file, 0) && file == intact, "bit {bit}");

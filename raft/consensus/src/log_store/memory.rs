@@ -15,7 +15,7 @@ use super::table::Loaded;
 use crate::types::{LogId, TypeConfig, Vote};
 
 /// The size limit for durable entries in the tail, in bytes, unless [`Memory::limit_tail_bytes`] lowers it.
-const KEEP: usize = 12 << 20;
+const TAIL_BYTES_MAX: usize = 12 << 20;
 
 pub(super) struct Memory {
     inner: Mutex<Inner>,
@@ -28,12 +28,12 @@ struct Inner {
     last: Option<LogId>,
     committed: Option<LogId>,
     /// Whether `committed` has yet to be persisted.
-    committed_is_new: bool,
+    committed_is_dirty: bool,
     /// The newest entries, contiguous and ending with `last`.
     tail: VecDeque<(LogId, Bytes)>,
     tail_bytes: usize,
     /// The size limit for durable entries in the tail, in bytes.
-    keep: usize,
+    tail_limit: usize,
     /// Whether any entry has been evicted from the tail.
     tail_is_full: bool,
     log_bytes: u64,
@@ -47,24 +47,24 @@ impl Memory {
             purged: loaded.purged,
             last: loaded.last,
             committed: loaded.committed,
-            committed_is_new: false,
+            committed_is_dirty: false,
             tail: VecDeque::new(),
             tail_bytes: 0,
-            keep: KEEP,
+            tail_limit: TAIL_BYTES_MAX,
             tail_is_full: false,
             log_bytes: loaded.bytes,
         };
         Memory { inner: Mutex::new(inner), flushed }
     }
 
-    pub(super) fn keep_at_most(&self, bytes: u64) {
+    pub(super) fn limit_tail_bytes(&self, bytes: u64) {
         let mut inner = self.lock();
-        inner.keep = inner.keep.min(usize::try_from(bytes).unwrap_or(usize::MAX));
+        inner.tail_limit = inner.tail_limit.min(usize::try_from(bytes).unwrap_or(usize::MAX));
     }
 
     /// Returns the size limit for durable entries in the tail, in bytes.
-    pub(super) fn keep(&self) -> usize {
-        self.lock().keep
+    pub(super) fn tail_limit(&self) -> usize {
+        self.lock().tail_limit
     }
 
     pub(super) fn is_used(&self) -> bool {
@@ -86,14 +86,14 @@ impl Memory {
 
     pub(super) fn set_committed(&self, committed: Option<LogId>) {
         let mut inner = self.lock();
-        inner.committed_is_new |= inner.committed != committed;
+        inner.committed_is_dirty |= inner.committed != committed;
         inner.committed = committed;
     }
 
     /// Returns the committed log ID if it has not been persisted yet. The caller must write it.
     pub(super) fn take_committed(&self) -> Option<LogId> {
         let mut inner = self.lock();
-        if std::mem::take(&mut inner.committed_is_new) { inner.committed } else { None }
+        if std::mem::take(&mut inner.committed_is_dirty) { inner.committed } else { None }
     }
 
     pub(super) fn log_state(&self) -> LogState<TypeConfig> {
@@ -110,7 +110,7 @@ impl Memory {
     }
 
     /// Returns the first index of the tail, once the tail is full. The tail is empty at startup.
-    pub(super) fn newest_from(&self) -> Option<u64> {
+    pub(super) fn tail_start(&self) -> Option<u64> {
         let inner = self.lock();
         // The tail may be empty, because a single entry can exceed the limit.
         let after_last = inner.last.map(|id| id.index + 1);
@@ -177,7 +177,9 @@ impl Memory {
         let end = end.min(inner.last.map_or(0, |id| id.index + 1));
         self.flushed.send_if_modified(|flushed| std::mem::replace(flushed, end.max(*flushed)) < end);
         let readable = end.min(first_in_wal.unwrap_or(end));
-        while inner.tail_bytes > inner.keep && inner.tail.front().is_some_and(|(id, _)| id.index < readable) {
+        while inner.tail_bytes > inner.tail_limit
+            && inner.tail.front().is_some_and(|(id, _)| id.index < readable)
+        {
             if let Some((_, bytes)) = inner.tail.pop_front() {
                 inner.tail_bytes -= bytes.len();
                 inner.tail_is_full = true;

@@ -16,8 +16,8 @@ use trow_raft_types::{Planted, Variant};
 use super::memory::Memory;
 use super::table::ENTRIES;
 use crate::task::join;
-use crate::too_old::too_old;
 use crate::types::{Entry, TypeConfig, Vote};
+use crate::version_check::exit_outdated;
 use crate::wire::{self, WireError};
 
 /// The approximate size in bytes of the batches in which entries are streamed to the state machine.
@@ -52,14 +52,14 @@ impl LogReader {
                 .unwrap_or_else(|error| fatal("Raft log read", &error));
         }
         raw.extend(in_memory);
-        raw.into_iter().map(entry).collect()
+        raw.into_iter().map(decode_local_entry).collect()
     }
 }
 
 /// Decodes an entry from this node's own log.
-fn entry(bytes: Bytes) -> io::Result<Entry> {
+fn decode_local_entry(bytes: Bytes) -> io::Result<Entry> {
     match wire::decode_entry(bytes) {
-        Err(error @ WireError::Newer) => too_old(&error),
+        Err(error @ WireError::Newer) => exit_outdated(&error),
         decoded => Ok(decoded?),
     }
 }

@@ -72,7 +72,7 @@ impl Salvaged {
         applied: LogId,
         reserve: Arc<Reserve>,
     ) -> Result<Rebuilt, LogError> {
-        let (entries, last) = self.continuing(applied);
+        let (entries, last) = self.contiguous_after(applied);
         let vote = self.vote.filter(|vote| vote.leader_id >= last.leader_id);
         let vote = Vote { committed: false, leader_id: vote.map_or(last.leader_id, |vote| vote.leader_id) };
         let new = path.with_added_extension("new");
@@ -100,7 +100,7 @@ impl Salvaged {
     }
 
     /// Returns the contiguous entries that follow `applied`, and the ID of the last one.
-    fn continuing(&self, applied: LogId) -> (Vec<(u64, Bytes)>, LogId) {
+    fn contiguous_after(&self, applied: LogId) -> (Vec<(u64, Bytes)>, LogId) {
         let id_at = |index| Some(wire::decode_entry(self.entries.get(&index)?.clone()).ok()?.log_id);
         let (mut entries, mut last) = (Vec::new(), applied);
         // If the IDs differ, a snapshot has superseded these entries.

@@ -16,15 +16,15 @@ const PAGE: u64 = 4 << 10;
 
 /// A backend whose reads fail if a page differs from its last known content. Clones share their state.
 #[derive(Clone, Debug)]
-pub(super) struct Verified {
+pub(super) struct VerifiedBackend {
     file: Arc<dyn StorageBackend>,
     /// The CRC of each known page, by its offset.
     pages: Arc<Mutex<BTreeMap<u64, u32>>>,
 }
 
-impl Verified {
-    pub(super) fn new(file: impl StorageBackend) -> Verified {
-        Verified { file: Arc::new(file), pages: Arc::default() }
+impl VerifiedBackend {
+    pub(super) fn new(file: impl StorageBackend) -> VerifiedBackend {
+        VerifiedBackend { file: Arc::new(file), pages: Arc::default() }
     }
 
     /// Rereads and verifies every known page, including free ones. Blocks.
@@ -47,7 +47,7 @@ impl Verified {
     }
 }
 
-impl StorageBackend for Verified {
+impl StorageBackend for VerifiedBackend {
     fn len(&self) -> io::Result<u64> {
         self.file.len()
     }

@@ -57,8 +57,14 @@ impl Wal {
         if file.len()? == SIZE as u64 {
             file.read(0, &mut bytes)?;
         }
-        let (records, has_unreadable_end) = records_in(&mut bytes, &mark)?;
-        Ok(Wal { pending: records.into_iter().reduce(join), file, mark, used: 0, has_unreadable_end })
+        let (records, has_unreadable_end) = read_records(&mut bytes, &mark)?;
+        Ok(Wal {
+            pending: records.into_iter().reduce(merge_records),
+            file,
+            mark,
+            used: 0,
+            has_unreadable_end,
+        })
     }
 
     /// Returns whether the last record was torn or is corrupt. That record may have been acknowledged.
@@ -105,7 +111,7 @@ impl Wal {
             let marker = frame::encode(self.mark.secret, MARKER_TURN, end, &self.mark.turn.to_be_bytes());
             self.file.write(end as u64, &marker)?;
         }
-        self.pending = Some(join(self.pending.take().unwrap_or_default(), record));
+        self.pending = Some(merge_records(self.pending.take().unwrap_or_default(), record));
         Ok(true)
     }
 
@@ -128,13 +134,13 @@ impl Wal {
 }
 
 /// Merges two consecutive records into one.
-pub(super) fn join(mut first: WalRecord, then: WalRecord) -> WalRecord {
+pub(super) fn merge_records(mut first: WalRecord, then: WalRecord) -> WalRecord {
     first.entries.extend(then.entries);
     WalRecord { committed: then.committed.or(first.committed), log_bytes: then.log_bytes, ..first }
 }
 
 /// Returns the records of the mark's turn, and whether an unreadable record follows them.
-fn records_in(file: &mut [u8], mark: &WalMark) -> Result<(Vec<WalRecord>, bool), LogError> {
+fn read_records(file: &mut [u8], mark: &WalMark) -> Result<(Vec<WalRecord>, bool), LogError> {
     let corrupt = |how: &str| Err(LogError::Corrupt(how.to_owned()));
     let (mut records, mut next, mut ends_later) = (Vec::new(), PAGE, false);
     for at in (0..SIZE).step_by(PAGE) {
@@ -162,7 +168,7 @@ fn records_in(file: &mut [u8], mark: &WalMark) -> Result<(Vec<WalRecord>, bool),
 /// Returns every readable record that a database with this `mark` lacks, in write order and possibly with
 /// gaps. Without a mark, returns the records of the last turn.
 pub(super) fn salvage(file: &mut [u8], mark: Option<WalMark>) -> Vec<WalRecord> {
-    let in_first_page = || file.get(frame::HEAD..)?.try_get_u64().ok();
+    let in_first_page = || file.get(frame::HEADER_LEN..)?.try_get_u64().ok();
     let Some(secret) = mark.map(|mark| mark.secret).or_else(in_first_page) else { return Vec::new() };
     let (mut frames, mut last_turn) = (Vec::new(), 1);
     for at in (0..file.len() / PAGE).map(|page| page * PAGE) {

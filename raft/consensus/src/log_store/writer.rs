@@ -13,7 +13,7 @@ use std::thread::JoinHandle;
 
 use openraft::storage::IOFlushed;
 use tokio::sync::oneshot;
-use trow_raft_disk::database_file::Syncs;
+use trow_raft_disk::database_file::FsyncStats;
 use trow_raft_disk::fatal;
 use trow_raft_disk::write_times::WriteTimes;
 use trow_raft_types::{Planted, Variant};
@@ -25,7 +25,7 @@ use crate::proto::raft::WalRecord;
 use crate::types::{LogId, TypeConfig, Vote};
 
 /// The approximate maximum size of one group commit, in bytes.
-const GATHER: usize = 16 << 20;
+const GROUP_COMMIT_MAX: usize = 16 << 20;
 
 /// A write operation. `done` or `callback` is notified when it is durable.
 pub(super) enum Op {
@@ -72,7 +72,7 @@ impl Op {
     }
 
     /// Returns whether a planted bug skips this operation's fsync.
-    fn unsynced(&self, planted: Planted) -> bool {
+    fn skips_fsync(&self, planted: Planted) -> bool {
         match self {
             Op::Append { .. } => planted.is(Variant::SkipFsyncLogAppend),
             Op::Vote { .. } => planted.is(Variant::SkipFsyncVote),
@@ -98,7 +98,7 @@ impl Writer {
     pub(super) fn start(
         files: Files,
         memory: Arc<Memory>,
-        syncs: Syncs,
+        syncs: FsyncStats,
         planted: Planted,
     ) -> io::Result<Writer> {
         let (queue, ops) = channel();
@@ -136,7 +136,7 @@ impl Drop for Writer {
 fn run(
     mut files: Files,
     memory: &Memory,
-    syncs: &Syncs,
+    syncs: &FsyncStats,
     times: &WriteTimes,
     planted: Planted,
     queue: &Receiver<Op>,
@@ -144,22 +144,22 @@ fn run(
     while let Ok(first) = queue.recv() {
         let mut bytes = first.bytes();
         let mut ops = vec![first];
-        while bytes < GATHER
+        while bytes < GROUP_COMMIT_MAX
             && let Ok(op) = queue.try_recv()
         {
             bytes += op.bytes();
             ops.push(op);
         }
         let close = ops.iter().any(|op| matches!(op, Op::Close));
-        let unsynced = ops.iter().all(|op| op.unsynced(planted));
+        let unsynced = ops.iter().all(|op| op.skips_fsync(planted));
         syncs.skip.store(unsynced, Ordering::SeqCst);
-        if let Err(error) = times.time(|| files.write(&ops, memory.keep())) {
+        if let Err(error) = times.time(|| files.write(&ops, memory.tail_limit())) {
             fatal("Raft log write", &error);
         }
-        if let Some(end) = end_of(&ops) {
+        if let Some(end) = log_end_after(&ops) {
             memory.mark_flushed(end, files.first_in_wal());
         }
-        ops.into_iter().for_each(report);
+        ops.into_iter().for_each(notify_caller);
         syncs.skip.store(false, Ordering::SeqCst);
         if close {
             return;
@@ -168,7 +168,7 @@ fn run(
 }
 
 /// Returns the last log index after `ops` plus one, or `None` if no operation extends the log.
-fn end_of(ops: &[Op]) -> Option<u64> {
+fn log_end_after(ops: &[Op]) -> Option<u64> {
     ops.iter().fold(None, |end, op| match op {
         Op::Append { record, .. } => record.entries.last().map(|last| last.index + 1).or(end),
         Op::Truncate { from, .. } => end.map(|end| end.min(*from)),
@@ -177,7 +177,7 @@ fn end_of(ops: &[Op]) -> Option<u64> {
     })
 }
 
-fn report(op: Op) {
+fn notify_caller(op: Op) {
     match op {
         Op::Append { callback, .. } => callback.io_completed(Ok(())),
         Op::Vote { done, .. }

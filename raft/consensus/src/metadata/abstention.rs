@@ -17,13 +17,13 @@ use openraft::raft::{VoteRequest, VoteResponse};
 use tokio::time::{sleep, timeout};
 use trow_raft_types::NodeId;
 
-use super::{Metadata, Parts};
+use super::{Components, Metadata};
 use crate::log_store::Loss;
 use crate::network::{client, vote_reply_from, vote_request_to};
 use crate::types::{LogId, TypeConfig, Vote};
 
 /// The interval between queries to the voters.
-const POLL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A problem with this node's log that is reported to the operator.
@@ -135,12 +135,12 @@ pub(super) async fn run(metadata: Metadata) {
         let is_unreachable = |voter: &NodeId| *voter != node.settings.id && !responses.contains_key(voter);
         let waits_for = voters.into_iter().filter(is_unreachable).collect();
         node.abstention.lock().problem = Some(LogProblem::Abstaining { waits_for });
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     };
     let problem = Some(LogProblem::Abstaining { waits_for: Vec::new() });
     *node.abstention.lock() = Inner { loss: Some(Loss::Entries), target: Some(target), problem };
     while node.log.last() < target.0 {
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
     if node.log.clear_loss().await.is_err() {
         // The node is stopping.
@@ -177,7 +177,7 @@ fn target(
     is_recent.then_some(Target(leader.last_log_id))
 }
 
-impl Parts {
+impl Components {
     /// Returns the vote and last log ID of each other voter that responds. Uses a Pre-Vote, which returns both
     /// and has no side effects.
     async fn query(&self, voters: &BTreeSet<NodeId>) -> Responses {

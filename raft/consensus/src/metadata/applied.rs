@@ -6,12 +6,12 @@ use trow_raft_types::NodeId;
 
 use super::Connect;
 use super::raft_status::RaftStatus;
-use crate::machine::Machine;
 use crate::network::client;
 use crate::proto::raft as pb;
+use crate::state_machine::Machine;
 
 /// See [`Metadata::wait_applied_everywhere`](super::Metadata::wait_applied_everywhere).
-pub(super) async fn everywhere(
+pub(super) async fn wait_for_all(
     me: NodeId,
     status: &RaftStatus,
     machine: &Machine,

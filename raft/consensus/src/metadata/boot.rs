@@ -8,7 +8,7 @@ use trow_raft_disk::atomic_file;
 const FILE: &str = "boot";
 /// The margin added to the last applied boot number if the counter file is lost. The log may still contain
 /// unapplied proposals from later boots.
-const SKIP: u64 = 1 << 16;
+const LOST_COUNTER_MARGIN: u64 = 1 << 16;
 
 /// Durably increments the boot counter and returns the new value.
 ///
@@ -18,11 +18,11 @@ const SKIP: u64 = 1 << 16;
 ///
 /// # Errors
 /// Fails if the file does not contain a number or cannot be written.
-pub(super) fn count(dir: &Path, seen: Option<u64>) -> io::Result<u64> {
+pub(super) fn increment(dir: &Path, seen: Option<u64>) -> io::Result<u64> {
     let last = match fs::read_to_string(dir.join(FILE)) {
         Ok(text) => text.trim().parse::<u64>().map_err(io::Error::other)?.max(seen.unwrap_or(0)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            seen.map_or(0, |seen| seen.saturating_add(SKIP))
+            seen.map_or(0, |seen| seen.saturating_add(LOST_COUNTER_MARGIN))
         }
         Err(error) => return Err(error),
     };
@@ -38,12 +38,12 @@ mod tests {
     #[test]
     fn a_lost_or_old_counter_goes_on_beyond_what_the_state_has_seen() {
         let dir = tempfile::TempDir::new().unwrap();
-        assert_eq!(count(dir.path(), None).unwrap(), 1);
-        assert_eq!(count(dir.path(), Some(1)).unwrap(), 2);
-        assert_eq!(count(dir.path(), Some(9)).unwrap(), 10);
+        assert_eq!(increment(dir.path(), None).unwrap(), 1);
+        assert_eq!(increment(dir.path(), Some(1)).unwrap(), 2);
+        assert_eq!(increment(dir.path(), Some(9)).unwrap(), 10);
         fs::remove_file(dir.path().join(FILE)).unwrap();
-        assert!(count(dir.path(), Some(10)).unwrap() > 10 + 1000);
+        assert!(increment(dir.path(), Some(10)).unwrap() > 10 + 1000);
         fs::write(dir.path().join(FILE), "x").unwrap();
-        assert!(count(dir.path(), Some(10)).is_err());
+        assert!(increment(dir.path(), Some(10)).is_err());
     }
 }

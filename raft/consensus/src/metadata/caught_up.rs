@@ -14,12 +14,12 @@ use super::Unconfirmed;
 use super::quorum::QuorumWatch;
 use super::reads::Reads;
 use super::tasks::Tasks;
-use crate::machine::Machine;
+use crate::state_machine::Machine;
 
 /// How long the quorum must be lost before the node serves local data. This spans several elections.
-const NO_QUORUM: Duration = Duration::from_secs(3);
+const NO_QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often a waiting request checks whether a process pause has been detected.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) struct CaughtUp {
     now: watch::Sender<bool>,
@@ -50,7 +50,7 @@ impl CaughtUp {
         let mut now = self.now.subscribe();
         let caught_up = async {
             while !self.is_caught_up() {
-                let _ = tokio::time::timeout(LOOK, now.changed()).await;
+                let _ = tokio::time::timeout(POLL_INTERVAL, now.changed()).await;
             }
         };
         tokio::time::timeout(wait, caught_up).await.map_err(|_| Unconfirmed::Behind)
@@ -74,15 +74,15 @@ pub(super) async fn run(
             let mut applied = machine.applied();
             tokio::select! {
                 () = async { while has_purged() && applied.changed().await.is_ok() {} } => {}
-                () = quorum.gone_for(NO_QUORUM) => {}
+                () = quorum.wait_for_quorum_loss(NO_QUORUM_TIMEOUT) => {}
             }
             continue;
         }
         caught_up.set(true);
         let missed = async {
             match confirmed {
-                true => quorum.found_again().await,
-                false => quorum.found().await,
+                true => quorum.wait_for_restored_quorum().await,
+                false => quorum.wait_for_quorum().await,
             }
         };
         tokio::select! {
@@ -98,14 +98,14 @@ async fn catch_up(quorum: &QuorumWatch, reads: &Reads, planted: Planted) -> bool
     let slow_is_no_quorum = planted.is(Variant::H3SlowIsLost);
     loop {
         tokio::select! {
-            confirmed = reads.confirm(NO_QUORUM) => {
+            confirmed = reads.confirm(NO_QUORUM_TIMEOUT) => {
                 if confirmed.is_ok() || slow_is_no_quorum {
                     return true;
                 }
                 // Reads fail immediately if the log has diverged.
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
-            () = quorum.gone_for(NO_QUORUM) => {
+            () = quorum.wait_for_quorum_loss(NO_QUORUM_TIMEOUT) => {
                 tracing::info!("no quorum, serving requests by digest from local data");
                 return false;
             }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use trow_raft_state::controller::{Observed, Step, decide};
-use trow_raft_state::level_rise::{self, Noted};
+use trow_raft_state::level_rise::{self, StoredWindow};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::command::{SYSTEM, max_level};
 use trow_raft_types::{Command, MemberState, NodeId};
@@ -17,11 +17,11 @@ use trow_raft_types::{Command, MemberState, NodeId};
 use crate::metadata::{Liveness, Metadata};
 
 /// The interval between reconciliation rounds.
-const EVERY: Duration = Duration::from_millis(250);
+const RECONCILE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Runs the controller.
 pub(crate) async fn run(metadata: Metadata) {
-    let mut tick = interval(EVERY);
+    let mut tick = interval(RECONCILE_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut leader_term: Option<LeaderTerm> = None;
     loop {
@@ -35,10 +35,10 @@ pub(crate) async fn run(metadata: Metadata) {
             if metadata.read(Duration::from_secs(2)).await.is_err() {
                 continue;
             }
-            leader_term = Some(LeaderTerm { term: liveness.term, ticked: Instant::now() });
+            leader_term = Some(LeaderTerm { term: liveness.term, last_tick: Instant::now() });
         }
         let Some(leader_term) = &mut leader_term else { continue };
-        if let Err(error) = leader_term.act(&metadata, &liveness).await {
+        if let Err(error) = leader_term.reconcile(&metadata, &liveness).await {
             tracing::error!(cause = %error, "leader failed to read the metadata store");
         }
     }
@@ -47,20 +47,20 @@ pub(crate) async fn run(metadata: Metadata) {
 /// The controller's state during one term as leader.
 struct LeaderTerm {
     term: u64,
-    ticked: Instant,
+    last_tick: Instant,
 }
 
 impl LeaderTerm {
-    async fn act(&mut self, metadata: &Metadata, liveness: &Liveness) -> Result<(), StateError> {
+    async fn reconcile(&mut self, metadata: &Metadata, liveness: &Liveness) -> Result<(), StateError> {
         let view = metadata.local();
         if view.cluster()?.is_none() {
             return Ok(());
         }
         let members = view.members()?;
         let me = metadata.id();
-        if let Some(gone) = removed(&view, liveness)? {
+        if let Some(gone) = find_removed_node(&view, liveness)? {
             if gone != me {
-                drop_node(metadata, gone).await;
+                remove_from_raft(metadata, gone).await;
             } else {
                 metadata.transfer_leadership().await;
             }
@@ -70,7 +70,7 @@ impl LeaderTerm {
         // The successor removes this node once no blob depends on it. If all possible successors are also
         // draining, this node remains the leader. They would transfer leadership back, and joining nodes would
         // never be admitted.
-        if leaves && metadata.has_lasting_successor() {
+        if leaves && metadata.has_non_draining_successor() {
             metadata.transfer_leadership().await;
             return Ok(());
         }
@@ -81,8 +81,8 @@ impl LeaderTerm {
                 away.insert(row.id);
             }
         }
-        let noted = Noted::read(&view)?;
-        let since_tick = counted(self.ticked.elapsed(), metadata.tick());
+        let noted = StoredWindow::read(&view)?;
+        let since_tick = cluster_time_elapsed(self.last_tick.elapsed(), metadata.tick());
         let seen = Observed {
             me,
             members: &members,
@@ -90,13 +90,13 @@ impl LeaderTerm {
             partitions: &partitions,
             base: view.partitions_base()?,
             away: &away,
-            silence: &liveness.silence,
+            since_last_contact: &liveness.since_contact,
             lag: &liveness.lag,
-            grace: metadata.grace(),
+            grace: metadata.repair_grace(),
             rf: view.rf()?,
             level: view.level()?,
             supported: max_level(),
-            noted: &noted,
+            rollback_window: &noted,
             level_delay: metadata.level_delay().as_millis() as u64,
             time: view.time()?.saturating_add(since_tick),
         };
@@ -105,9 +105,9 @@ impl LeaderTerm {
         if let Some(step) = step {
             propose(metadata, step).await;
         }
-        if self.ticked.elapsed() >= metadata.tick() {
-            let elapsed = counted(self.ticked.elapsed(), metadata.tick());
-            self.ticked = Instant::now();
+        if self.last_tick.elapsed() >= metadata.tick() {
+            let elapsed = cluster_time_elapsed(self.last_tick.elapsed(), metadata.tick());
+            self.last_tick = Instant::now();
             // A failed tick is not retried, so grace periods can get longer but never shorter.
             let _ = metadata.propose(SYSTEM, Command::Tick { elapsed }).await;
         }
@@ -119,14 +119,14 @@ impl LeaderTerm {
 ///
 /// A tick that is more than a period late means that this process was paused or had no quorum. That delay must
 /// not consume grace periods, so only one period counts.
-fn counted(elapsed: Duration, period: Duration) -> u64 {
-    let period = period.max(EVERY);
+fn cluster_time_elapsed(elapsed: Duration, period: Duration) -> u64 {
+    let period = period.max(RECONCILE_INTERVAL);
     let counted = if elapsed > 2 * period { period } else { elapsed };
     counted.as_millis() as u64
 }
 
 /// Returns a node that is removed in the metadata but is still in the Raft membership.
-fn removed(view: &View, liveness: &Liveness) -> Result<Option<NodeId>, StateError> {
+fn find_removed_node(view: &View, liveness: &Liveness) -> Result<Option<NodeId>, StateError> {
     for node in liveness.voters.iter().chain(&liveness.learners) {
         if view.removed(*node)? {
             return Ok(Some(*node));
@@ -135,7 +135,7 @@ fn removed(view: &View, liveness: &Liveness) -> Result<Option<NodeId>, StateErro
     Ok(None)
 }
 
-async fn drop_node(metadata: &Metadata, node: NodeId) {
+async fn remove_from_raft(metadata: &Metadata, node: NodeId) {
     let change = |voters: &mut BTreeSet<NodeId>, learners: &mut BTreeSet<NodeId>| {
         voters.remove(&node);
         learners.remove(&node);
@@ -154,7 +154,7 @@ async fn propose(metadata: &Metadata, step: Step) {
         (Some(command), None) => match metadata.propose(SYSTEM, command).await {
             Ok(applied) => match applied.outcome {
                 trow_raft_types::Outcome::Done => Ok(()),
-                trow_raft_types::Outcome::Refused(refusal) => Err(refusal.to_string()),
+                trow_raft_types::Outcome::Rejected(refusal) => Err(refusal.to_string()),
             },
             Err(error) => Err(error.to_string()),
         },
@@ -203,7 +203,7 @@ mod tests {
     #[test]
     fn a_pause_of_the_leader_counts_as_one_tick() {
         let period = Duration::from_secs(2);
-        assert_eq!(counted(Duration::from_millis(2200), period), 2200);
-        assert_eq!(counted(Duration::from_secs(3600), period), 2000);
+        assert_eq!(cluster_time_elapsed(Duration::from_millis(2200), period), 2200);
+        assert_eq!(cluster_time_elapsed(Duration::from_secs(3600), period), 2000);
     }
 }

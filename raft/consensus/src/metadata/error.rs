@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use trow_raft_state::LevelRise;
-use trow_raft_types::Refusal;
+use trow_raft_types::Rejection;
 
 /// Advice for a corrupt or missing log. It deletes nothing, so it also suits a single node or last survivor.
 const REPAIR_LOG: &str = "Keep the data directory, and start the node once with --repair-log (the setting \
@@ -64,7 +64,7 @@ pub enum OpenError {
          cannot provide one, replace this node, see docs/operations/add-and-remove-nodes.md. If this is the only \
          node or the last survivor, keep the data directory, and restore a backup into a new cluster", path.display()
     )]
-    StateLacks {
+    LogGap {
         /// The path of the metadata store.
         path: PathBuf,
         /// The index of the last entry in the metadata store.
@@ -111,7 +111,7 @@ pub enum ProposeError {
     #[error("too many proposals in flight")]
     Busy,
     /// The command requires a higher feature level. It had no effect, and can be retried once the level is raised.
-    #[error("this requires feature level {needs}, but the cluster is at {agreed}: {}", when(.rise.as_ref()))]
+    #[error("this requires feature level {needs}, but the cluster is at {agreed}: {}", describe_level_rise(.rise.as_ref()))]
     Level {
         /// The required feature level.
         needs: u32,
@@ -122,10 +122,10 @@ pub enum ProposeError {
     },
     /// The leader rejected the command, or this node is not a member. The command had no effect.
     #[error("rejected: {0}")]
-    Refused(String),
+    Rejected(String),
 }
 
-fn when(rise: Option<&LevelRise>) -> String {
+fn describe_level_rise(rise: Option<&LevelRise>) -> String {
     let upgrade = || "see `trow cluster status` for the nodes to upgrade".to_owned();
     rise.map_or_else(upgrade, ToString::to_string)
 }
@@ -142,10 +142,10 @@ impl ProposeError {
 pub enum JoinError {
     /// There is no quorum, or a member with the same name may still be running. The join can be retried.
     #[error("the cluster cannot admit the node now: {0}")]
-    NotNow(#[from] ProposeError),
+    Unavailable(#[from] ProposeError),
     /// The node was rejected, for example because its ID was removed or a live member has its name.
     #[error("rejected: {0}")]
-    Refused(Refusal),
+    Rejected(Rejection),
     /// The cluster has no ID yet.
     #[error("the cluster is not bootstrapped yet")]
     NotBootstrapped,

@@ -16,18 +16,18 @@ use trow_raft_types::command::SYSTEM;
 use trow_raft_types::limits::PROPOSALS_IN_FLIGHT;
 use trow_raft_types::{ClientRequest, Command, NodeId, codec};
 
-use super::numbers::Numbers;
+use super::sequence::SequenceAllocator;
 use crate::Raft;
 use crate::types::{Encoded, LogId, Membership, Payload, TypeConfig, Vote};
 
 /// How long the leader waits for an entry to be committed and applied.
-const COMMIT: Duration = Duration::from_secs(10);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the leader waits for a quorum to confirm its leadership. openraft's default is one lease.
-const CONFIRM: Duration = Duration::from_millis(300);
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The result of submitting an envelope to a node.
 #[derive(Debug)]
-pub(super) enum Proposed {
+pub(super) enum ProposalResult {
     /// The entry was committed and applied. Contains the encoded outcome.
     Applied(Bytes),
     /// The node is not the leader, or cannot currently act as one. The proposal had no effect.
@@ -35,48 +35,49 @@ pub(super) enum Proposed {
     /// The proposal may or may not take effect.
     Unknown(String),
     /// The proposal had no effect, and a retry would fail too.
-    Refused(String),
+    Rejected(String),
     /// The proposal had no effect and can be retried later.
     Busy,
 }
 
 /// The reason why a read was not confirmed.
-pub(super) enum ReadRefused {
+pub(super) enum ReadIndexError {
     /// The node is not the leader.
     Forward,
     NoQuorum(String),
 }
 
-type Written = Result<ClientWriteResponse<TypeConfig>, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>;
+type WriteResult =
+    Result<ClientWriteResponse<TypeConfig>, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>;
 
 /// The leader's operations. Raft rejects all of them if this node is not the leader.
 pub(super) struct LeaderRole {
     raft: Raft,
-    numbers: Arc<Numbers>,
+    sequence: Arc<SequenceAllocator>,
     /// Limits the total size in bytes of in-flight entries from all nodes.
-    room: Semaphore,
+    byte_budget: Semaphore,
 }
 
 impl LeaderRole {
-    pub(super) fn new(raft: Raft, numbers: Arc<Numbers>) -> LeaderRole {
-        LeaderRole { raft, numbers, room: Semaphore::new(PROPOSALS_IN_FLIGHT) }
+    pub(super) fn new(raft: Raft, numbers: Arc<SequenceAllocator>) -> LeaderRole {
+        LeaderRole { raft, sequence: numbers, byte_budget: Semaphore::new(PROPOSALS_IN_FLIGHT) }
     }
 
     /// Appends an envelope to the log and waits for the outcome.
-    pub(super) async fn write(&self, envelope: Bytes) -> Proposed {
+    pub(super) async fn write(&self, envelope: Bytes) -> ProposalResult {
         let bytes = envelope.len().min(PROPOSALS_IN_FLIGHT) as u32;
-        let Ok(_room) = self.room.try_acquire_many(bytes) else { return Proposed::Busy };
-        in_time(self.raft.client_write(Encoded(envelope))).await
+        let Ok(_room) = self.byte_budget.try_acquire_many(bytes) else { return ProposalResult::Busy };
+        await_commit(self.raft.client_write(Encoded(envelope))).await
     }
 
     /// Appends a system command that originates on this node.
-    pub(super) async fn write_own(&self, command: Command) -> Proposed {
-        let number = self.numbers.next().await;
+    pub(super) async fn write_own(&self, command: Command) -> ProposalResult {
+        let number = self.sequence.next().await;
         self.write(codec::encode_envelope(&number.envelope(SYSTEM, command, ClientRequest::default()))).await
     }
 
     /// Adds a learner in the same entry as the command in `envelope`.
-    pub(super) async fn add_learner(&self, envelope: Bytes, learner: NodeId) -> Proposed {
+    pub(super) async fn add_learner(&self, envelope: Bytes, learner: NodeId) -> ProposalResult {
         let change = |membership: &Membership| {
             let mut nodes: BTreeMap<u64, ()> = membership.nodes().map(|(id, ())| (*id, ())).collect();
             nodes.insert(learner.0, ());
@@ -99,7 +100,7 @@ impl LeaderRole {
         let number;
         let envelope = match command {
             Some(command) => {
-                number = self.numbers.next().await;
+                number = self.sequence.next().await;
                 Some(codec::encode_envelope(&number.envelope(SYSTEM, command, ClientRequest::default())))
             }
             None => None,
@@ -114,10 +115,10 @@ impl LeaderRole {
             Membership::new(vec![voters], nodes).unwrap_or_else(|_| membership.clone())
         };
         match self.write_membership(envelope, change).await {
-            Proposed::Applied(_) => Ok(()),
-            Proposed::Forward => Err("this node is not the leader".into()),
-            Proposed::Busy => Err("another change is in progress".into()),
-            Proposed::Unknown(why) | Proposed::Refused(why) => Err(why),
+            ProposalResult::Applied(_) => Ok(()),
+            ProposalResult::Forward => Err("this node is not the leader".into()),
+            ProposalResult::Busy => Err("another change is in progress".into()),
+            ProposalResult::Unknown(why) | ProposalResult::Rejected(why) => Err(why),
         }
     }
 
@@ -127,13 +128,13 @@ impl LeaderRole {
         &self,
         envelope: Option<Bytes>,
         change: impl FnOnce(&Membership) -> Membership,
-    ) -> Proposed {
+    ) -> ProposalResult {
         let stored = self.raft.metrics().borrow_watched().membership_config.clone();
         let before: Option<LogId> = *stored.log_id();
         let membership = change(stored.membership());
         let payload = Payload { envelope: envelope.map(Encoded), membership: None };
         let unchanged = [Precondition::LastMembershipLogId { last_membership_log_id: before }];
-        in_time(self.raft.append_membership(membership, payload, unchanged)).await
+        await_commit(self.raft.append_membership(membership, payload, unchanged)).await
     }
 
     /// Like [`LeaderRole::confirm_read`], for reads on `asker`, which had `vote` after those reads arrived.
@@ -141,7 +142,11 @@ impl LeaderRole {
     /// If `vote` is this leader's, it proves as much as a heartbeat response. If the two nodes also form a
     /// quorum, as with three voters, no other node is contacted: a later leader could not have been elected
     /// before the reads without one of them.
-    pub(super) async fn confirm_read_of(&self, asker: NodeId, vote: Vote) -> Result<u64, ReadRefused> {
+    pub(super) async fn confirm_follower_read(
+        &self,
+        asker: NodeId,
+        vote: Vote,
+    ) -> Result<u64, ReadIndexError> {
         // `LeaseRead` only gets the index from openraft without a round trip. Safety does not depend on the lease.
         if self.is_quorum_with(asker, &vote)
             && let Ok(linearizer) = self.raft.get_read_linearizer(ReadPolicy::LeaseRead).await
@@ -167,30 +172,34 @@ impl LeaderRole {
 
     /// Confirms leadership with a quorum and returns the read index. A node that has applied that index sees
     /// every previously acknowledged write.
-    pub(super) async fn confirm_read(&self) -> Result<u64, ReadRefused> {
-        let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(CONFIRM);
+    pub(super) async fn confirm_read(&self) -> Result<u64, ReadIndexError> {
+        let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(CONFIRM_TIMEOUT);
         match self.raft.get_read_linearizer(option).await {
             Ok(linearizer) => Ok(linearizer.read_log_id().index()),
-            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_))) => Err(ReadRefused::Forward),
-            Err(error) => Err(ReadRefused::NoQuorum(error.to_string())),
+            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_))) => {
+                Err(ReadIndexError::Forward)
+            }
+            Err(error) => Err(ReadIndexError::NoQuorum(error.to_string())),
         }
     }
 }
 
-async fn in_time(write: impl Future<Output = Written>) -> Proposed {
-    match tokio::time::timeout(COMMIT, write).await {
-        Ok(Ok(response)) => Proposed::Applied(response.data.0),
+async fn await_commit(write: impl Future<Output = WriteResult>) -> ProposalResult {
+    match tokio::time::timeout(COMMIT_TIMEOUT, write).await {
+        Ok(Ok(response)) => ProposalResult::Applied(response.data.0),
         Ok(Err(RaftError::APIError(error))) => match error {
-            ClientWriteError::ForwardToLeader(_) => Proposed::Forward,
-            ClientWriteError::LogEntryDiscarded(_) => Proposed::Unknown("another leader took over".into()),
+            ClientWriteError::ForwardToLeader(_) => ProposalResult::Forward,
+            ClientWriteError::LogEntryDiscarded(_) => {
+                ProposalResult::Unknown("another leader took over".into())
+            }
             // The membership is changing or has changed, so the caller must reevaluate.
             ClientWriteError::ChangeMembershipError(error) => {
                 tracing::debug!(cause = %error, "membership change rejected");
-                Proposed::Busy
+                ProposalResult::Busy
             }
-            ClientWriteError::PreconditionFailed(_) => Proposed::Busy,
+            ClientWriteError::PreconditionFailed(_) => ProposalResult::Busy,
         },
-        Ok(Err(RaftError::Fatal(error))) => Proposed::Unknown(error.to_string()),
-        Err(_) => Proposed::Unknown("timed out replicating the entry to a quorum".into()),
+        Ok(Err(RaftError::Fatal(error))) => ProposalResult::Unknown(error.to_string()),
+        Err(_) => ProposalResult::Unknown("timed out replicating the entry to a quorum".into()),
     }
 }

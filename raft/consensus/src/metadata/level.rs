@@ -4,12 +4,12 @@
 //! supports.
 
 use trow_raft_state::LevelRise;
-use trow_raft_state::level_rise::Noted;
+use trow_raft_state::level_rise::StoredWindow;
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{Command, Outcome, Planted, Variant};
 
 use super::{Metadata, ProposeError};
-use crate::machine::Machine;
+use crate::state_machine::Machine;
 
 /// Checks that features introduced at `level` may be proposed.
 pub(super) fn check(machine: &Machine, planted: Planted, level: u32) -> Result<(), ProposeError> {
@@ -18,7 +18,7 @@ pub(super) fn check(machine: &Machine, planted: Planted, level: u32) -> Result<(
         return Ok(());
     }
     let view = machine.view();
-    let agreed = view.level().map_err(|error| ProposeError::Refused(error.to_string()))?.max(1);
+    let agreed = view.level().map_err(|error| ProposeError::Rejected(error.to_string()))?.max(1);
     if level <= agreed || planted.is(Variant::H9AboveLevel) {
         return Ok(());
     }
@@ -30,9 +30,9 @@ pub(super) fn check(machine: &Machine, planted: Planted, level: u32) -> Result<(
 ///
 /// A member calls this before it advertises a higher level. If it was the leader while it ran the previous
 /// version, no other node has cleared the schedule.
-pub(super) async fn begin_delay_anew(metadata: &Metadata) -> bool {
-    let Ok(noted) = Noted::read(&metadata.local()) else { return false };
-    if noted.note.is_none() {
+pub(super) async fn restart_level_delay(metadata: &Metadata) -> bool {
+    let Ok(noted) = StoredWindow::read(&metadata.local()) else { return false };
+    if noted.window.is_none() {
         return true;
     }
     let taken_back = metadata.propose(SYSTEM, noted.replace(None)).await;

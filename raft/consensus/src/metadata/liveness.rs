@@ -7,7 +7,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, ServerState};
 use trow_raft_types::NodeId;
 
-use super::Silence;
+use super::SinceContact;
 use crate::Raft;
 
 /// The liveness of the members, as seen by the leader of `term`.
@@ -16,7 +16,7 @@ pub(crate) struct Liveness {
     pub voters: BTreeSet<NodeId>,
     pub learners: BTreeSet<NodeId>,
     /// The time since the last contact with each member, on any connection.
-    pub silence: BTreeMap<NodeId, Duration>,
+    pub since_contact: BTreeMap<NodeId, Duration>,
     /// The number of entries by which each member lags.
     pub lag: BTreeMap<NodeId, u64>,
 }
@@ -26,19 +26,19 @@ pub(crate) struct Liveness {
 pub(super) struct MemberWatch {
     me: NodeId,
     raft: Raft,
-    heard: Silence,
+    since_contact: SinceContact,
     /// When this process started monitoring.
     since: Instant,
 }
 
 impl MemberWatch {
-    pub(super) fn new(me: NodeId, raft: Raft, heard: Silence) -> MemberWatch {
-        MemberWatch { me, raft, heard, since: Instant::now() }
+    pub(super) fn new(me: NodeId, raft: Raft, heard: SinceContact) -> MemberWatch {
+        MemberWatch { me, raft, since_contact: heard, since: Instant::now() }
     }
 
     /// Returns the time since the last contact with `node` outside Raft, or `None` if this process has had none.
-    pub(super) fn peer_silence(&self, node: NodeId) -> Option<Duration> {
-        (self.heard)(node)
+    pub(super) fn since_peer_contact(&self, node: NodeId) -> Option<Duration> {
+        (self.since_contact)(node)
     }
 
     /// Returns the liveness of the members, or `None` if this node is not the leader.
@@ -55,7 +55,10 @@ impl MemberWatch {
             let node = NodeId(*id);
             let acked = metrics.heartbeat.as_ref().and_then(|beats| beats.get(id)).and_then(|at| at.as_ref());
             let acked = acked.map(|at| at.elapsed());
-            silence.insert(node, self.at_most_since_start(acked.into_iter().chain(self.peer_silence(node))));
+            silence.insert(
+                node,
+                self.at_most_since_start(acked.into_iter().chain(self.since_peer_contact(node))),
+            );
             let matched = metrics.replication.as_ref().and_then(|all| all.get(id)).and_then(|id| id.as_ref());
             if let Some(matched) = matched {
                 lag.insert(node, last.saturating_sub(matched.index));
@@ -65,14 +68,14 @@ impl MemberWatch {
             term: metrics.current_term,
             voters: membership.voter_ids().map(NodeId).collect(),
             learners: membership.learner_ids().map(NodeId).collect(),
-            silence,
+            since_contact: silence,
             lag,
         })
     }
 
     /// Returns the time since the last contact with a node that is not in the Raft membership.
-    pub(super) fn stranger_silence(&self, node: NodeId) -> Duration {
-        self.at_most_since_start(self.peer_silence(node))
+    pub(super) fn since_non_member_contact(&self, node: NodeId) -> Duration {
+        self.at_most_since_start(self.since_peer_contact(node))
     }
 
     /// Returns the shortest of `times`, capped at how long this process has been monitoring.

@@ -13,7 +13,7 @@ use trow_raft_types::{Applied, Outcome};
 use super::ProposeError;
 use crate::Raft;
 use crate::log_store::LogStore;
-use crate::machine::Machine;
+use crate::state_machine::Machine;
 
 /// A sample of the Raft metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -49,7 +49,7 @@ impl Metrics {
             committed: raft.local_committed.map_or(0, |id| id.index),
             purged: raft.purged.map_or(0, |id| id.index),
             log_bytes: log.bytes(),
-            installed: *machine.installed().borrow(),
+            installed: *machine.snapshot_installs().borrow(),
             log_fsyncs: log.fsyncs(),
             applied_entries,
             apply_time,
@@ -102,16 +102,16 @@ impl Default for Meter {
 
 impl Meter {
     /// Records the election of a leader.
-    pub(super) fn elected(&self) {
+    pub(super) fn record_election(&self) {
         self.elections.inc();
     }
 
     /// Records the result and latency of a local proposal.
-    pub(super) fn proposed(&self, result: &Result<Applied, ProposeError>, took: Duration) {
+    pub(super) fn record_proposal(&self, result: &Result<Applied, ProposeError>, took: Duration) {
         let outcome = match result {
             Ok(Applied { outcome: Outcome::Done, .. }) => "done",
-            Ok(Applied { outcome: Outcome::Refused(_), .. })
-            | Err(ProposeError::Level { .. } | ProposeError::Refused(_)) => "refused",
+            Ok(Applied { outcome: Outcome::Rejected(_), .. })
+            | Err(ProposeError::Level { .. } | ProposeError::Rejected(_)) => "refused",
             Err(ProposeError::TooLarge(_)) => "too_large",
             Err(ProposeError::Busy) => "busy",
             Err(ProposeError::NoLeader) => "no_leader",
@@ -122,7 +122,7 @@ impl Meter {
     }
 
     /// Records a ReadIndex round that was shared by `reads` reads.
-    pub(super) fn round(&self, confirmed: bool, reads: usize) {
+    pub(super) fn record_read_round(&self, confirmed: bool, reads: usize) {
         let result = if confirmed { "confirmed" } else { "failed" };
         self.rounds.get_or_create(&ResultLabel { result }).inc();
         self.reads.inc_by(reads as u64);

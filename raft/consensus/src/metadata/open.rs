@@ -10,29 +10,29 @@ use trow_raft_types::command::{LEVEL, max_level};
 
 use super::abstention::{self, Abstention};
 use super::caught_up::{self, CaughtUp};
-use super::complaints::Complaints;
-use super::gate::Gate;
-use super::handover::Handover;
+use super::join_handler::JoinHandler;
 use super::leader_client::LeaderClient;
 use super::leader_role::LeaderRole;
+use super::leadership_transfer::LeadershipTransfer;
 use super::liveness::MemberWatch;
+use super::log_limiter::LogLimiter;
+use super::maintenance::Maintenance;
 use super::metrics::Meter;
-use super::newcomers::Newcomers;
-use super::numbers::Numbers;
 use super::propose::Proposer;
 use super::quorum::{self, QuorumWatch};
 use super::raft_status::RaftStatus;
 use super::reads::{Reads, Rounds};
+use super::sequence::SequenceAllocator;
 use super::snapshot::{Installer, SnapshotReceiver, recover};
 use super::tasks::Tasks;
-use super::upkeep::Upkeep;
-use super::{Metadata, OpenError, Parts, Service, Settings, boot, own_row, repair_log};
+use super::validator::RequestValidator;
+use super::{Components, Metadata, OpenError, Service, Settings, boot, own_member, repair_log};
 use crate::log_store::LogStore;
-use crate::machine::Machine;
 use crate::metadata::controller;
-use crate::network::{Acknowledged, Network, Transports};
+use crate::network::{AckTracker, Network, Transports};
 use crate::prefetch::Prefetcher;
-use crate::{Raft, align};
+use crate::state_machine::Machine;
+use crate::{Raft, reconcile};
 
 /// How long a snapshot transfer may make no progress before it is aborted.
 const SNAPSHOT_IDLE: Duration = Duration::from_secs(60);
@@ -59,7 +59,7 @@ pub(super) async fn open(settings: Settings) -> Result<Metadata, OpenError> {
         transports: transports.clone(),
         meter: machine.meter().clone(),
         terms: machine.terms().clone(),
-        acknowledged: Acknowledged::default(),
+        acknowledged: AckTracker::default(),
     };
     let raft = Raft::new(me.0, config, network, log.clone(), machine.clone());
     let raft = raft.await.map_err(|error| OpenError::Consensus(error.to_string()))?;
@@ -70,10 +70,10 @@ pub(super) async fn open(settings: Settings) -> Result<Metadata, OpenError> {
     let meter = Meter::default();
     let status = RaftStatus::new(raft.clone());
     let quorum = Arc::new(QuorumWatch::new(settings.election.end * 2));
-    let members = MemberWatch::new(me, raft.clone(), settings.silence.clone());
-    let numbers = Arc::new(Numbers::new(me, boot));
+    let members = MemberWatch::new(me, raft.clone(), settings.since_contact.clone());
+    let numbers = Arc::new(SequenceAllocator::new(me, boot));
     let leader = Arc::new(LeaderRole::new(raft.clone(), numbers.clone()));
-    let newcomers = Arc::new(Newcomers {
+    let newcomers = Arc::new(JoinHandler {
         me,
         status: status.clone(),
         leader: leader.clone(),
@@ -84,8 +84,8 @@ pub(super) async fn open(settings: Settings) -> Result<Metadata, OpenError> {
     let leader_client = Arc::new(LeaderClient {
         me,
         status: status.clone(),
-        here: leader.clone(),
-        newcomers: newcomers.clone(),
+        local: leader.clone(),
+        join_handler: newcomers.clone(),
         machine: machine.clone(),
         log: log.clone(),
         transports,
@@ -104,20 +104,20 @@ pub(super) async fn open(settings: Settings) -> Result<Metadata, OpenError> {
     let reads = Arc::new(reads);
     let rounds =
         Rounds { waiters, leader: leader_client, quorum: quorum.clone(), planted, meter: meter.clone() };
-    let handover = Handover {
+    let handover = LeadershipTransfer {
         me,
         raft: raft.clone(),
         machine: machine.clone(),
-        silence: settings.silence.clone(),
-        up: settings.election.end * 2,
+        since_contact: settings.since_contact.clone(),
+        liveness_timeout: settings.election.end * 2,
     };
-    let gate = Arc::new(Gate {
+    let gate = Arc::new(RequestValidator {
         me,
         tasks: tasks.clone(),
         status: status.clone(),
         machine: machine.clone(),
         planted,
-        complaints: Complaints::default(),
+        log_limiter: LogLimiter::default(),
     });
     let installer = Installer::new(raft.clone(), machine.clone(), status.clone(), gate.clone());
     let installer = Arc::new(installer);
@@ -130,14 +130,14 @@ pub(super) async fn open(settings: Settings) -> Result<Metadata, OpenError> {
     );
     let service = Service {
         abstention: abstention.clone(),
-        gate,
+        validator: gate,
         raft: raft.clone(),
         status: status.clone(),
         quorum: quorum.clone(),
         machine: machine.clone(),
         tasks: tasks.clone(),
         leader: leader.clone(),
-        newcomers,
+        join_handler: newcomers,
         installer,
         snapshots: Arc::new(snapshots),
     };
@@ -152,7 +152,7 @@ pub(super) async fn open(settings: Settings) -> Result<Metadata, OpenError> {
         (me, machine.clone()),
         planted,
     ));
-    let upkeep = Upkeep {
+    let upkeep = Maintenance {
         raft: raft.clone(),
         log: log.clone(),
         machine: machine.clone(),
@@ -161,8 +161,8 @@ pub(super) async fn open(settings: Settings) -> Result<Metadata, OpenError> {
     };
     tasks.spawn(upkeep.run());
 
-    let row = settings.row.clone();
-    let metadata = Metadata(Arc::new(Parts {
+    let row = settings.member.clone();
+    let metadata = Metadata(Arc::new(Components {
         settings,
         abstention,
         raft,
@@ -181,7 +181,7 @@ pub(super) async fn open(settings: Settings) -> Result<Metadata, OpenError> {
         meter,
     }));
     tasks.spawn(abstention::run(metadata.clone()));
-    tasks.spawn(own_row::correct(metadata.clone(), row));
+    tasks.spawn(own_member::reconcile(metadata.clone(), row));
     if max_level() > LEVEL {
         tasks.spawn(super::level::probe(metadata.clone()));
     }
@@ -197,27 +197,27 @@ async fn open_storage(settings: &Settings) -> Result<Storage, OpenError> {
     let reserve = Arc::new(Reserve::open(&dir.join("reserve")).map_err(io(dir.join("reserve")))?);
     let log = repair_log::open(settings, &reserve)?;
     // With a low limit, the entries retained by compaction would otherwise exceed the limit.
-    log.keep_at_most(settings.log_limit / 4);
+    log.limit_tail_bytes(settings.log_limit / 4);
     let path = dir.join("state");
     let machine = Machine::open(&path, log.flushed(), settings.planted, settings.file_options(&reserve))
         .map_err(|error| OpenError::State { path, why: error.to_string() })?;
     machine.collected().persist_in(&dir, reserve.clone());
     machine.terms().persist_in(&dir);
     if let Some(journal) = &settings.journal {
-        machine.keep_journal(journal.clone());
+        machine.attach_journal(journal.clone());
     }
-    log.prefetch_with(Prefetcher::start(&machine).map_err(io(dir.clone()))?);
+    log.set_prefetcher(Prefetcher::spawn(machine.weak_view_fn()).map_err(io(dir.clone()))?);
     if machine.applied_any() && !log.is_used() {
         return Err(OpenError::LogLost { path: dir.join("log.redb") });
     }
     let unaligned = |error: std::io::Error| OpenError::Consensus(error.to_string());
-    if let Some(gap) = align::gap(&mut log.clone(), &mut machine.clone()).await.map_err(unaligned)? {
-        let (path, state, cut) = (dir.join("state"), gap.state, gap.cut);
-        let recovered = recover::from_others(settings, &machine, gap).await;
-        recovered.map_err(|why| OpenError::StateLacks { path, state, cut, why })?;
+    if let Some(gap) = reconcile::find_gap(&mut log.clone(), &mut machine.clone()).await.map_err(unaligned)? {
+        let (path, state, cut) = (dir.join("state"), gap.last_applied, gap.last_purged);
+        let recovered = recover::from_peers(settings, &machine, gap).await;
+        recovered.map_err(|why| OpenError::LogGap { path, state, cut, why })?;
     }
-    align::drop_what_was_replaced(&mut log.clone(), &mut machine.clone()).await.map_err(unaligned)?;
-    let boot = boot::count(&dir, machine.boot_of(settings.id)).map_err(io(dir.join("boot")))?;
+    reconcile::purge_superseded_entries(&mut log.clone(), &mut machine.clone()).await.map_err(unaligned)?;
+    let boot = boot::increment(&dir, machine.boot_of(settings.id)).map_err(io(dir.join("boot")))?;
     Ok(Storage { log, machine, reserve, boot })
 }
 

@@ -15,34 +15,34 @@ use trow_raft_types::limits::{ENTRY_MAX, PROPOSALS_IN_FLIGHT};
 use trow_raft_types::{Applied, ClientRequest, Command, Origin, Planted, TagPatterns, Variant, codec};
 
 use super::leader_client::{LeaderClient, Purpose};
-use super::leader_role::Proposed;
+use super::leader_role::ProposalResult;
 use super::metrics::Meter;
-use super::numbers::Numbers;
 use super::quorum::QuorumWatch;
+use super::sequence::SequenceAllocator;
 use super::{ProposeError, level};
-use crate::machine::Machine;
+use crate::state_machine::Machine;
 
 /// How long a proposal waits for a leader or for capacity.
-const PATIENCE: Duration = Duration::from_secs(5);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a proposal that may have been appended is retried before its outcome is reported as unknown.
-const LIMIT: Duration = Duration::from_secs(15);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long to wait for a committed command to be applied locally.
-const HERE: Duration = Duration::from_secs(1);
+const LOCAL_APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Proposer {
-    numbers: Arc<Numbers>,
+    sequence: Arc<SequenceAllocator>,
     leader: Arc<LeaderClient>,
     quorum: Arc<QuorumWatch>,
     machine: Machine,
     planted: Planted,
     meter: Meter,
     /// Limits the total size in bytes of in-flight proposals.
-    room: Semaphore,
+    byte_budget: Semaphore,
 }
 
 impl Proposer {
     pub(super) fn new(
-        numbers: Arc<Numbers>,
+        numbers: Arc<SequenceAllocator>,
         leader: Arc<LeaderClient>,
         quorum: Arc<QuorumWatch>,
         machine: Machine,
@@ -50,7 +50,7 @@ impl Proposer {
         meter: Meter,
     ) -> Proposer {
         let room = Semaphore::new(PROPOSALS_IN_FLIGHT);
-        Proposer { numbers, leader, quorum, machine, planted, meter, room }
+        Proposer { sequence: numbers, leader, quorum, machine, planted, meter, byte_budget: room }
     }
 
     /// See [`Metadata::propose`](super::Metadata::propose).
@@ -65,7 +65,7 @@ impl Proposer {
         Box::pin(async move {
             let began = Instant::now();
             let result = self.try_propose(actor, command, fixed_tags, purpose).await;
-            self.meter.proposed(&result, began.elapsed());
+            self.meter.record_proposal(&result, began.elapsed());
             result
         })
     }
@@ -79,26 +79,26 @@ impl Proposer {
     ) -> Result<Applied, ProposeError> {
         let command = command.for_level(self.machine.view().level().unwrap_or_default());
         level::check(&self.machine, self.planted, command.level())?;
-        let mut request = ClientRequest { fixed_tags, ..ClientRequest::default() };
-        if !request.fixed_tags.0.is_empty() {
+        let mut request = ClientRequest { immutable_tags: fixed_tags, ..ClientRequest::default() };
+        if !request.immutable_tags.0.is_empty() {
             level::check(&self.machine, self.planted, ACCESS_LEVEL)?;
         }
         // Versions below this feature level reject entries that have an origin.
         let has_level = |_: &Origin| self.machine.view().level().is_ok_and(|level| level >= ACCESS_LEVEL);
         request.origin = Origin::current().filter(has_level).unwrap_or_default();
-        let deadline = Instant::now() + PATIENCE;
-        let number = tokio::time::timeout_at(deadline, self.numbers.next());
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        let number = tokio::time::timeout_at(deadline, self.sequence.next());
         let number = number.await.map_err(|_| ProposeError::Busy)?;
         let envelope = codec::encode_envelope(&number.envelope(actor, command, request));
         if envelope.len() > ENTRY_MAX && !self.planted.is(Variant::C7Unbounded) {
             return Err(ProposeError::TooLarge(envelope.len()));
         }
         let bytes = envelope.len().min(PROPOSALS_IN_FLIGHT) as u32;
-        let room = tokio::time::timeout_at(deadline, self.room.acquire_many(bytes)).await;
+        let room = tokio::time::timeout_at(deadline, self.byte_budget.acquire_many(bytes)).await;
         let _room = room.map_err(|_| ProposeError::Busy)?.map_err(|_| ProposeError::NoLeader)?;
 
         let applied = self.deliver(envelope, purpose).await?;
-        self.machine.applied_within(applied.index, HERE).await;
+        self.machine.applied_within(applied.index, LOCAL_APPLY_TIMEOUT).await;
         Ok(applied)
     }
 
@@ -109,7 +109,8 @@ impl Proposer {
         let mut unknown: Option<String> = None;
         let mut busy = false;
         loop {
-            let limit = if unknown.is_some() && self.quorum.now().quorum { LIMIT } else { PATIENCE };
+            let limit =
+                if unknown.is_some() && self.quorum.now().quorum { RETRY_TIMEOUT } else { WAIT_TIMEOUT };
             if start.elapsed() >= limit {
                 return Err(match unknown {
                     Some(why) => ProposeError::Unknown(why),
@@ -117,15 +118,15 @@ impl Proposer {
                     None => ProposeError::NoLeader,
                 });
             }
-            match self.leader.propose(envelope.clone(), purpose, self.patience(start)).await {
-                Proposed::Applied(bytes) => {
+            match self.leader.propose(envelope.clone(), purpose, self.deadline(start)).await {
+                ProposalResult::Applied(bytes) => {
                     return codec::decode_applied(bytes)
                         .map_err(|error| ProposeError::Unknown(error.to_string()));
                 }
-                Proposed::Refused(why) => return Err(ProposeError::Refused(why)),
-                Proposed::Unknown(why) => unknown = Some(why),
-                Proposed::Busy => busy = true,
-                Proposed::Forward => {}
+                ProposalResult::Rejected(why) => return Err(ProposeError::Rejected(why)),
+                ProposalResult::Unknown(why) => unknown = Some(why),
+                ProposalResult::Busy => busy = true,
+                ProposalResult::Forward => {}
             }
             tokio::time::sleep(Duration::from_millis(40)).await;
         }
@@ -133,9 +134,9 @@ impl Proposer {
 
     /// Completes when a proposal that began at `start` times out: after [`RETRY_TIMEOUT`], or after
     /// [`WAIT_TIMEOUT`] if there is no quorum.
-    async fn patience(&self, start: Instant) {
+    async fn deadline(&self, start: Instant) {
         let no_quorum = async {
-            tokio::time::sleep_until(start + PATIENCE).await;
+            tokio::time::sleep_until(start + WAIT_TIMEOUT).await;
             let mut leadership = self.quorum.watch();
             if leadership.wait_for(|leadership| !leadership.quorum).await.is_err() {
                 std::future::pending::<()>().await;
@@ -143,7 +144,7 @@ impl Proposer {
         };
         tokio::select! {
             () = no_quorum => {}
-            () = tokio::time::sleep_until(start + LIMIT) => {}
+            () = tokio::time::sleep_until(start + RETRY_TIMEOUT) => {}
         }
     }
 }

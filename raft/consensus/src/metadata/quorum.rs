@@ -44,9 +44,9 @@ pub(super) struct QuorumWatch {
 
 struct Times {
     /// When the leader last contacted this node.
-    leader_spoke: Option<Instant>,
+    leader_contact: Option<Instant>,
     /// When the leader began to fail reads with "no quorum".
-    leader_alone: Option<Instant>,
+    leader_isolated: Option<Instant>,
     /// When the quorum was last gained or lost.
     changed: Instant,
     /// When [`QuorumWatch::tick`] last ran.
@@ -59,7 +59,8 @@ impl QuorumWatch {
     pub(super) fn new(limit: Duration) -> QuorumWatch {
         let none = Leadership { leader: None, term: 0, quorum: false, since: SystemTime::now() };
         let now = Instant::now();
-        let times = Mutex::new(Times { leader_spoke: None, leader_alone: None, changed: now, ticked: now });
+        let times =
+            Mutex::new(Times { leader_contact: None, leader_isolated: None, changed: now, ticked: now });
         QuorumWatch { now: watch::Sender::new(none), pauses: watch::Sender::new(0), times, limit }
     }
 
@@ -82,27 +83,27 @@ impl QuorumWatch {
     }
 
     /// Records contact from the current leader.
-    pub(super) fn leader_spoke(&self) {
-        self.times().leader_spoke = Some(Instant::now());
+    pub(super) fn record_leader_contact(&self) {
+        self.times().leader_contact = Some(Instant::now());
     }
 
     /// Records whether the leader failed the last read with "no quorum".
-    pub(super) fn set_leader_alone(&self, alone: bool) {
+    pub(super) fn set_leader_isolated(&self, alone: bool) {
         let mut times = self.times();
-        times.leader_alone = alone.then(|| times.leader_alone.unwrap_or_else(Instant::now));
+        times.leader_isolated = alone.then(|| times.leader_isolated.unwrap_or_else(Instant::now));
     }
 
     /// Returns whether the leader failed the last read with "no quorum".
-    pub(super) fn is_leader_alone(&self) -> bool {
-        self.times().leader_alone.is_some()
+    pub(super) fn is_leader_isolated(&self) -> bool {
+        self.times().leader_isolated.is_some()
     }
 
     /// Returns whether the current leader is active. A busy leader occasionally fails to confirm a read, so
     /// only a sustained loss of its quorum counts.
-    fn is_leader_in_office(&self) -> bool {
+    fn is_leader_active(&self) -> bool {
         let times = self.times();
-        times.leader_spoke.is_some_and(|spoke| spoke.elapsed() < self.limit)
-            && times.leader_alone.is_none_or(|since| since.elapsed() < self.limit)
+        times.leader_contact.is_some_and(|spoke| spoke.elapsed() < self.limit)
+            && times.leader_isolated.is_none_or(|since| since.elapsed() < self.limit)
     }
 
     /// Returns whether this process has resumed from a pause that [`QuorumWatch::tick`] has not handled yet.
@@ -121,19 +122,19 @@ impl QuorumWatch {
     }
 
     /// Waits until there is a quorum.
-    pub(super) async fn found(&self) {
+    pub(super) async fn wait_for_quorum(&self) {
         // The sender lives as long as `self`.
         let _ = self.watch().wait_for(|now| now.quorum).await;
     }
 
     /// Waits until the quorum is restored after being lost for longer than an election takes.
-    pub(super) async fn found_again(&self) {
-        self.gone_for(self.limit).await;
-        self.found().await;
+    pub(super) async fn wait_for_restored_quorum(&self) {
+        self.wait_for_quorum_loss(self.limit).await;
+        self.wait_for_quorum().await;
     }
 
     /// Waits until there has been no quorum for `patience`.
-    pub(super) async fn gone_for(&self, patience: Duration) {
+    pub(super) async fn wait_for_quorum_loss(&self, patience: Duration) {
         let mut now = self.watch();
         loop {
             // The sender lives as long as `self`.
@@ -190,14 +191,14 @@ pub(super) async fn run(quorum: Arc<QuorumWatch>, me: NodeId, raft: Raft, heartb
                 Some(leader) if leader == me.0 => {
                     only_voter || metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < quorum.limit)
                 }
-                Some(_) => quorum.is_leader_in_office(),
+                Some(_) => quorum.is_leader_active(),
                 None => false,
             };
             (metrics.current_leader.filter(|_| in_office).map(NodeId), metrics.current_term)
         };
         if leader.is_some() && term != last_term {
             last_term = term;
-            meter.elected();
+            meter.record_election();
         }
         quorum.set(leader, term);
         tokio::select! {

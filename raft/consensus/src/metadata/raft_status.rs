@@ -6,15 +6,15 @@ use openraft::async_runtime::WatchReceiver;
 use trow_raft_types::NodeId;
 
 use crate::Raft;
-use crate::incoming::Newer;
 use crate::types::{LogId, Vote};
+use crate::validation::UnsupportedEntries;
 
 /// A reader for the status that openraft publishes. Clones share it.
 #[derive(Clone)]
 pub(super) struct RaftStatus(Raft);
 
 /// The position of unsupported entries from the leader, relative to this node's log.
-pub(super) enum Place {
+pub(super) enum EntryPosition {
     /// They directly continue the log, which cannot advance without them.
     Next,
     /// Earlier entries are missing too.
@@ -47,7 +47,7 @@ impl RaftStatus {
     }
 
     /// Returns the current leader and its vote.
-    pub(super) fn followed(&self) -> Option<(NodeId, Vote)> {
+    pub(super) fn leader_and_vote(&self) -> Option<(NodeId, Vote)> {
         let metrics = self.0.metrics();
         let metrics = metrics.borrow_watched();
         metrics.current_leader.map(|leader| (NodeId(leader), metrics.vote))
@@ -83,16 +83,16 @@ impl RaftStatus {
     }
 
     /// Returns the position of the unsupported entries, if `peer` is the current leader.
-    pub(super) fn place_of(&self, peer: NodeId, newer: &Newer) -> Option<Place> {
+    pub(super) fn position_of(&self, peer: NodeId, newer: &UnsupportedEntries) -> Option<EntryPosition> {
         let metrics = self.0.metrics();
         let metrics = metrics.borrow_watched();
         let (vote, committed, last) = (metrics.vote, metrics.local_committed, metrics.last_log_index);
         if metrics.current_leader != Some(peer.0) {
             None
-        } else if newer.continues(&vote, committed, last) {
-            Some(Place::Next)
+        } else if newer.continues_log(&vote, committed, last) {
+            Some(EntryPosition::Next)
         } else {
-            newer.is_later(&vote, last).then_some(Place::AfterGap)
+            newer.is_after_gap(&vote, last).then_some(EntryPosition::AfterGap)
         }
     }
 

@@ -13,19 +13,19 @@ use trow_raft_types::{Planted, Variant};
 
 use super::Unconfirmed;
 use super::caught_up::CaughtUp;
-use super::leader_client::{LeaderClient, ReadAnswer};
+use super::leader_client::{LeaderClient, ReadIndexResult};
 use super::metrics::Meter;
 use super::quorum::QuorumWatch;
-use crate::machine::Machine;
+use crate::state_machine::Machine;
 
 /// The timeout for one round.
-const ROUND: Duration = Duration::from_millis(600);
+const ROUND_TIMEOUT: Duration = Duration::from_millis(600);
 /// How often a leader without a quorum is probed, even if there are no reads.
-const AGAIN: Duration = Duration::from_millis(500);
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// The time within which a restored quorum confirms a read, unless it is busy.
-const RETURN: Duration = Duration::from_millis(100);
+const QUORUM_RECOVERY_WAIT: Duration = Duration::from_millis(100);
 /// See [`Rounds::gather`].
-const TURNS: usize = 8;
+const MAX_YIELDS: usize = 8;
 
 /// A channel for a round's read index, or `None` if the round failed.
 type Waiter = oneshot::Sender<Option<u64>>;
@@ -88,8 +88,8 @@ impl Reads {
     ) -> Result<(), Unconfirmed> {
         let no_quorum = async {
             loop {
-                self.quorum.gone_for(patience).await;
-                tokio::time::sleep(RETURN).await;
+                self.quorum.wait_for_quorum_loss(patience).await;
+                tokio::time::sleep(QUORUM_RECOVERY_WAIT).await;
                 if !self.quorum.now().quorum {
                     return;
                 }
@@ -126,8 +126,8 @@ impl Rounds {
         let admits_late = self.planted.is(Variant::H3JoinSentRound);
         let mut is_busy = false;
         loop {
-            let first = match self.quorum.is_leader_alone() {
-                true => tokio::time::timeout(AGAIN, self.waiters.recv()).await,
+            let first = match self.quorum.is_leader_isolated() {
+                true => tokio::time::timeout(PROBE_INTERVAL, self.waiters.recv()).await,
                 false => Ok(self.waiters.recv().await),
             };
             let mut waiters = match first {
@@ -135,18 +135,18 @@ impl Rounds {
                 Ok(None) => return,
                 Err(_) => Vec::new(),
             };
-            self.gather(&mut waiters, if is_busy { TURNS } else { 0 }).await;
-            let answer = tokio::time::timeout(ROUND, self.leader.read_index()).await.ok().flatten();
-            self.quorum.set_leader_alone(answer == Some(ReadAnswer::NoQuorum));
+            self.gather(&mut waiters, if is_busy { MAX_YIELDS } else { 0 }).await;
+            let answer = tokio::time::timeout(ROUND_TIMEOUT, self.leader.read_index()).await.ok().flatten();
+            self.quorum.set_leader_isolated(answer == Some(ReadIndexResult::NoQuorum));
             let index = match answer {
-                Some(ReadAnswer::Confirmed(index)) => Some(index),
+                Some(ReadIndexResult::Confirmed(index)) => Some(index),
                 _ => None,
             };
             while admits_late && let Ok(waiter) = self.waiters.try_recv() {
                 waiters.push(waiter);
             }
             is_busy = waiters.len() > 1;
-            self.meter.round(index.is_some(), waiters.len());
+            self.meter.record_read_round(index.is_some(), waiters.len());
             for waiter in waiters {
                 // This fails if the reader has stopped waiting.
                 let _ = waiter.send(index);

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use trow_raft_disk::reserve::Reserve;
 
-use super::scrub::CHECKING_THREAD;
 use super::{OpenError, Settings};
+use crate::background::CHECKING_THREAD;
 use crate::log_store::{LogError, LogStore, Salvaged};
-use crate::machine::Machine;
 use crate::snapshot::position;
+use crate::state_machine::Machine;
 
 const LOG: &str = "log.redb";
 const WAL: &str = "log.wal";
@@ -23,11 +23,11 @@ const CORRUPT_LOGS: &str = "corrupt-logs";
 
 /// Opens the log in `settings.dir`.
 pub(super) fn open(settings: &Settings, reserve: &Arc<Reserve>) -> Result<LogStore, OpenError> {
-    match open_unchanged(settings, reserve) {
+    match open_without_repair(settings, reserve) {
         Err(error @ (OpenError::LogCorrupt { .. } | OpenError::LogLost { .. })) if settings.repair_log => {
             tracing::debug!(cause = %error, "repairing the log");
             repair(settings, reserve)?;
-            open_unchanged(settings, reserve)
+            open_without_repair(settings, reserve)
         }
         opened => opened,
     }
@@ -41,14 +41,14 @@ pub(super) fn delete_corrupt_logs(dir: &Path) -> io::Result<()> {
     }
 }
 
-fn open_unchanged(settings: &Settings, reserve: &Arc<Reserve>) -> Result<LogStore, OpenError> {
+fn open_without_repair(settings: &Settings, reserve: &Arc<Reserve>) -> Result<LogStore, OpenError> {
     let path = settings.dir.join(LOG);
     // The metadata store is created after the log, so a store without a log means that the log was lost.
     let exists = fs::metadata(&path).is_ok_and(|found| found.len() > 0);
     if !exists && Machine::exists(&settings.dir.join("state")) {
         return Err(OpenError::LogLost { path });
     }
-    match without_panic(|| LogStore::open(&path, reserve.clone(), settings.planted)) {
+    match catch_panic(|| LogStore::open(&path, reserve.clone(), settings.planted)) {
         Ok(log) => Ok(log),
         Err(error @ (LogError::Corrupt(_) | LogError::WalLost)) => {
             Err(OpenError::LogCorrupt { path, why: error.to_string() })
@@ -68,8 +68,8 @@ fn repair(settings: &Settings, reserve: &Arc<Reserve>) -> Result<(), OpenError> 
     let applied = applied.ok_or_else(|| failed(&"the node has not saved any metadata to rebuild it from"))?;
     drop(machine);
 
-    let kept_in = keep_files(dir).map_err(|error| failed(&error))?;
-    let mut salvaged = without_panic(|| Salvaged::from_database(&path, applied.index)).unwrap_or_default();
+    let kept_in = preserve_files(dir).map_err(|error| failed(&error))?;
+    let mut salvaged = catch_panic(|| Salvaged::from_database(&path, applied.index)).unwrap_or_default();
     salvaged.add_wal(&dir.join(WAL)).map_err(|error| failed(&error))?;
     let rebuilt = salvaged.rebuild(&path, applied, reserve.clone()).map_err(|error| failed(&error))?;
     tracing::warn!(
@@ -83,7 +83,7 @@ fn repair(settings: &Settings, reserve: &Arc<Reserve>) -> Result<(), OpenError> 
 }
 
 /// Preserves the log files in a new directory and returns its path.
-fn keep_files(dir: &Path) -> io::Result<PathBuf> {
+fn preserve_files(dir: &Path) -> io::Result<PathBuf> {
     let all = dir.join(CORRUPT_LOGS);
     fs::create_dir_all(&all)?;
     let mut numbered = (1_u32..).map(|number| all.join(number.to_string()));
@@ -101,7 +101,7 @@ fn keep_files(dir: &Path) -> io::Result<PathBuf> {
 }
 
 /// Runs `read` on a thread whose panics do not terminate the process. redb panics on some corrupt pages.
-fn without_panic<T: Send>(read: impl FnOnce() -> Result<T, LogError> + Send) -> Result<T, LogError> {
+fn catch_panic<T: Send>(read: impl FnOnce() -> Result<T, LogError> + Send) -> Result<T, LogError> {
     std::thread::scope(|scope| {
         let thread =
             std::thread::Builder::new().name(CHECKING_THREAD.to_owned()).spawn_scoped(scope, read)?;

@@ -8,16 +8,13 @@ use trow_raft_state::check;
 use trow_raft_types::NodeId;
 
 use super::Metadata;
-use super::snapshot::recover::{self, Room};
-use crate::background;
+use super::snapshot::recover::{self, SpaceLimit};
+use crate::background::{self, CHECKING_THREAD};
 
-/// The name of the thread that verifies the metadata store. The database panics on some corrupt pages. On
-/// this thread, a panic is reported as corruption and need not terminate the process.
-pub const CHECKING_THREAD: &str = "check-state";
 /// The number of bytes read between pauses.
-const PORTION: usize = 64 << 10;
+const THROTTLE_BYTES: usize = 64 << 10;
 /// Throttling stops when free space, excluding the reserve, falls below this many bytes.
-const ROOM: u64 = 256 << 20;
+const MIN_FREE_SPACE: u64 = 256 << 20;
 
 impl Metadata {
     /// Reads all rows, verifies manifest digests and recomputes the state hash. Returns a description of the
@@ -25,7 +22,7 @@ impl Metadata {
     ///
     /// `pace` throttles the scan and receives the number of bytes read. It is skipped while disk space is low,
     /// because the state file cannot reuse pages during the scan and grows with each checkpoint.
-    pub async fn state_damage<F: Future<Output = ()>>(&self, pace: impl Fn(usize) -> F) -> Option<String> {
+    pub async fn verify_state<F: Future<Output = ()>>(&self, pace: impl Fn(usize) -> F) -> Option<String> {
         let (view, machine) = (self.local(), self.0.machine.clone());
         let (read, mut portions) = mpsc::channel(1);
         let check = move || {
@@ -33,11 +30,13 @@ impl Metadata {
             let mut note = |more| {
                 bytes += more;
                 // The send fails if the caller has stopped waiting for the result.
-                if bytes >= PORTION && read.blocking_send((bytes, machine.has_room(ROOM))).is_ok() {
+                if bytes >= THROTTLE_BYTES
+                    && read.blocking_send((bytes, machine.has_free_space(MIN_FREE_SPACE))).is_ok()
+                {
                     bytes = 0;
                 }
             };
-            match catch_unwind(AssertUnwindSafe(|| check::damage(&view, &mut note))) {
+            match catch_unwind(AssertUnwindSafe(|| check::find_corruption(&view, &mut note))) {
                 Ok(found) => found.unwrap_or_else(|error| Some(error.to_string())),
                 Err(_) => Some("a page of the state file cannot be read".to_owned()),
             }
@@ -56,8 +55,8 @@ impl Metadata {
     }
 
     /// Returns how many of this node's snapshots peers have rejected. A corrupt row is one possible cause.
-    pub fn refusals_of_state(&self) -> u64 {
-        self.0.machine.meter().refusals.get()
+    pub fn snapshot_rejections(&self) -> u64 {
+        self.0.machine.meter().rejections.get()
     }
 
     /// Returns the state hashes at recent log indexes from `from` onwards, including the current applied index.
@@ -75,7 +74,8 @@ impl Metadata {
     pub async fn fetch_state(&self, node: NodeId, installs: u64) -> Result<(), String> {
         let (machine, log) = (self.0.machine.clone(), self.0.log.clone());
         let applied = self.local().applied().map_err(|error| error.to_string())?;
-        let (_, file) = recover::fetch(&self.0.settings, &machine, applied, node, Room::SpareTheLog).await?;
+        let (_, file) =
+            recover::fetch(&self.0.settings, &machine, applied, node, SpaceLimit::ReserveForLog).await?;
         // Spawn a task, so that the replacement completes even if the caller is cancelled.
         let replaced = tokio::spawn(async move {
             let replaced = machine.replace(&file.path, &log, installs).await;

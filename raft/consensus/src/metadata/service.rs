@@ -13,36 +13,36 @@ use trow_raft_types::limits::RPC_MAX;
 
 use super::PeerId;
 use super::abstention::Abstention;
-use super::gate::Gate;
-use super::leader_role::{LeaderRole, Proposed, ReadRefused};
-use super::newcomers::Newcomers;
+use super::join_handler::JoinHandler;
+use super::leader_role::{LeaderRole, ProposalResult, ReadIndexError};
 use super::quorum::QuorumWatch;
 use super::raft_status::RaftStatus;
 use super::snapshot::{Installer, SnapshotReceiver, send};
 use super::tasks::Tasks;
+use super::validator::RequestValidator;
 use crate::fork::{self, Fork};
-use crate::incoming::{self, Forged};
-use crate::machine::Machine;
 use crate::network::{append_reply_to, vote_reply_to};
 use crate::proto::raft as pb;
 use crate::proto::raft::direct_call::Call;
 use crate::proto::raft::direct_reply::Reply;
 use crate::proto::raft::raft_server::{Raft, RaftServer};
+use crate::state_machine::Machine;
 use crate::types::TypeConfig;
+use crate::validation::{self, InvalidMessage};
 use crate::wire;
 
 /// A node's Raft service.
 #[derive(Clone)]
 pub struct Service {
     pub(super) abstention: Arc<Abstention>,
-    pub(super) gate: Arc<Gate>,
+    pub(super) validator: Arc<RequestValidator>,
     pub(super) raft: crate::Raft,
     pub(super) status: RaftStatus,
     pub(super) quorum: Arc<QuorumWatch>,
     pub(super) machine: Machine,
     pub(super) tasks: Tasks,
     pub(super) leader: Arc<LeaderRole>,
-    pub(super) newcomers: Arc<Newcomers>,
+    pub(super) join_handler: Arc<JoinHandler>,
     pub(super) installer: Arc<Installer>,
     pub(super) snapshots: Arc<SnapshotReceiver>,
 }
@@ -58,7 +58,7 @@ impl Service {
     }
 
     /// Handles a call from a direct connection as if it had arrived over gRPC.
-    pub async fn answer(&self, from: PeerId, call: Call) -> Result<Reply, Status> {
+    pub async fn handle_direct(&self, from: PeerId, call: Call) -> Result<Reply, Status> {
         fn sent<T>(from: PeerId, message: T) -> Request<T> {
             let mut request = Request::new(message);
             request.extensions_mut().insert(from);
@@ -76,8 +76,9 @@ impl Service {
         peer: NodeId,
         request: pb::VoteRequest,
     ) -> Result<VoteRequest<TypeConfig>, Status> {
-        let rpc = incoming::candidacy(request).map_err(|error| self.gate.forged(peer, &error))?;
-        self.gate.vote(peer, &rpc.vote)?;
+        let rpc =
+            validation::vote_request(request).map_err(|error| self.validator.reject_invalid(peer, &error))?;
+        self.validator.check_vote(peer, &rpc.vote)?;
         Ok(rpc)
     }
 
@@ -103,14 +104,14 @@ impl Service {
         self.status.leader().map_or(0, |leader| leader.0)
     }
 
-    fn propose_reply(&self, proposed: Proposed) -> Response<pb::ProposeReply> {
+    fn propose_reply(&self, proposed: ProposalResult) -> Response<pb::ProposeReply> {
         use pb::propose_reply::Result as R;
         let result = match proposed {
-            Proposed::Applied(bytes) => R::Applied(bytes),
-            Proposed::Forward => R::Forward(self.leader_id()),
-            Proposed::Unknown(why) => R::Unknown(why),
-            Proposed::Refused(why) => R::Refused(why),
-            Proposed::Busy => R::Busy(pb::Empty {}),
+            ProposalResult::Applied(bytes) => R::Applied(bytes),
+            ProposalResult::Forward => R::Forward(self.leader_id()),
+            ProposalResult::Unknown(why) => R::Unknown(why),
+            ProposalResult::Rejected(why) => R::Refused(why),
+            ProposalResult::Busy => R::Busy(pb::Empty {}),
         };
         Response::new(pb::ProposeReply { result: Some(result) })
     }
@@ -119,12 +120,14 @@ impl Service {
 #[async_trait]
 impl Raft for Service {
     async fn append(&self, request: Request<pb::AppendRequest>) -> Result<Response<pb::AppendReply>, Status> {
-        let peer = self.gate.sender(&request)?;
-        let (mut rpc, complete) = match incoming::append(request.into_inner()) {
-            Err(Forged::Newer(newer)) => (self.gate.newer(peer, newer)?, false),
-            judged => (judged.map_err(|error| self.gate.forged(peer, &error))?, true),
+        let peer = self.validator.authorize_peer(&request)?;
+        let (mut rpc, complete) = match validation::append(request.into_inner()) {
+            Err(InvalidMessage::Unsupported(newer)) => {
+                (self.validator.handle_unsupported_entries(peer, newer)?, false)
+            }
+            judged => (judged.map_err(|error| self.validator.reject_invalid(peer, &error))?, true),
         };
-        self.gate.vote(peer, &rpc.vote)?;
+        self.validator.check_vote(peer, &rpc.vote)?;
         self.require_known_vote()?;
         let (prev, abstains) = (rpc.prev_log_id, self.abstention.is_abstaining());
         let _installing = self.installer.installing.restrict(&mut rpc).await?;
@@ -132,20 +135,21 @@ impl Raft for Service {
             Some(committed) => {
                 let ids = prev.into_iter().chain(rpc.entries.iter().map(|entry| entry.log_id));
                 if let Some(fork) = committed.and_then(|committed| Fork::find(committed, ids)) {
-                    self.machine.terms().note_fork(fork);
+                    self.machine.terms().record_fork(fork);
                     // After a conflict, the leader sends earlier entries, which locate the fork.
                     return match prev > committed {
                         true => Ok(Response::new(append_reply_to(&AppendEntriesResponse::Conflict))),
                         false => Err(Status::invalid_argument(fork::REJECTED)),
                     };
                 }
-                incoming::beyond(committed, rpc).map_err(|error| self.gate.forged(peer, &error))?
+                validation::strip_committed(committed, rpc)
+                    .map_err(|error| self.validator.reject_invalid(peer, &error))?
             }
             None => rpc,
         };
         let mut reply = self.raft.append_entries(rpc).await.map_err(internal)?;
         if !matches!(reply, AppendEntriesResponse::HigherVote(_)) {
-            self.quorum.leader_spoke();
+            self.quorum.record_leader_contact();
         }
         // Raft did not see the omitted entries.
         if !complete && matches!(reply, AppendEntriesResponse::Success) {
@@ -155,7 +159,7 @@ impl Raft for Service {
     }
 
     async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteReply>, Status> {
-        let peer = self.gate.sender(&request)?;
+        let peer = self.validator.authorize_peer(&request)?;
         let rpc = self.vote_request(peer, request.into_inner())?;
         if !self.abstention.may_vote_for(rpc.last_log_id) {
             return self.pre_vote_reply(rpc, false).await.map(Response::new);
@@ -165,7 +169,7 @@ impl Raft for Service {
     }
 
     async fn pre_vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteReply>, Status> {
-        let peer = self.gate.sender(&request)?;
+        let peer = self.validator.authorize_peer(&request)?;
         let rpc = self.vote_request(peer, request.into_inner())?;
         let may_grant = self.abstention.may_vote_for(rpc.last_log_id);
         self.pre_vote_reply(rpc, may_grant).await.map(Response::new)
@@ -175,7 +179,7 @@ impl Raft for Service {
         &self,
         request: Request<Streaming<pb::SnapshotPart>>,
     ) -> Result<Response<pb::SnapshotReply>, Status> {
-        let peer = self.gate.sender(&request)?;
+        let peer = self.validator.authorize_peer(&request)?;
         self.require_known_vote()?;
         Ok(Response::new(self.snapshots.receive(peer, request.into_inner()).await?))
     }
@@ -183,7 +187,7 @@ impl Raft for Service {
     type StateStream = ReceiverStream<Result<pb::SnapshotPart, Status>>;
 
     async fn state(&self, request: Request<pb::StateRequest>) -> Result<Response<Self::StateStream>, Status> {
-        let peer = self.gate.member(&request)?;
+        let peer = self.validator.authorize_member(&request)?;
         let at_least = request.into_inner().at_least;
         Ok(Response::new(send::stream(self.machine.clone(), &self.tasks, peer, at_least)))
     }
@@ -192,10 +196,11 @@ impl Raft for Service {
         &self,
         request: Request<pb::TransferRequest>,
     ) -> Result<Response<pb::TransferReply>, Status> {
-        let peer = self.gate.sender(&request)?;
-        let rpc = incoming::transfer(request.into_inner()).map_err(|error| self.gate.forged(peer, &error))?;
-        self.gate.vote(peer, rpc.from_leader())?;
-        if *rpc.to_node_id() == self.gate.me.0 && self.abstention.is_abstaining() {
+        let peer = self.validator.authorize_peer(&request)?;
+        let rpc = validation::transfer(request.into_inner())
+            .map_err(|error| self.validator.reject_invalid(peer, &error))?;
+        self.validator.check_vote(peer, rpc.from_leader())?;
+        if *rpc.to_node_id() == self.validator.me.0 && self.abstention.is_abstaining() {
             let refused = "this node abstains from elections".to_owned();
             return Ok(Response::new(pb::TransferReply { accepted: false, refused }));
         }
@@ -210,21 +215,21 @@ impl Raft for Service {
         &self,
         request: Request<pb::ProposeRequest>,
     ) -> Result<Response<pb::ProposeReply>, Status> {
-        let peer = self.gate.member(&request)?;
+        let peer = self.validator.authorize_member(&request)?;
         let envelope = request.into_inner().envelope;
-        let proposed = match self.gate.proposal(peer, &envelope)? {
+        let proposed = match self.validator.check_proposal(peer, &envelope)? {
             Ok(()) => self.leader.write(envelope).await,
-            Err(why) => Proposed::Refused(why),
+            Err(why) => ProposalResult::Rejected(why),
         };
         Ok(self.propose_reply(proposed))
     }
 
     async fn join(&self, request: Request<pb::JoinRequest>) -> Result<Response<pb::ProposeReply>, Status> {
-        let peer = self.gate.member(&request)?;
+        let peer = self.validator.authorize_member(&request)?;
         let envelope = request.into_inner().envelope;
-        let proposed = match self.gate.proposal(peer, &envelope)? {
-            Ok(()) => self.newcomers.admit(envelope).await,
-            Err(why) => Proposed::Refused(why),
+        let proposed = match self.validator.check_proposal(peer, &envelope)? {
+            Ok(()) => self.join_handler.admit(envelope).await,
+            Err(why) => ProposalResult::Rejected(why),
         };
         Ok(self.propose_reply(proposed))
     }
@@ -234,16 +239,16 @@ impl Raft for Service {
         request: Request<pb::ReadIndexRequest>,
     ) -> Result<Response<pb::ReadIndexReply>, Status> {
         use pb::read_index_reply::Result as R;
-        let peer = self.gate.member(&request)?;
+        let peer = self.validator.authorize_member(&request)?;
         let confirmed = match wire::vote_from(request.into_inner().vote) {
-            Ok(vote) => self.leader.confirm_read_of(peer, vote).await,
+            Ok(vote) => self.leader.confirm_follower_read(peer, vote).await,
             // Older versions do not send a vote.
             Err(_) => self.leader.confirm_read().await,
         };
         let result = match confirmed {
             Ok(index) => R::Index(index),
-            Err(ReadRefused::Forward) => R::Forward(self.leader_id()),
-            Err(ReadRefused::NoQuorum(why)) => R::NoQuorum(why),
+            Err(ReadIndexError::Forward) => R::Forward(self.leader_id()),
+            Err(ReadIndexError::NoQuorum(why)) => R::NoQuorum(why),
         };
         Ok(Response::new(pb::ReadIndexReply { result: Some(result) }))
     }
@@ -252,7 +257,7 @@ impl Raft for Service {
         &self,
         request: Request<pb::WaitAppliedRequest>,
     ) -> Result<Response<pb::WaitAppliedReply>, Status> {
-        self.gate.member(&request)?;
+        self.validator.authorize_member(&request)?;
         let request = request.into_inner();
         // Cap the timeout that the peer requested.
         let limit = Duration::from_millis(request.timeout_ms.min(10_000));

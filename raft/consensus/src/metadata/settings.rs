@@ -20,10 +20,10 @@ use crate::network::{Connect, ConnectError, Direct};
 pub type Annotate = Arc<dyn Fn(&mut MetadataMap) + Send + Sync>;
 
 /// A callback that returns the time since the last contact with a peer, or `None` if this process has had none.
-pub type Silence = Arc<dyn Fn(NodeId) -> Option<Duration> + Send + Sync>;
+pub type SinceContact = Arc<dyn Fn(NodeId) -> Option<Duration> + Send + Sync>;
 
 /// A callback that discovers the peers to query, given the known members. Runs before Raft starts.
-pub type Find = Arc<dyn Fn(Vec<Member>) -> BoxFuture<'static, Vec<NodeId>> + Send + Sync>;
+pub type DiscoverPeers = Arc<dyn Fn(Vec<Member>) -> BoxFuture<'static, Vec<NodeId>> + Send + Sync>;
 
 /// The sender of a request, authenticated by the TLS handshake. The listener inserts it into the request's
 /// extensions. Requests without it are rejected.
@@ -36,7 +36,7 @@ pub struct Settings {
     /// This node's ID.
     pub id: NodeId,
     /// The desired name, zone, weight and addresses of this node's member record. `None` leaves them unchanged.
-    pub row: Option<Member>,
+    pub member: Option<Member>,
     /// The directory for the log, metadata store, disk reserve and boot counter, created if missing. The caller
     /// must hold the data directory's lock, so that no other process uses it.
     pub dir: PathBuf,
@@ -45,7 +45,7 @@ pub struct Settings {
     /// The election timeout. A follower campaigns after the lease (the upper bound) plus a random time in this range.
     pub election: Range<Duration>,
     /// How long a member may be unreachable before its partitions are reassigned.
-    pub grace: Duration,
+    pub repair_grace: Duration,
     /// The delay between the last node's upgrade and raising the feature level, in cluster time.
     pub level_delay: Duration,
     /// The interval at which the leader advances cluster time. Each tick costs an fsync on every node.
@@ -65,11 +65,11 @@ pub struct Settings {
     /// Provides faster direct connections for latency-critical calls.
     pub direct: Direct,
     /// Returns the time since the last contact with a peer.
-    pub silence: Silence,
+    pub since_contact: SinceContact,
     /// Adds headers to proposals that are forwarded to the leader.
     pub annotate: Annotate,
     /// Discovers peers when this node needs a snapshot to start.
-    pub find: Find,
+    pub discover_peers: DiscoverPeers,
     /// The journal that receives the changes made by applied entries.
     pub journal: Option<Arc<dyn Journal>>,
 }
@@ -83,14 +83,14 @@ impl Settings {
     pub const CACHE_SIZE: usize = 32 << 20;
 
     /// Returns settings with no peers and the default timeouts, for a single-node registry or a test.
-    pub fn alone(id: NodeId, dir: impl Into<PathBuf>) -> Self {
+    pub fn single_node(id: NodeId, dir: impl Into<PathBuf>) -> Self {
         Settings {
             id,
-            row: None,
+            member: None,
             dir: dir.into(),
             heartbeat: Duration::from_millis(150),
             election: Duration::from_millis(500)..Duration::from_millis(800),
-            grace: Duration::from_secs(600),
+            repair_grace: Duration::from_secs(600),
             level_delay: Duration::ZERO,
             tick: Settings::TICK,
             log_limit: Settings::LOG_LIMIT,
@@ -102,9 +102,9 @@ impl Settings {
                 Box::pin(async move { Err(ConnectError { node, why }) })
             }),
             direct: Arc::new(|_| None),
-            silence: Arc::new(|_| None),
+            since_contact: Arc::new(|_| None),
             annotate: Arc::new(|_| ()),
-            find: Arc::new(|members| {
+            discover_peers: Arc::new(|members| {
                 let ids = members.iter().map(|member| member.id).collect();
                 Box::pin(std::future::ready(ids))
             }),

@@ -4,14 +4,14 @@
 //! replaces the old file with it. A node that cannot start without a snapshot requests one ([`recover`])
 //! from its peers, which [`send`] it.
 
+mod arbiter;
 mod install;
-mod new_file;
 mod parts;
 mod receive;
 pub(super) mod recover;
-mod refuse;
+mod reject;
 pub(super) mod send;
-mod turn;
+mod writer;
 
 pub(super) use install::Installer;
 pub(super) use receive::SnapshotReceiver;

@@ -13,7 +13,7 @@ use trow_raft_types::{BackupId, ClusterId, Member, NodeId, Variant};
 
 use super::{Metadata, Unconfirmed, View};
 use crate::log_tail;
-use crate::successor::{Draft, SuccessorError};
+use crate::recovery::{Draft, SuccessorError};
 
 /// A copy of a survivor's metadata with its entire log applied. Recovery turns it into the new cluster's
 /// initial state.
@@ -73,7 +73,7 @@ impl Metadata {
     pub async fn read_for_backup(&self, wait: Duration) -> Result<View, Unconfirmed> {
         let view = self.read(wait).await?;
         let is_wrong = self.0.settings.planted.is(Variant::H13BackupMissesWrites);
-        Ok(if is_wrong { self.0.machine.saved_view() } else { view })
+        Ok(if is_wrong { self.0.machine.checkpoint_view() } else { view })
     }
 
     /// Starts preparing `dir` as the replacement for this node's Raft directory after a recovery.
@@ -81,7 +81,10 @@ impl Metadata {
     /// # Errors
     /// See [`SuccessorError`].
     pub async fn draft_recovery(&self, dir: &Path) -> Result<RecoveryDraft, SuccessorError> {
-        Ok(RecoveryDraft { me: self.id(), draft: Draft::of_survivor(dir, self.local(), &self.0.log).await? })
+        Ok(RecoveryDraft {
+            me: self.id(),
+            draft: Draft::from_survivor(dir, self.local(), &self.0.log).await?,
+        })
     }
 
     /// Prepares `dir` as the Raft directory of a new cluster with the current members and the `rows` of a backup.
@@ -97,8 +100,9 @@ impl Metadata {
         rows: impl Read + Send + 'static,
     ) -> Result<ClusterId, SuccessorError> {
         let (dir, metadata) = (dir.to_owned(), self.clone());
-        let write =
-            move || Draft::of_backup(&dir, rows)?.restore(metadata.id(), backup, &metadata.local(), may_lack);
+        let write = move || {
+            Draft::from_backup(&dir, rows)?.restore(metadata.id(), backup, &metadata.local(), may_lack)
+        };
         spawn_blocking(write).await.map_err(io::Error::other)??.finish().await
     }
 }

@@ -19,19 +19,19 @@ use trow_raft_state::Exported;
 
 use super::{C, Peer, Snapshot, client, rpc_error};
 use crate::export::Export;
-use crate::incoming;
 use crate::meter::Direction;
 use crate::proto::raft as pb;
 use crate::proto::raft::raft_client::RaftClient;
 use crate::snapshot::SnapshotData;
 use crate::types::Vote;
+use crate::validation;
 
 /// The timeout for checking that a member is reachable.
-const ANSWER: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the log is retained after a transfer, so that the member can resume replication.
-const FOLLOW: Duration = Duration::from_secs(3);
+const LOG_RETENTION: Duration = Duration::from_secs(3);
 /// The delay before a retry after a broken connection.
-const BROKEN: Duration = Duration::from_secs(1);
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// The minimum and maximum backoff after a rejection. Each attempt resends the whole snapshot.
 const BACK_OFF: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
 
@@ -45,13 +45,13 @@ impl Peer {
     ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
         let sent = self.send_snapshot(vote, snapshot, idle).await;
         match &sent {
-            Ok(_) => self.failed = 0,
+            Ok(_) => self.snapshot_failures = 0,
             // openraft has its own backoff for unreachable members.
             Err(StreamingError::Unreachable(_)) => {}
             Err(error) => {
-                let pause = BACK_OFF.0.saturating_mul(1 << self.failed.min(10)).min(BACK_OFF.1);
-                self.failed = self.failed.saturating_add(1);
-                self.meter.refusals.inc();
+                let pause = BACK_OFF.0.saturating_mul(1 << self.snapshot_failures.min(10)).min(BACK_OFF.1);
+                self.snapshot_failures = self.snapshot_failures.saturating_add(1);
+                self.meter.rejections.inc();
                 tracing::warn!(to = %self.target, cause = %error, seconds = pause.as_secs_f32(), "failed to send snapshot, will retry");
                 tokio::time::sleep(pause).await;
             }
@@ -68,7 +68,7 @@ impl Peer {
         let client =
             client(&self.transports.connect, self.target).await.map_err(|status| rpc_error(&status))?;
         // Probe first, to avoid repeated exports for a member that is down.
-        self.answers(client.clone()).await?;
+        self.probe(client.clone()).await?;
         let SnapshotData::Rows(export) = snapshot.snapshot else {
             return Err(NetworkError::from_string("a received snapshot cannot be forwarded").into());
         };
@@ -78,10 +78,10 @@ impl Peer {
         tracing::info!(to = %self.target, index, bytes, exported_ms = began.elapsed().as_millis() as u64, "peer is behind the compacted log, sending snapshot");
         let reply = self.stream(client, vote, (&export, rows), idle).await;
         // Keep the export, so that another member or a retry can reuse it.
-        export.linger(if reply.is_ok() { FOLLOW } else { Duration::ZERO });
+        export.linger(if reply.is_ok() { LOG_RETENTION } else { Duration::ZERO });
         if let Err(StreamingError::Unreachable(_)) = &reply {
             tracing::info!(to = %self.target, index, "snapshot transfer interrupted");
-            tokio::time::sleep(BROKEN).await;
+            tokio::time::sleep(RECONNECT_DELAY).await;
         }
         let reply = reply?;
         let ms = began.elapsed().as_millis() as u64;
@@ -93,9 +93,9 @@ impl Peer {
     }
 
     /// Checks that the member is reachable. An existing channel does not prove that.
-    async fn answers(&self, mut client: RaftClient<Channel>) -> Result<(), Unreachable<C>> {
+    async fn probe(&self, mut client: RaftClient<Channel>) -> Result<(), Unreachable<C>> {
         let nothing = pb::WaitAppliedRequest { index: 0, timeout_ms: 0 };
-        match tokio::time::timeout(ANSWER, client.wait_applied(nothing)).await {
+        match tokio::time::timeout(PROBE_TIMEOUT, client.wait_applied(nothing)).await {
             Ok(Ok(_)) => Ok(()),
             // The member is reachable. After a long outage, it may not know that this node is a member.
             Ok(Err(status)) if status.code() == Code::PermissionDenied => Ok(()),
@@ -133,9 +133,9 @@ impl Peer {
             Ok(Some(Err(error))) => return Err(NetworkError::new(&error).into()),
             Ok(None) | Err(_) => return Err(timed_out()),
         };
-        let seen = incoming::seen_vote(reply.vote, &vote).map_err(|error| NetworkError::new(&error))?;
+        let seen = validation::response_vote(reply.vote, &vote).map_err(|error| NetworkError::new(&error))?;
         if reply.installed {
-            self.meter.snapshot(Direction::Out);
+            self.meter.record_snapshot(Direction::Out);
         }
         Ok(SnapshotResponse::new(seen))
     }

@@ -5,7 +5,7 @@ use tempfile::TempDir;
 
 use super::reopen::copy;
 use super::*;
-use crate::align;
+use crate::reconcile;
 use crate::snapshot::SnapshotData;
 
 /// Starts on what a crash left in the directories of log and state. Returns the last applied entry, and the
@@ -15,7 +15,7 @@ async fn starts(log: &Path, state: &Path) -> Result<(Option<LogId>, Option<LogId
     std::fs::copy(log.join("log.redb"), left.path().join("log.redb")).unwrap();
     let mut log = open_log(left.path());
     let mut machine = Machine::open(state.path(), log.flushed(), Planted::NONE, Default::default()).unwrap();
-    align::drop_what_was_replaced(&mut log, &mut machine).await.unwrap();
+    reconcile::purge_superseded_entries(&mut log, &mut machine).await.unwrap();
     let mut helper = StorageHelper::new(&mut log, &mut machine).with_id(1);
     helper.get_initial_state().await.map_err(|error| error.to_string())?;
     Ok((machine.applied_state().await.unwrap().0, log.get_log_state().await.unwrap().last_log_id))
@@ -120,7 +120,7 @@ async fn a_crash_between_an_install_and_the_cut_of_a_log_of_a_later_term_is_star
         assert!(theirs.checkpoint().await.is_some());
         let sent = theirs.get_current_snapshot().await.unwrap().unwrap();
         let SnapshotData::Rows(rows) = sent.snapshot else { panic!("rows") };
-        let file = machine.scratch("incoming");
+        let file = machine.temp_path("incoming");
         trow_raft_state::Import::copy(&rows.into_view().unwrap(), &file).unwrap();
         machine.install_snapshot(&sent.meta, SnapshotData::File(file)).await.unwrap();
         let ends = Some(log_id(2, last));

@@ -57,7 +57,7 @@ async fn exports_from_before_a_purge_go_although_members_still_hold_them() {
     for index in 6..=8 {
         apply(&mut machine, [entry(1, index, 10)]).await;
         assert!(machine.checkpoint().await.is_some());
-        machine.cut(index, false);
+        machine.prepare_compaction(index, false);
         let export = next(&mut machine).await;
         exports.push((export.written().await.unwrap(), export));
     }
@@ -81,9 +81,9 @@ async fn an_export_that_the_log_does_not_reach_back_to_is_given_to_nobody() {
     old.written().await.unwrap();
     apply(&mut machine, (6..=9).map(|index| entry(1, index, 10))).await;
     assert!(machine.checkpoint().await.is_some());
-    assert_eq!(machine.cut(7, true), 5, "who has it needs the rest");
+    assert_eq!(machine.prepare_compaction(7, true), 5, "who has it needs the rest");
     assert_eq!(next(&mut machine).await.index(), 5, "the log begins right after it");
-    assert_eq!(machine.cut(7, false), 7);
+    assert_eq!(machine.prepare_compaction(7, false), 7);
     assert_eq!(next(&mut machine).await.index(), 9);
 }
 
@@ -96,9 +96,9 @@ async fn a_file_that_is_only_kept_for_others_holds_no_log() {
     apply(&mut machine, (6..=9).map(|index| entry(1, index, 10))).await;
     assert!(machine.checkpoint().await.is_some());
     sent.linger(Duration::from_millis(500));
-    assert_eq!(machine.cut(7, true), 5, "its receiver asks for what follows");
+    assert_eq!(machine.prepare_compaction(7, true), 5, "its receiver asks for what follows");
     for _ in 0..500 {
-        if machine.cut(7, true) == 7 {
+        if machine.prepare_compaction(7, true) == 7 {
             assert_eq!(exported(dir.path()), 1, "the file is there for others");
             return;
         }
@@ -113,7 +113,7 @@ async fn an_export_that_failed_is_made_again() {
     let mut machine = filled(dir.path()).await;
     let failing = next(&mut machine).await;
     // There already is a file at its path.
-    let taken = machine.scratch("export");
+    let taken = machine.temp_path("export");
     let number: u64 = {
         let name = taken.file_stem().unwrap().to_string_lossy().into_owned();
         name.strip_prefix("export-").unwrap().parse().unwrap()

@@ -69,7 +69,7 @@ async fn a_received_state_that_stands_elsewhere_is_deleted_and_the_old_one_kept(
         Machine::open(dir.path(), open_log(other.path()).flushed(), Planted::NONE, Default::default())
             .unwrap();
     let receive = |machine: &Machine, name| {
-        let path = machine.scratch(name);
+        let path = machine.temp_path(name);
         trow_raft_state::Import::copy(&rows, &path).unwrap();
         path
     };
@@ -104,10 +104,10 @@ async fn an_installed_snapshot_voids_what_readers_kept() {
         Machine::open(&dir.path().join("state"), flushed, Planted::NONE, Default::default()).unwrap();
     apply(&mut machine, [membership(0), entry(1, 1, 10)]).await;
     let before = machine.view().stamp(&name, None, &digest).unwrap();
-    assert!(before.holds());
+    assert!(before.is_valid());
     machine.install_snapshot(&sent.meta, sent.snapshot).await.unwrap();
-    assert!(!before.holds());
-    assert!(machine.view().stamp(&name, None, &digest).unwrap().holds());
+    assert!(!before.is_valid());
+    assert!(machine.view().stamp(&name, None, &digest).unwrap().is_valid());
 }
 
 #[tokio::test]

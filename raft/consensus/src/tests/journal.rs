@@ -16,7 +16,7 @@ impl Journal for Heard {
     }
 
     fn sync(&self) {
-        self.1.lock().unwrap().push(format!("sync with {} saved", self.0.saved().unwrap()));
+        self.1.lock().unwrap().push(format!("sync with {} saved", self.0.checkpoint_index().unwrap()));
     }
 }
 
@@ -27,7 +27,7 @@ async fn the_journal_hears_of_every_entry_and_is_synced_before_the_state() {
     let mut machine =
         Machine::open(&dir.path().join("state"), log.flushed(), Planted::NONE, Default::default()).unwrap();
     let heard = Arc::new(Heard(machine.clone(), Mutex::default()));
-    machine.keep_journal(heard.clone());
+    machine.attach_journal(heard.clone());
     let mut found =
         trow_raft_types::codec::decode_envelope(entry(1, 2, 1).payload.envelope.unwrap().0).unwrap();
     (found.command, found.level) = (Command::Bootstrap { cluster: ClusterId(7), rf: 1, level: LEVEL }, 1);

@@ -59,7 +59,7 @@ async fn a_reopened_log_knows_its_length_and_offers_nothing_new_for_cutting() {
     let dir = TempDir::new().unwrap();
     let mut log = open_log(dir.path());
     append(&mut log, (0..40).map(|index| entry(1, index, 1 << 20))).await;
-    let (bytes, kept) = (log.bytes(), log.newest_from().unwrap());
+    let (bytes, kept) = (log.bytes(), log.tail_start().unwrap());
     assert!(bytes > 40 << 20 && (20..40).contains(&kept), "{bytes} bytes, kept from {kept}");
     log.close();
     drop(log);
@@ -67,9 +67,9 @@ async fn a_reopened_log_knows_its_length_and_offers_nothing_new_for_cutting() {
     let mut log = open_log(dir.path());
     assert_eq!(log.bytes(), bytes);
     append(&mut log, [entry(1, 40, 10)]).await;
-    assert_eq!(log.newest_from(), None, "the entries of the last minutes would be cut");
+    assert_eq!(log.tail_start(), None, "the entries of the last minutes would be cut");
     append(&mut log, (41..60).map(|index| entry(1, index, 1 << 20))).await;
-    assert!(log.newest_from().is_some_and(|from| (41..60).contains(&from)));
+    assert!(log.tail_start().is_some_and(|from| (41..60).contains(&from)));
     log.purge(log_id(1, 45)).await.unwrap();
     let bytes = log.bytes();
     assert!(bytes < 16 << 20, "{bytes}");

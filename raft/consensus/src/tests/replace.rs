@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use tempfile::TempDir;
 use trow_raft_state::Import;
-use trow_raft_state::check::{damage, kept_hash};
+use trow_raft_state::check::{find_corruption, stored_hash};
 
 use super::*;
 
@@ -20,7 +20,7 @@ async fn members(dir: &Path, log: &LogStore) -> (Machine, Machine, PathBuf) {
     let (mut wrong, mut right) = (open("wrong"), open("right"));
     apply(&mut wrong, entries(19).chain([Entry::new_blank(log_id(1, 20))])).await;
     apply(&mut right, entries(10)).await;
-    let file = wrong.scratch("incoming");
+    let file = wrong.temp_path("incoming");
     Import::copy(&right.view(), &file).unwrap();
     apply(&mut right, entries(20).skip(11)).await;
     assert_ne!(wrong.hashes(20), right.hashes(20));
@@ -34,12 +34,12 @@ async fn an_older_state_gets_every_applied_entry_and_no_other_before_it_takes_ov
     append(&mut log, entries(25)).await;
     let (wrong, right, file) = members(dir.path(), &log).await;
     wrong.replace(&file, &log, 0).await.unwrap();
-    assert_eq!((wrong.hashes(0), wrong.installs()), (right.hashes(20), 1));
+    assert_eq!((wrong.hashes(0), wrong.install_count()), (right.hashes(20), 1));
     drop(wrong);
     let reopened =
         Machine::open(&dir.path().join("wrong"), log.flushed(), Planted::NONE, Default::default()).unwrap();
     assert_eq!(reopened.hashes(0), right.hashes(20));
-    assert_eq!(damage(&reopened.view(), &mut drop).unwrap(), None);
+    assert_eq!(find_corruption(&reopened.view(), &mut drop).unwrap(), None);
 }
 
 #[tokio::test]
@@ -49,10 +49,10 @@ async fn nothing_is_replaced_if_the_log_lacks_an_entry_or_the_state_is_another_b
         let mut log = open_log(dir.path());
         append(&mut log, entries(20).skip(first_in_log)).await;
         let (wrong, _, file) = members(dir.path(), &log).await;
-        let before = kept_hash(&wrong.view()).unwrap();
+        let before = stored_hash(&wrong.view()).unwrap();
         let error = wrong.replace(&file, &log, installs).await.unwrap_err();
         assert!(error.to_string().contains(why), "{error}");
-        assert_eq!(kept_hash(&wrong.view()).unwrap(), before);
+        assert_eq!(stored_hash(&wrong.view()).unwrap(), before);
     }
 }
 

@@ -162,7 +162,7 @@ async fn a_log_goes_on_without_a_write_ahead_file_that_cannot_be_written() {
 async fn an_entry_is_read_and_survives_a_power_cut_while_the_database_takes_it_over() {
     let disk = Disk::default();
     let mut log = with_wal(disk.open(Planted::NONE).unwrap()).await;
-    log.keep_at_most(20_000);
+    log.limit_tail_bytes(20_000);
     let entries = [entry(1, 0, 100), entry(1, 1, 100_000)];
     let syncs = (disk.wal.syncs(), disk.database.syncs());
     disk.stick(true);
@@ -220,7 +220,7 @@ async fn after_any_steps_and_a_power_cut_the_log_has_exactly_what_was_acknowledg
             let mut log = disk.open(Planted::NONE).unwrap();
             assert!(log.try_get_log_entries(..).await.unwrap() == expected, "seed {seed}");
             assert_eq!(log.read_committed().await.unwrap(), committed, "seed {seed}");
-            log.keep_at_most([20_000, u64::MAX][seed as usize % 2]);
+            log.limit_tail_bytes([20_000, u64::MAX][seed as usize % 2]);
             log.use_wal();
             // With the higher number the file fills up.
             let one_in = [10, 1000][seed as usize / 2 % 2];

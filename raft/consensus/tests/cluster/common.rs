@@ -42,11 +42,11 @@ impl Node {
         adjust: impl FnOnce(&mut Settings),
     ) -> Node {
         let id = NodeId(id);
-        let mut settings = Settings::alone(id, dir);
+        let mut settings = Settings::single_node(id, dir);
         settings.planted = planted;
         settings.connect = net.connect(id);
         let heard = net.clone();
-        settings.silence = Arc::new(move |peer| heard.silence(id, peer));
+        settings.since_contact = Arc::new(move |peer| heard.silence(id, peer));
         adjust(&mut settings);
         // Connections of the one before it may hold the files for a moment.
         let start = Instant::now();

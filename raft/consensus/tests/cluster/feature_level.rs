@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use trow_raft_consensus::JoinError;
 use trow_raft_types::command::LEVEL;
-use trow_raft_types::{Command, Generation, Member, MemberState, NodeId, Refusal};
+use trow_raft_types::{Command, Generation, Member, MemberState, NodeId, Rejection};
 
 use crate::common::net::Net;
 use crate::common::{Cluster, Node, eventually, member, tick};
@@ -18,7 +18,7 @@ async fn a_node_below_the_level_is_not_admitted() {
     for node in &cluster.nodes {
         let old = Member { max_level: LEVEL - 1, ..member(9) };
         let refused = node.metadata.join(old).await.expect_err("too old");
-        assert_eq!(refused, JoinError::Refused(Refusal::LevelUnsupported));
+        assert_eq!(refused, JoinError::Rejected(Rejection::LevelUnsupported));
         assert_eq!(node.metadata.local().member(NodeId(9)).expect("readable"), None);
     }
     // If only its row had been refused, it would still be a learner for consensus.
@@ -62,14 +62,14 @@ async fn a_row_comes_to_say_what_a_restart_has_changed() {
     let moved = Member { zone, client, peer, ..member(1) };
     // A name that another member has, and a disk of nearly the same size.
     let near = Member { name: "n2".into(), weight: 109, ..moved.clone() };
-    let node = Node::start_with(&net, 1, &dir, Default::default(), |to| to.row = Some(near)).await;
+    let node = Node::start_with(&net, 1, &dir, Default::default(), |to| to.member = Some(near)).await;
     eventually("the row says where it is", || row(&node).zone == "b").await;
     assert_eq!(row(&node), Member { weight: 100, state: before.state, ..moved.clone() });
     node.stop().await;
 
     let larger = Member { name: "renamed".into(), weight: 200, generation: Generation(7), ..moved };
     let now = Member { state: before.state, generation: before.generation, ..larger.clone() };
-    let node = Node::start_with(&net, 1, &dir, Default::default(), |to| to.row = Some(larger)).await;
+    let node = Node::start_with(&net, 1, &dir, Default::default(), |to| to.member = Some(larger)).await;
     eventually("the row says how large its disk is", || row(&node) == now).await;
     node.stop().await;
 }

@@ -133,8 +133,10 @@ async fn a_node_whose_log_was_cut_too_far_starts_with_the_state_of_another() {
 async fn a_single_node_whose_log_was_cut_too_far_says_what_to_do() {
     let mut cluster = Cluster::with(1, |settings| settings.log_limit = SHORT).await;
     let dir = cut_too_far(&mut cluster, NodeId(1)).await;
-    let Err(error) = Metadata::open(Settings::alone(NodeId(1), &dir)).await else { panic!("it started") };
-    assert!(matches!(error, OpenError::StateLacks { .. }), "{error}");
+    let Err(error) = Metadata::open(Settings::single_node(NodeId(1), &dir)).await else {
+        panic!("it started")
+    };
+    assert!(matches!(error, OpenError::LogGap { .. }), "{error}");
     assert!(error.to_string().contains("keep the data directory, and restore a backup"), "{error}");
 }
 
@@ -154,7 +156,7 @@ async fn a_long_log_is_cut_in_steps_so_that_consensus_goes_on_between_them() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    let cut = tokio::time::timeout(LONG, async { tokio::join!(watch, node.forget_through(last)).1 });
+    let cut = tokio::time::timeout(LONG, async { tokio::join!(watch, node.purge_history_through(last)).1 });
     cut.await.expect("it ends").expect("the log is cut");
     assert!(ends.range(1..last).next().is_some(), "it began at {ends:?}");
     cluster.stop().await;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use prometheus_client::registry::Registry;
 use trow_raft_consensus::proto::raft as pb;
 use trow_raft_consensus::{JoinError, Metadata, ProposeError};
-use trow_raft_types::{Command, MemberState, NodeId, PartitionId, Refusal};
+use trow_raft_types::{Command, MemberState, NodeId, PartitionId, Rejection};
 
 use crate::common::net::Fault;
 use crate::common::{self, Cluster, Node, eventually, member, tick};
@@ -62,7 +62,7 @@ async fn a_newcomer_is_sent_the_state_when_the_log_was_cut() {
     eventually("the log has none of the pushes", || one.metrics().log_bytes < 1 << 20).await;
     cluster.join(2).await;
     let two = cluster.node(NodeId(2)).metadata.clone();
-    assert_eq!(*two.installed().borrow(), 1);
+    assert_eq!(*two.snapshot_installs().borrow(), 1);
     for (metadata, way) in [(&one, "out"), (&two, "in")] {
         let shown = shown(metadata);
         // On a busy machine a transfer may be given up and begun anew.
@@ -119,7 +119,7 @@ async fn a_follower_within_the_kept_tail_is_sent_the_log() {
         grown = if seen > before { 0 } else { grown };
         cluster.net.heal();
         eventually("the follower has the rest", || *away.metadata.applied().borrow() >= last).await;
-        assert_eq!(*away.metadata.installed().borrow(), 0, "it was sent the state in round {round}");
+        assert_eq!(*away.metadata.snapshot_installs().borrow(), 0, "it was sent the state in round {round}");
         if cut_while_away == 3 {
             break;
         }
@@ -148,7 +148,7 @@ async fn a_drained_member_leaves_and_cannot_come_back_under_its_id() {
     })
     .await;
     let error = metadata.join(member(leader.0)).await.expect_err("it was removed");
-    assert_eq!(error, JoinError::Refused(Refusal::Removed));
+    assert_eq!(error, JoinError::Rejected(Rejection::Removed));
     cluster.stop().await;
 }
 
@@ -218,7 +218,7 @@ fn spawn_ready(node: &Node) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_silent_member_loses_its_partitions_and_not_its_membership() {
-    let mut cluster = Cluster::with(4, |settings| settings.grace = Duration::from_secs(2)).await;
+    let mut cluster = Cluster::with(4, |settings| settings.repair_grace = Duration::from_secs(2)).await;
     let metadata = cluster.nodes[0].metadata.clone();
     eventually("partitions are owned", || {
         let partitions = metadata.local().partitions().expect("readable");
@@ -246,15 +246,15 @@ async fn a_newcomer_takes_the_name_of_a_dead_member_but_not_of_a_live_one() {
     let mut newcomer = member(9);
     newcomer.name = "n3".into();
     let error = cluster.nodes[0].metadata.join(newcomer.clone()).await.expect_err("n3 lives");
-    assert_eq!(error, JoinError::Refused(Refusal::NameTaken { by: NodeId(3) }));
+    assert_eq!(error, JoinError::Rejected(Rejection::NameTaken { by: NodeId(3) }));
     let dead = cluster.nodes.pop().expect("the third");
     dead.stop().await;
     let node = Node::start(&cluster.net, 9, &cluster.dir(9), Default::default()).await;
     // As a node does: asks again until the silence of the dead one is long enough.
     let asking = tokio::time::Instant::now();
     while let Err(error) = cluster.nodes[0].metadata.join(newcomer.clone()).await {
-        let taken = JoinError::Refused(Refusal::NameTaken { by: NodeId(3) });
-        assert!(error == taken || matches!(error, JoinError::NotNow(_)), "{error}");
+        let taken = JoinError::Rejected(Rejection::NameTaken { by: NodeId(3) });
+        assert!(error == taken || matches!(error, JoinError::Unavailable(_)), "{error}");
         assert!(asking.elapsed() < Duration::from_secs(20), "not in time: {error}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -272,9 +272,9 @@ async fn is_refused_the_name_of_3(cluster: &Cluster, through: NodeId) {
     let mut newcomer = member(9);
     newcomer.name = "n3".into();
     let error = cluster.node(through).metadata.join(newcomer).await.expect_err("n3 lives");
-    let refused = matches!(error, JoinError::NotNow(ProposeError::Refused(_)));
+    let refused = matches!(error, JoinError::Unavailable(ProposeError::Rejected(_)));
     assert!(
-        refused && error.to_string().contains(&Refusal::NameTaken { by: NodeId(3) }.to_string()),
+        refused && error.to_string().contains(&Rejection::NameTaken { by: NodeId(3) }.to_string()),
         "{error}"
     );
     let view = cluster.node(through).metadata.local();
@@ -283,7 +283,7 @@ async fn is_refused_the_name_of_3(cluster: &Cluster, through: NodeId) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_was_never_heard_of_is_not_taken_for_dead() {
-    let cluster = Cluster::with(3, |settings| settings.silence = Arc::new(|_| None)).await;
+    let cluster = Cluster::with(3, |settings| settings.since_contact = Arc::new(|_| None)).await;
     for through in [1, 2] {
         is_refused_the_name_of_3(&cluster, NodeId(through)).await;
     }
@@ -293,7 +293,7 @@ async fn a_member_that_was_never_heard_of_is_not_taken_for_dead() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_answers_keeps_its_name_however_silent_it_seems() {
     let long = Duration::from_secs(60);
-    let cluster = Cluster::with(3, |settings| settings.silence = Arc::new(move |_| Some(long))).await;
+    let cluster = Cluster::with(3, |settings| settings.since_contact = Arc::new(move |_| Some(long))).await;
     let mut leader = cluster.leader().await;
     if leader == NodeId(3) {
         cluster.node(leader).metadata.transfer_leadership().await;

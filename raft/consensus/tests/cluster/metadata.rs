@@ -184,7 +184,7 @@ async fn a_node_that_lost_its_log_does_not_start() {
     ];
     for (what, damage) in damages {
         damage();
-        let opened = Metadata::open(Settings::alone(NodeId(1), &dir)).await;
+        let opened = Metadata::open(Settings::single_node(NodeId(1), &dir)).await;
         let Err(error) = opened else { panic!("it started with a log that is {what}") };
         assert!(matches!(error, OpenError::LogLost { .. }), "{what}: {error}");
     }
@@ -195,7 +195,7 @@ async fn a_node_that_lost_its_log_does_not_start() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_has_stopped_founds_no_cluster() {
     let dir = tempfile::tempdir().expect("a directory");
-    let node = Metadata::open(Settings::alone(NodeId(1), dir.path())).await.expect("open");
+    let node = Metadata::open(Settings::single_node(NodeId(1), dir.path())).await.expect("open");
     node.shutdown().await;
     // Whoever is told that it worked goes on at once, and asks again without end.
     node.initialize([NodeId(1)].into()).await.expect_err("nothing was written");

@@ -45,7 +45,7 @@ async fn the_node_that_is_ahead_keeps_its_state(is_compacted: bool) {
         let leader = &cluster.node(cluster.leader().await).metadata;
         let index = leader.propose("test", tick(1)).await.expect("applied").index;
         for node in cluster.nodes.iter().filter(|_| is_compacted) {
-            node.metadata.forget_through(index).await.expect("compacted");
+            node.metadata.purge_history_through(index).await.expect("compacted");
         }
     }
 
@@ -53,7 +53,7 @@ async fn the_node_that_is_ahead_keeps_its_state(is_compacted: bool) {
     let ahead = cluster.node(NodeId(3)).metadata.clone();
     eventually("it finds the fork", || ahead.fork().is_some()).await;
     assert!(ahead.read(Duration::from_millis(500)).await.is_err());
-    assert_eq!(*ahead.installed().borrow(), 0);
+    assert_eq!(*ahead.snapshot_installs().borrow(), 0);
     drop(ahead);
     stop_all(&mut cluster).await;
     start(&mut cluster, &[3]).await;

@@ -1,7 +1,7 @@
 //! Commands for robot accounts, token revocation and the delivery progress of event sinks.
 
-use trow_raft_types::limits::{RECEIVERS_MAX, ROBOTS_MAX};
-use trow_raft_types::{Refusal, Robot};
+use trow_raft_types::limits::{EVENT_SINKS_MAX, ROBOTS_MAX};
+use trow_raft_types::{Rejection, Robot};
 
 use super::{Context, Effect};
 use crate::key::{Table, meta};
@@ -19,12 +19,12 @@ pub(super) fn put_robot(
 ) -> Effect {
     let current = writer.row::<RobotRow>(Table::Robot, name.as_bytes())?.map_or(0, |row| row.revision);
     if current != base {
-        return Ok(Err(Refusal::RevisionDiffers { current }));
+        return Ok(Err(Rejection::RevisionDiffers { current }));
     }
     if current == 0 {
         let count = writer.number(Table::Meta, meta::ROBOTS)?;
         if count >= ROBOTS_MAX {
-            return Ok(Err(Refusal::TooMany { limit: ROBOTS_MAX }));
+            return Ok(Err(Rejection::TooMany { limit: ROBOTS_MAX }));
         }
         writer.set_number(Table::Meta, meta::ROBOTS, count + 1)?;
     }
@@ -35,7 +35,7 @@ pub(super) fn put_robot(
 /// Applies `RemoveRobot`.
 pub(super) fn remove_robot(writer: &mut Writer<'_>, cx: &Context<'_>, name: &str) -> Effect {
     if !writer.remove(Table::Robot, name.as_bytes())? {
-        return Ok(Err(Refusal::NotFound));
+        return Ok(Err(Rejection::NotFound));
     }
     let count = writer.number(Table::Meta, meta::ROBOTS)?;
     writer.set_number(Table::Meta, meta::ROBOTS, count.saturating_sub(1))?;
@@ -55,8 +55,8 @@ pub(super) fn set_delivered(
     cx: &Context<'_>,
     receivers: &[(String, u64)],
 ) -> Effect {
-    if receivers.len() > RECEIVERS_MAX {
-        return Ok(Err(Refusal::TooMany { limit: RECEIVERS_MAX as u64 }));
+    if receivers.len() > EVENT_SINKS_MAX {
+        return Ok(Err(Rejection::TooMany { limit: EVENT_SINKS_MAX as u64 }));
     }
     writer.remove_prefix(Table::Delivered, &[])?;
     for (receiver, index) in receivers {

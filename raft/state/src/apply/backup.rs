@@ -5,23 +5,23 @@
 
 use trow_raft_types::command::RestoreStep;
 use trow_raft_types::limits::{BACKUP_HOLD, BACKUPS_MAX};
-use trow_raft_types::{BackupId, Command, NodeId, Refusal};
+use trow_raft_types::{BackupId, Command, NodeId, Rejection};
 
 use super::{Context, Effect};
 use crate::StateError;
-use crate::backup::STAGING_REPO;
 use crate::key::{self, Table, meta};
 use crate::rows::Rows;
 use crate::writer::Writer;
+use trow_raft_types::name::STAGING_REPO;
 
 /// Applies `HoldForBackup`.
 pub(super) fn hold(writer: &mut Writer<'_>, cx: &Context<'_>, backup: BackupId, renew: bool) -> Effect {
     let lasting = writer.backups()?;
     if renew && !lasting.contains(&backup) {
-        return Ok(Err(Refusal::NotFound));
+        return Ok(Err(Rejection::NotFound));
     }
     if !renew && lasting.len() as u64 >= BACKUPS_MAX {
-        return Ok(Err(Refusal::TooMany { limit: BACKUPS_MAX }));
+        return Ok(Err(Rejection::TooMany { limit: BACKUPS_MAX }));
     }
     for id in writer.suffixes(Table::Backup, &[])? {
         if !lasting.iter().any(|lasts| key::index(lasts.0) == *id) {
@@ -35,7 +35,7 @@ pub(super) fn hold(writer: &mut Writer<'_>, cx: &Context<'_>, backup: BackupId, 
 /// Applies `EndBackup`.
 pub(super) fn end(writer: &mut Writer<'_>, cx: &Context<'_>, backup: BackupId) -> Effect {
     if !writer.backups()?.contains(&backup) {
-        return Ok(Err(Refusal::NotFound));
+        return Ok(Err(Rejection::NotFound));
     }
     writer.remove(Table::Backup, &key::index(backup.0))?;
     Ok(Ok(cx.index))
@@ -56,14 +56,14 @@ pub(super) fn set_restoring(
 ) -> Effect {
     let finisher = NodeId(writer.number(Table::Meta, meta::RESTORING)?);
     if finisher != node && writer.member(finisher)?.is_some() {
-        return Ok(Err(Refusal::Restoring));
+        return Ok(Err(Rejection::Restoring));
     }
     match step {
         RestoreStep::Cancel => drop(writer.remove(Table::Meta, meta::RESTORING)?),
-        RestoreStep::Fill if writer.any_repo_in_use()?.is_some() => return Ok(Err(Refusal::InUse)),
+        RestoreStep::Fill if writer.any_repo_in_use()?.is_some() => return Ok(Err(Rejection::InUse)),
         RestoreStep::Fill => writer.set_number(Table::Meta, meta::RESTORING, 0)?,
         RestoreStep::Finish if !writer.has(Table::Meta, meta::RESTORING)? => {
-            return Ok(Err(Refusal::NotFound));
+            return Ok(Err(Rejection::NotFound));
         }
         RestoreStep::Finish => writer.set_number(Table::Meta, meta::RESTORING, node.0)?,
     }

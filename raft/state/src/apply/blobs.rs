@@ -1,8 +1,8 @@
 //! Commands that commit blobs, settle them on their owners and mark them as lost.
 
-use trow_raft_types::{Digest, Evidence, Refusal, RepoName, Variant};
+use trow_raft_types::{Digest, Evidence, Rejection, RepoName, Variant};
 
-use super::evidence::holders;
+use super::evidence::confirmed_replicas;
 use super::{Context, Effect, links};
 use crate::row::BlobRow;
 use crate::rows::Rows;
@@ -17,17 +17,17 @@ pub(super) fn commit(
     size: u64,
     evidence: &[Evidence],
 ) -> Effect {
-    let holders = holders(writer, cx, digest, evidence)?;
-    let enough = if cx.planted.is(Variant::C1ThinEvidence) { 1 } else { holders.needed };
+    let holders = confirmed_replicas(writer, cx, digest, evidence)?;
+    let enough = if cx.planted.is(Variant::C1ThinEvidence) { 1 } else { holders.write_quorum };
     if holders.count() < enough {
-        return Ok(Err(Refusal::StaleEvidence { needed: holders.needed as u32 }));
+        return Ok(Err(Rejection::StaleEvidence { needed: holders.write_quorum as u32 }));
     }
     let mut row = match writer.blob(digest)? {
-        Some(known) if known.size != size => return Ok(Err(Refusal::SizeDiffers { known: known.size })),
+        Some(known) if known.size != size => return Ok(Err(Rejection::SizeDiffers { known: known.size })),
         Some(known) => known,
         None => BlobRow { size, away: Vec::new(), lost: false, unlinked_since: None, evidence_at: cx.index },
     };
-    holders.note(cx, &mut row);
+    holders.record_in(cx, &mut row);
     writer.set_blob(digest, Some(&row))?;
     links::link(writer, cx, repo, digest)?;
     Ok(Ok(cx.index))
@@ -40,19 +40,19 @@ pub(super) fn settle(writer: &mut Writer<'_>, cx: &Context<'_>, blobs: &[(Digest
     let mut counted = blobs.is_empty();
     for (digest, evidence) in blobs {
         let Some(mut row) = writer.blob(digest)? else { continue };
-        let holders = holders(writer, cx, digest, evidence)?;
-        needed = holders.needed as u32;
-        if holders.note(cx, &mut row) {
+        let holders = confirmed_replicas(writer, cx, digest, evidence)?;
+        needed = holders.write_quorum as u32;
+        if holders.record_in(cx, &mut row) {
             writer.set_blob(digest, Some(&row))?;
             counted = true;
         }
     }
-    Ok(if counted { Ok(cx.index) } else { Err(Refusal::StaleEvidence { needed }) })
+    Ok(if counted { Ok(cx.index) } else { Err(Rejection::StaleEvidence { needed }) })
 }
 
 /// The feature level from which a blob is not marked as lost if its partition gained an owner after the
 /// members were queried.
-const MOVED: u32 = 4;
+const NEW_OWNER_CHECK_LEVEL: u32 = 4;
 
 /// Applies `SetLost`: marks blobs that no member had when queried, unless there is newer evidence. A blob
 /// whose partition has since gained an owner is skipped, because that owner was not queried.
@@ -60,7 +60,7 @@ pub(super) fn set_lost(writer: &mut Writer<'_>, cx: &Context<'_>, digests: &[Dig
     for digest in digests {
         let Some(mut row) = writer.blob(digest)? else { continue };
         let owners = writer.partition(digest.partition())?.owners;
-        let moved = cx.level >= MOVED && owners.iter().any(|owner| owner.added_at > seen);
+        let moved = cx.level >= NEW_OWNER_CHECK_LEVEL && owners.iter().any(|owner| owner.added_at > seen);
         if row.evidence_at <= seen && !row.lost && !moved {
             row.lost = true;
             writer.set_blob(digest, Some(&row))?;

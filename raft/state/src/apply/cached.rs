@@ -6,8 +6,8 @@
 //! still matches the upstream registry.
 
 use trow_raft_types::command::NewManifest;
-use trow_raft_types::limits::{CACHED_MAX, CACHED_TAGS_MAX, RECLAIMED_TAGS};
-use trow_raft_types::{Digest, Refusal, RepoName, Tag};
+use trow_raft_types::limits::{CACHED_MAX, CACHED_TAGS_MAX, RECLAIMED_TAGS_MAX};
+use trow_raft_types::{Digest, Rejection, RepoName, Tag};
 
 use super::{Context, Effect, manifests, pins, tags};
 use crate::key::{self, Table, meta};
@@ -16,12 +16,12 @@ use crate::writer::Writer;
 use crate::{StateError, row};
 
 /// The feature level that introduced the cache.
-const LEVEL: u64 = 2;
+const CACHE_LEVEL: u64 = 2;
 
 /// Returns whether the repository rejects pushes because it belongs to the pull-through cache. Content
 /// pushed under such a name before the cache was introduced remains readable.
-pub(super) fn is_closed(writer: &Writer<'_>, repo: &RepoName) -> Result<bool, StateError> {
-    Ok(repo.is_cached() && writer.number(Table::Meta, meta::LEVEL)? >= LEVEL)
+pub(super) fn is_read_only(writer: &Writer<'_>, repo: &RepoName) -> Result<bool, StateError> {
+    Ok(repo.is_cached() && writer.number(Table::Meta, meta::LEVEL)? >= CACHE_LEVEL)
 }
 
 /// Applies `PutCached`. Two nodes may fetch the same manifest, so a command that changes nothing succeeds
@@ -34,11 +34,11 @@ pub(super) fn put(
     tag: Option<&(Tag, u64)>,
 ) -> Effect {
     if !repo.is_cached() {
-        return Ok(Err(Refusal::Invalid));
+        return Ok(Err(Rejection::Invalid));
     }
     let digest = &manifest.digest;
     if let Some((tag, seen)) = tag
-        && let Err(refusal) = is_as_seen(writer, repo, digest, (tag, *seen))?
+        && let Err(refusal) = check_revision(writer, repo, digest, (tag, *seen))?
     {
         return Ok(Err(refusal));
     }
@@ -47,19 +47,19 @@ pub(super) fn put(
         Ok(writer.manifest(repo, digest)?.map_or(0, |row| row.weight()))
     };
     // A manifest pushed before the cache was introduced may already have tags, which count from now on.
-    let tags = tags_of(writer, repo, digest)?;
+    let tags = tag_count(writer, repo, digest)?;
     let is_known = writer.has(Table::Cached, &at)?;
     let before = if is_known { weight(writer)? } else { 0 };
-    let new = if is_known { 0 } else { row::ManifestRow::weight_of(manifest) + row::TAG * tags };
-    if let Err(refusal) = has_room(writer, repo, digest, tag.map(|(tag, _)| tag), new)? {
+    let new = if is_known { 0 } else { row::ManifestRow::weight_of(manifest) + row::TAG_WEIGHT * tags };
+    if let Err(refusal) = check_capacity(writer, repo, digest, tag.map(|(tag, _)| tag), new)? {
         return Ok(Err(refusal));
     }
     let stored = manifests::store(writer, cx, repo, manifest, cx.push_order(None))?;
-    asked_for(writer, cx, &at)?;
-    let after = weight(writer)? + if is_known { 0 } else { row::TAG * tags };
+    touch(writer, cx, &at)?;
+    let after = weight(writer)? + if is_known { 0 } else { row::TAG_WEIGHT * tags };
     writer.count_cached(after, before)?;
     let moved = match tag {
-        Some((tag, _)) => Some(point(writer, cx, repo, tag, digest)?),
+        Some((tag, _)) => Some(set_tag(writer, cx, repo, tag, digest)?),
         None => None,
     };
     Ok(Ok(moved.unwrap_or(stored)))
@@ -74,61 +74,61 @@ pub(super) fn put_tag(
     (tag, seen): (&Tag, u64),
 ) -> Effect {
     if !repo.is_cached() {
-        return Ok(Err(Refusal::Invalid));
+        return Ok(Err(Rejection::Invalid));
     }
     if !writer.is_cached(repo, digest)? {
-        return Ok(Err(Refusal::NotFound));
+        return Ok(Err(Rejection::NotFound));
     }
-    if let Err(refusal) = is_as_seen(writer, repo, digest, (tag, seen))? {
+    if let Err(refusal) = check_revision(writer, repo, digest, (tag, seen))? {
         return Ok(Err(refusal));
     }
-    if let Err(refusal) = has_room(writer, repo, digest, Some(tag), 0)? {
+    if let Err(refusal) = check_capacity(writer, repo, digest, Some(tag), 0)? {
         return Ok(Err(refusal));
     }
-    asked_for(writer, cx, &key::repo_digest(repo, digest))?;
-    Ok(Ok(point(writer, cx, repo, tag, digest)?))
+    touch(writer, cx, &key::repo_digest(repo, digest))?;
+    Ok(Ok(set_tag(writer, cx, repo, tag, digest)?))
 }
 
 /// Checks that the tag is still at revision `seen` or already points to `digest`.
-fn is_as_seen(
+fn check_revision(
     writer: &Writer<'_>,
     repo: &RepoName,
     digest: &Digest,
     (tag, seen): (&Tag, u64),
-) -> Result<Result<(), Refusal>, StateError> {
+) -> Result<Result<(), Rejection>, StateError> {
     let now = writer.tag(repo, tag)?;
     let current = now.as_ref().map(|row| row.digest);
     let is_so = current == Some(*digest) || now.map_or(0, |row| row.revision) == seen;
-    Ok(if is_so { Ok(()) } else { Err(Refusal::ConditionFailed { current }) })
+    Ok(if is_so { Ok(()) } else { Err(Rejection::ConditionFailed { current }) })
 }
 
 /// Checks that the cache limits allow a manifest of `new` bytes (0 if already counted) and its new tag.
-fn has_room(
+fn check_capacity(
     writer: &Writer<'_>,
     repo: &RepoName,
     digest: &Digest,
     tag: Option<&Tag>,
     new: u64,
-) -> Result<Result<(), Refusal>, StateError> {
+) -> Result<Result<(), Rejection>, StateError> {
     let mut more = new;
     if let Some(tag) = tag {
         let now = writer.tag(repo, tag)?.map(|row| row.digest);
-        if now != Some(*digest) && tags_of(writer, repo, digest)? >= CACHED_TAGS_MAX {
-            return Ok(Err(Refusal::TooMany { limit: CACHED_TAGS_MAX }));
+        if now != Some(*digest) && tag_count(writer, repo, digest)? >= CACHED_TAGS_MAX {
+            return Ok(Err(Rejection::TooMany { limit: CACHED_TAGS_MAX }));
         }
         let is_counted = match now {
             // The tag is included in `new` or was already counted.
             Some(now) => now == *digest || writer.is_cached(repo, &now)?,
             None => false,
         };
-        more += if is_counted { 0 } else { row::TAG };
+        more += if is_counted { 0 } else { row::TAG_WEIGHT };
     }
     let is_over = more > 0 && writer.number(Table::Meta, meta::CACHED_BYTES)? + more > CACHED_MAX;
-    Ok(if is_over { Err(Refusal::TooMany { limit: CACHED_MAX }) } else { Ok(()) })
+    Ok(if is_over { Err(Rejection::TooMany { limit: CACHED_MAX }) } else { Ok(()) })
 }
 
 /// Points the tag to a cached manifest and accounts for the tag's size.
-fn point(
+fn set_tag(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
     repo: &RepoName,
@@ -141,18 +141,18 @@ fn point(
     };
     let index = tags::set(writer, cx, repo, tag, digest, cx.push_order(None))?;
     if !is_counted {
-        writer.count_cached(row::TAG, 0)?;
+        writer.count_cached(row::TAG_WEIGHT, 0)?;
     }
     Ok(index)
 }
 
 /// Returns the number of tags that point to the manifest.
-fn tags_of(writer: &Writer<'_>, repo: &RepoName, digest: &Digest) -> Result<u64, StateError> {
+fn tag_count(writer: &Writer<'_>, repo: &RepoName, digest: &Digest) -> Result<u64, StateError> {
     writer.count_prefix(Table::TagOf, &key::repo_digest(repo, digest))
 }
 
 /// Sets the manifest's last request time to now.
-fn asked_for(writer: &mut Writer<'_>, cx: &Context<'_>, at: &[u8]) -> Result<(), StateError> {
+fn touch(writer: &mut Writer<'_>, cx: &Context<'_>, at: &[u8]) -> Result<(), StateError> {
     writer.set_number(Table::Cached, at, cx.time)
 }
 
@@ -164,7 +164,7 @@ pub(super) fn drop_all(
     digests: &[Digest],
 ) -> Effect {
     if !repo.is_cached() {
-        return Ok(Err(Refusal::Invalid));
+        return Ok(Err(Rejection::Invalid));
     }
     for digest in digests {
         manifests::remove(writer, cx, repo, digest)?;
@@ -177,14 +177,14 @@ pub(super) fn want(writer: &mut Writer<'_>, cx: &Context<'_>, manifests: &[(Repo
     for (repo, digest) in manifests {
         let at = key::repo_digest(repo, digest);
         if writer.has(Table::Cached, &at)? {
-            asked_for(writer, cx, &at)?;
+            touch(writer, cx, &at)?;
         }
     }
     Ok(Ok(cx.index))
 }
 
 /// Applies `ReclaimCached`. Rechecks each manifest, because it may have been requested since the leader
-/// built the list. Stops after `RECLAIMED_TAGS` tags; the leader then proposes the rest again.
+/// built the list. Stops after `RECLAIMED_TAGS_MAX` tags; the leader then proposes the rest again.
 pub(super) fn reclaim(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
@@ -193,15 +193,15 @@ pub(super) fn reclaim(
 ) -> Effect {
     let mut tags = 0;
     for (repo, digest) in manifests {
-        if tags >= RECLAIMED_TAGS {
+        if tags >= RECLAIMED_TAGS_MAX {
             break;
         }
         let at = key::repo_digest(repo, digest);
         let is_old =
             writer.has(Table::Cached, &at)? && writer.number(Table::Cached, &at)? < before.min(cx.time);
         // A child is removed only after its parents, so an index in use keeps its images.
-        if is_old && !writer.has_prefix(Table::Child, &at)? && !pins::keeps(writer, repo, digest)? {
-            tags += tags_of(writer, repo, digest)?;
+        if is_old && !writer.has_prefix(Table::Child, &at)? && !pins::is_pinned(writer, repo, digest)? {
+            tags += tag_count(writer, repo, digest)?;
             manifests::remove(writer, cx, repo, digest)?;
         }
     }

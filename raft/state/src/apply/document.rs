@@ -2,7 +2,7 @@
 //!
 //! Documents are not parsed here. The proposer has validated them.
 
-use trow_raft_types::Refusal;
+use trow_raft_types::Rejection;
 use trow_raft_types::limits::POLICY_MAX;
 
 use super::{Context, Effect};
@@ -26,11 +26,11 @@ pub(super) fn set(
     document: &[u8],
 ) -> Effect {
     if document.len() > POLICY_MAX {
-        return Ok(Err(Refusal::Invalid));
+        return Ok(Err(Rejection::Invalid));
     }
     let current = writer.number(Table::Meta, revision)?;
     if base.is_some_and(|base| base != current) {
-        return Ok(Err(Refusal::RevisionDiffers { current }));
+        return Ok(Err(Rejection::RevisionDiffers { current }));
     }
     if writer.get(table, &key::index(current))?.is_some_and(|old| old == *document) {
         return Ok(Ok(current));

@@ -15,29 +15,29 @@ use crate::rows::Rows;
 use crate::writer::Writer;
 
 /// The members with a confirmed replica of one blob.
-pub(super) struct Holders {
+pub(super) struct Replicas {
     pub(super) owners: BTreeSet<NodeId>,
     pub(super) others: BTreeSet<NodeId>,
     /// Leaving members, on which no new blob may depend.
     leaving: BTreeSet<NodeId>,
     /// The write quorum W.
-    pub(super) needed: usize,
+    pub(super) write_quorum: usize,
 }
 
 /// Returns the distinct members whose evidence is currently valid.
-pub(super) fn holders(
+pub(super) fn confirmed_replicas(
     writer: &Writer<'_>,
     cx: &Context<'_>,
     digest: &Digest,
     evidence: &[Evidence],
-) -> Result<Holders, StateError> {
+) -> Result<Replicas, StateError> {
     let partition = writer.partition(digest.partition())?;
     let counted = writer.counted()?;
-    let mut holders = Holders {
+    let mut holders = Replicas {
         owners: BTreeSet::new(),
         others: BTreeSet::new(),
         leaving: BTreeSet::new(),
-        needed: writer.needed()?,
+        write_quorum: writer.write_quorum()?,
     };
     for one in evidence {
         let Some(member) = writer.member(one.node)? else { continue };
@@ -56,21 +56,21 @@ pub(super) fn holders(
     Ok(holders)
 }
 
-impl Holders {
+impl Replicas {
     /// Returns the number of replicas that count towards W.
     pub(super) fn count(&self) -> usize {
         self.owners.len() + self.others.len()
     }
 
     /// Records the replicas in `row`. Returns whether the row was updated.
-    pub(super) fn note(&self, cx: &Context<'_>, row: &mut BlobRow) -> bool {
+    pub(super) fn record_in(&self, cx: &Context<'_>, row: &mut BlobRow) -> bool {
         // A leaving member that has a lost blob must remain until the owners have copied it.
         let found = row.lost.then_some(&self.leaving).into_iter().flatten();
         if self.count() == 0 && found.clone().next().is_none() {
             return false;
         }
         row.evidence_at = cx.index;
-        if self.owners.len() >= self.needed {
+        if self.owners.len() >= self.write_quorum {
             row.away.clear();
         } else {
             let away: BTreeSet<NodeId> = row.away.iter().chain(&self.others).chain(found).copied().collect();

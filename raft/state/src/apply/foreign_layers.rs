@@ -46,7 +46,7 @@ pub(super) fn add(
 
 /// Queues the manifest at `at` for migration if its entry was proposed before the feature level was raised
 /// and committed afterwards.
-pub(super) fn note_unstated(writer: &mut Writer<'_>, cx: &Context<'_>, at: &[u8]) -> Result<(), StateError> {
+pub(super) fn queue_if_late(writer: &mut Writer<'_>, cx: &Context<'_>, at: &[u8]) -> Result<(), StateError> {
     if cx.level >= DATA_SAFETY_LEVEL {
         writer.mark(Table::Migration, &migration::key(migration::LATE, at))?;
     }

@@ -4,7 +4,7 @@
 //! period starts when the link is created, is requested or loses its last reference. Unreferenced links are
 //! indexed by that time.
 
-use trow_raft_types::{Digest, Refusal, RepoName};
+use trow_raft_types::{Digest, Rejection, RepoName};
 
 use super::{Context, Effect};
 use crate::StateError;
@@ -20,7 +20,7 @@ pub(super) fn link(
     repo: &RepoName,
     digest: &Digest,
 ) -> Result<(), StateError> {
-    if want_one(writer, cx, repo, digest)? {
+    if touch(writer, cx, repo, digest)? {
         return Ok(());
     }
     let row = LinkRow { linked_at: cx.time, wanted_at: cx.time };
@@ -57,7 +57,7 @@ pub(super) fn unlink(
 }
 
 /// Restarts a link's grace period. Returns whether the link exists.
-pub(super) fn want_one(
+pub(super) fn touch(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
     repo: &RepoName,
@@ -106,7 +106,7 @@ pub(super) fn index(
     mark: &[u8],
 ) -> Result<(), StateError> {
     let at = key::repo_digest(repo, digest);
-    if cx.reclaims() && !writer.has_prefix(Table::Use, &at)? {
+    if cx.supports_gc() && !writer.has_prefix(Table::Use, &at)? {
         writer.put(Table::UnusedLink, &key::numbered(row.wanted_at, &at), mark)?;
     }
     Ok(())
@@ -119,7 +119,7 @@ pub(super) fn unindex(
     repo: &RepoName,
     digest: &Digest,
 ) -> Result<(), StateError> {
-    if cx.reclaims()
+    if cx.supports_gc()
         && let Some(row) = writer.link(repo, digest)?
     {
         writer.remove(Table::UnusedLink, &key::numbered(row.wanted_at, &key::repo_digest(repo, digest)))?;
@@ -142,7 +142,7 @@ pub(super) fn mount(
     digest: &Digest,
 ) -> Effect {
     if !is_usable(writer, from, digest)? {
-        return Ok(Err(Refusal::NotFound));
+        return Ok(Err(Rejection::NotFound));
     }
     link(writer, cx, to, digest)?;
     Ok(Ok(cx.index))
@@ -153,20 +153,20 @@ pub(super) fn want(writer: &mut Writer<'_>, cx: &Context<'_>, links: &[(RepoName
     let mut found = links.is_empty();
     for (repo, digest) in links {
         if is_usable(writer, repo, digest)? {
-            found |= want_one(writer, cx, repo, digest)?;
+            found |= touch(writer, cx, repo, digest)?;
         }
     }
-    Ok(if found { Ok(cx.index) } else { Err(Refusal::NotFound) })
+    Ok(if found { Ok(cx.index) } else { Err(Rejection::NotFound) })
 }
 
 /// Applies `DeleteLink`.
 pub(super) fn delete(writer: &mut Writer<'_>, cx: &Context<'_>, repo: &RepoName, digest: &Digest) -> Effect {
     let at = key::repo_digest(repo, digest);
     if !writer.has(Table::Link, &at)? {
-        return Ok(Err(Refusal::NotFound));
+        return Ok(Err(Rejection::NotFound));
     }
     if writer.has_prefix(Table::Use, &at)? {
-        return Ok(Err(Refusal::InUse));
+        return Ok(Err(Rejection::InUse));
     }
     unlink(writer, cx, repo, digest, cx.time)?;
     Ok(Ok(cx.index))

@@ -6,9 +6,9 @@
 //! manifest is referenced immediately.
 
 use trow_raft_types::command::{NewManifest, TagCondition};
-use trow_raft_types::{Digest, PushOrder, Reference, Refusal, RepoName, Tag};
+use trow_raft_types::{Digest, PushOrder, Reference, Rejection, RepoName, Tag};
 
-use super::tags::{meets, set};
+use super::tags::{check_condition, set};
 use super::{Context, Effect, foreign_layers, links, undo};
 use crate::StateError;
 use crate::key::{self, Table};
@@ -17,7 +17,7 @@ use crate::rows::Rows;
 use crate::writer::Writer;
 
 /// The maximum number of digests in a rejection. Outcomes are stored, so they must be small.
-const NAMED: usize = 100;
+const REJECTED_DIGESTS_MAX: usize = 100;
 
 /// The arguments of `PutManifest`.
 pub(super) struct Put<'c> {
@@ -30,7 +30,7 @@ pub(super) struct Put<'c> {
 
 /// Stores the manifest and points the tags to it. Returns the earlier entry's index if nothing changes.
 pub(super) fn put(writer: &mut Writer<'_>, cx: &Context<'_>, put: &Put<'_>) -> Effect {
-    if let Some(refusal) = refuse(writer, put)? {
+    if let Some(refusal) = rejection(writer, put)? {
         return Ok(Err(refusal));
     }
     let order = cx.push_order(put.manifest.source_order);
@@ -42,13 +42,13 @@ pub(super) fn put(writer: &mut Writer<'_>, cx: &Context<'_>, put: &Put<'_>) -> E
     Ok(Ok(moved.unwrap_or(stored)))
 }
 
-fn refuse(writer: &Writer<'_>, put: &Put<'_>) -> Result<Option<Refusal>, StateError> {
+fn rejection(writer: &Writer<'_>, put: &Put<'_>) -> Result<Option<Rejection>, StateError> {
     if let Some(condition) = put.condition {
         if put.tags.is_empty() {
-            return Ok(Some(Refusal::Invalid));
+            return Ok(Some(Rejection::Invalid));
         }
         for tag in put.tags {
-            if let Err(refusal) = meets(writer, put.repo, tag, condition)? {
+            if let Err(refusal) = check_condition(writer, put.repo, tag, condition)? {
                 return Ok(Some(refusal));
             }
         }
@@ -58,20 +58,20 @@ fn refuse(writer: &Writer<'_>, put: &Put<'_>) -> Result<Option<Refusal>, StateEr
     }
     let mut digests = Vec::new();
     for blob in &put.manifest.blobs {
-        if digests.len() < NAMED && !links::is_usable(writer, put.repo, blob)? {
+        if digests.len() < REJECTED_DIGESTS_MAX && !links::is_usable(writer, put.repo, blob)? {
             digests.push(*blob);
         }
     }
     if !digests.is_empty() {
-        return Ok(Some(Refusal::BlobsUnknown { digests }));
+        return Ok(Some(Rejection::BlobsUnknown { digests }));
     }
     for child in &put.manifest.children {
         let there = writer.has(Table::Manifest, &key::repo_digest(put.repo, child))?;
-        if digests.len() < NAMED && !there {
+        if digests.len() < REJECTED_DIGESTS_MAX && !there {
             digests.push(*child);
         }
     }
-    Ok((!digests.is_empty()).then_some(Refusal::ManifestsUnknown { digests }))
+    Ok((!digests.is_empty()).then_some(Rejection::ManifestsUnknown { digests }))
 }
 
 /// Writes the manifest and its edges. Returns the index of the entry that last changed it. `order` is
@@ -90,7 +90,7 @@ pub(super) fn store(
     match old {
         // Pushing the manifest again cancels its pending expiry.
         Some(_) => drop(writer.remove(Table::Due, &key::pin(repo, &Reference::Digest(new.digest)))?),
-        None => drop(undo::forget_manifest(writer, repo, &new.digest)?),
+        None => drop(undo::discard_manifest(writer, repo, &new.digest)?),
     }
     let mut row = ManifestRow {
         media_type: new.media_type.clone(),
@@ -106,7 +106,7 @@ pub(super) fn store(
         order,
     };
     if new.foreign_layers.is_none() {
-        foreign_layers::note_unstated(writer, cx, &at)?;
+        foreign_layers::queue_if_late(writer, cx, &at)?;
     }
     if let Some(old) = &old {
         (row.pushed_at, row.by, row.index) = (old.pushed_at, old.by.clone(), old.index);
@@ -128,7 +128,7 @@ pub(super) fn store(
         }
         writer.mark_new(Table::BodyIn, &key::digest_repo(&new.digest, repo))?;
     }
-    writer.notes.image(repo, None, &new.digest);
+    writer.entry_changes.image(repo, None, &new.digest);
     // These rows are new: either the manifest did not exist or its edges were just removed.
     for blob in row.referenced_blobs() {
         writer.mark_new(Table::Use, &key::edge(repo, blob, &new.digest))?;
@@ -168,7 +168,7 @@ fn remove_edges(
 
 /// Applies `DeleteManifest`. Also removes its tags, and its body if no other repository has it.
 pub(super) fn delete(writer: &mut Writer<'_>, cx: &Context<'_>, repo: &RepoName, digest: &Digest) -> Effect {
-    Ok(if remove(writer, cx, repo, digest)? { Ok(cx.index) } else { Err(Refusal::NotFound) })
+    Ok(if remove(writer, cx, repo, digest)? { Ok(cx.index) } else { Err(Rejection::NotFound) })
 }
 
 /// Applies `DeleteMany`.
@@ -205,7 +205,7 @@ pub(super) fn remove(
     for tag in &tags {
         super::tags::remove(writer, cx, repo, tag)?;
     }
-    writer.notes.image(repo, None, digest);
+    writer.entry_changes.image(repo, None, digest);
     undo::keep_manifest(writer, cx, repo, digest, &row)?;
     writer.remove(Table::Due, &key::pin(repo, &Reference::Digest(*digest)))?;
     remove_edges(writer, cx, repo, digest, &row)?;
@@ -217,7 +217,7 @@ pub(super) fn remove(
         writer.remove(Table::Pulled, &body)?;
     }
     if repo.is_cached() && writer.remove(Table::Cached, &prefix)? {
-        writer.count_cached(0, row.weight() + row::TAG * tags.len() as u64)?;
+        writer.count_cached(0, row.weight() + row::TAG_WEIGHT * tags.len() as u64)?;
     }
     Ok(true)
 }

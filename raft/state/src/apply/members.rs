@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use trow_raft_types::command::{DATA_SAFETY_LEVEL, RECLAIM_LEVEL, max_level};
-use trow_raft_types::{ClusterId, Generation, Member, MemberState, NodeId, PartitionId, Refusal, Variant};
+use trow_raft_types::{ClusterId, Generation, Member, MemberState, NodeId, PartitionId, Rejection, Variant};
 
-use super::{Context, Effect, partitions, recent};
+use super::{Context, Effect, dedup, partitions};
 use crate::StateError;
 use crate::journal::{Change, MemberAction};
 use crate::key::{self, Table, meta};
@@ -14,18 +14,18 @@ use crate::rows::Rows;
 use crate::writer::Writer;
 
 /// The feature level from which removing a member with away replicas makes the owners report readiness again.
-const HELD_AWAY: u32 = 4;
+const AWAY_RECHECK_LEVEL: u32 = 4;
 
 fn write(writer: &mut Writer<'_>, member: &Member) -> Result<(), StateError> {
     writer.put(Table::Member, &key::node(member.id), &encode_member(member))
 }
 
-fn note(writer: &mut Writer<'_>, member: &Member, action: MemberAction) {
-    writer.notes.other(Change::Member(member.id, member.name.clone(), action));
+fn record_change(writer: &mut Writer<'_>, member: &Member, action: MemberAction) {
+    writer.entry_changes.other(Change::Member(member.id, member.name.clone(), action));
 }
 
 /// Fails if `level` is above this build's maximum, because it cannot interpret commands at that level.
-fn supported(level: u32) -> Result<(), StateError> {
+fn ensure_supported(level: u32) -> Result<(), StateError> {
     if level > max_level() { Err(StateError::Level { level }) } else { Ok(()) }
 }
 
@@ -42,12 +42,12 @@ pub(super) fn bootstrap(
         return Ok(if known == cluster {
             Ok(cx.index)
         } else {
-            Err(Refusal::AlreadyBootstrapped { cluster: known })
+            Err(Rejection::AlreadyBootstrapped { cluster: known })
         });
     }
-    supported(level)?;
+    ensure_supported(level)?;
     if rf == 0 || level == 0 {
-        return Ok(Err(Refusal::Invalid));
+        return Ok(Err(Rejection::Invalid));
     }
     writer.set_number(Table::Meta, meta::CLUSTER, cluster.0)?;
     writer.set_number(Table::Meta, meta::RF, rf.into())?;
@@ -64,14 +64,14 @@ pub(super) fn bootstrap(
 /// Applies `ChangeMember`. A new member starts as joining; an existing one keeps its state and generation.
 pub(super) fn change(writer: &mut Writer<'_>, cx: &Context<'_>, member: &Member) -> Effect {
     if writer.has(Table::Removed, &key::node(member.id))? {
-        return Ok(Err(Refusal::Removed));
+        return Ok(Err(Rejection::Removed));
     }
     if u64::from(member.max_level) < writer.number(Table::Meta, meta::LEVEL)? {
-        return Ok(Err(Refusal::LevelUnsupported));
+        return Ok(Err(Rejection::LevelUnsupported));
     }
     let members = writer.members()?;
     if let Some(other) = members.iter().find(|other| other.name == member.name && other.id != member.id) {
-        return Ok(Err(Refusal::NameTaken { by: other.id }));
+        return Ok(Err(Rejection::NameTaken { by: other.id }));
     }
     let known = members.iter().find(|known| known.id == member.id);
     let row = Member {
@@ -81,7 +81,7 @@ pub(super) fn change(writer: &mut Writer<'_>, cx: &Context<'_>, member: &Member)
         ..member.clone()
     };
     if known.is_none() {
-        note(writer, &row, MemberAction::Joined);
+        record_change(writer, &row, MemberAction::Joined);
     }
     write(writer, &row)?;
     Ok(Ok(cx.index))
@@ -91,7 +91,7 @@ pub(super) fn change(writer: &mut Writer<'_>, cx: &Context<'_>, member: &Member)
 pub(super) fn set_state(writer: &mut Writer<'_>, cx: &Context<'_>, node: NodeId, to: MemberState) -> Effect {
     use MemberState::{Active, Draining, Joining, Retired};
     let Some(member) = writer.member(node)? else {
-        return Ok(Err(Refusal::UnknownMember));
+        return Ok(Err(Rejection::UnknownMember));
     };
     let possible = match (member.state, to) {
         (from, to) if from == to => true,
@@ -100,10 +100,10 @@ pub(super) fn set_state(writer: &mut Writer<'_>, cx: &Context<'_>, node: NodeId,
         _ => false,
     };
     if !possible {
-        return Ok(Err(Refusal::Invalid));
+        return Ok(Err(Rejection::Invalid));
     }
     if to == Draining && member.state != Draining {
-        note(writer, &member, MemberAction::Draining);
+        record_change(writer, &member, MemberAction::Draining);
     }
     write(writer, &Member { state: to, ..member })?;
     Ok(Ok(cx.index))
@@ -115,9 +115,9 @@ pub(super) fn remove(writer: &mut Writer<'_>, cx: &Context<'_>, node: NodeId) ->
         return Ok(Ok(cx.index));
     }
     let Some(member) = writer.member(node)? else {
-        return Ok(Err(Refusal::UnknownMember));
+        return Ok(Err(Rejection::UnknownMember));
     };
-    note(writer, &member, MemberAction::Removed);
+    record_change(writer, &member, MemberAction::Removed);
     partitions::drop_member(writer, cx, node)?;
     let mut held = BTreeSet::new();
     for suffix in writer.suffixes(Table::Away, &key::node(node))? {
@@ -129,10 +129,10 @@ pub(super) fn remove(writer: &mut Writer<'_>, cx: &Context<'_>, node: NodeId) ->
             held.insert(digest.partition());
         }
     }
-    if cx.level >= HELD_AWAY && !cx.planted.is(Variant::C9AwayForgotten) {
-        partitions::verify_again(writer, cx, held)?;
+    if cx.level >= AWAY_RECHECK_LEVEL && !cx.planted.is(Variant::C9AwayForgotten) {
+        partitions::reset_readiness(writer, cx, held)?;
     }
-    recent::forget(writer, node)?;
+    dedup::discard_outcomes(writer, node)?;
     writer.remove(Table::Proposer, &key::node(node))?;
     writer.remove(Table::Member, &key::node(node))?;
     writer.remove_prefix(Table::Purged, &key::node(node))?;
@@ -145,16 +145,16 @@ pub(super) fn remove(writer: &mut Writer<'_>, cx: &Context<'_>, node: NodeId) ->
 pub(super) fn end_drain(writer: &mut Writer<'_>, cx: &Context<'_>, node: NodeId) -> Effect {
     let leaves = |member: Member| member.state == MemberState::Draining;
     if writer.member(node)?.is_some_and(|member| !leaves(member)) {
-        return Ok(Err(Refusal::Invalid));
+        return Ok(Err(Rejection::Invalid));
     }
-    if is_holder(writer, node)? && !cx.planted.is(Variant::C8BlindEnd) {
-        return Ok(Err(Refusal::StaleBase));
+    if may_store_replicas(writer, node)? && !cx.planted.is(Variant::C8BlindEnd) {
+        return Ok(Err(Rejection::StaleBase));
     }
     remove(writer, cx, node)
 }
 
 /// Returns whether the node is an owner or source of any partition, or has an away replica.
-fn is_holder(writer: &Writer<'_>, node: NodeId) -> Result<bool, StateError> {
+fn may_store_replicas(writer: &Writer<'_>, node: NodeId) -> Result<bool, StateError> {
     for id in PartitionId::all() {
         let row = writer.partition(id)?;
         if row.owned_by(node) || row.sources.contains(&node) {
@@ -172,10 +172,10 @@ pub(super) fn fence(
     generation: Generation,
 ) -> Effect {
     let Some(member) = writer.member(node)? else {
-        return Ok(Err(Refusal::UnknownMember));
+        return Ok(Err(Rejection::UnknownMember));
     };
     if generation <= member.generation {
-        return Ok(Err(Refusal::StaleBase));
+        return Ok(Err(Rejection::StaleBase));
     }
     write(writer, &Member { generation, ..member })?;
     Ok(Ok(cx.index))
@@ -188,12 +188,12 @@ pub(super) fn fence(
 /// accepts this command from no other node, and proposes only levels that it supports.
 pub(super) fn set_level(writer: &mut Writer<'_>, cx: &Context<'_>, level: u32) -> Effect {
     if u64::from(level) < writer.number(Table::Meta, meta::LEVEL)? {
-        return Ok(Err(Refusal::Invalid));
+        return Ok(Err(Rejection::Invalid));
     }
     if writer.members()?.iter().any(|member| member.max_level < level) {
-        return Ok(Err(Refusal::LevelUnsupported));
+        return Ok(Err(Rejection::LevelUnsupported));
     }
-    supported(level)?;
+    ensure_supported(level)?;
     writer.set_number(Table::Meta, meta::LEVEL, level.into())?;
     Ok(Ok(cx.index))
 }
@@ -201,7 +201,7 @@ pub(super) fn set_level(writer: &mut Writer<'_>, cx: &Context<'_>, level: u32) -
 /// Applies `SetRf`.
 pub(super) fn set_rf(writer: &mut Writer<'_>, cx: &Context<'_>, rf: u32) -> Effect {
     if rf == 0 {
-        return Ok(Err(Refusal::Invalid));
+        return Ok(Err(Rejection::Invalid));
     }
     writer.set_number(Table::Meta, meta::RF, rf.into())?;
     Ok(Ok(cx.index))

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use trow_raft_types::{Generation, NodeId, Owner, Partition, PartitionId, Refusal, Variant};
+use trow_raft_types::{Generation, NodeId, Owner, Partition, PartitionId, Rejection, Variant};
 
 use super::{Context, Effect};
 use crate::StateError;
@@ -22,33 +22,33 @@ pub(super) fn set(
     base: u64,
 ) -> Effect {
     if base != writer.number(Table::Meta, meta::PARTITIONS_BASE)? {
-        return Ok(Err(Refusal::StaleBase));
+        return Ok(Err(Rejection::StaleBase));
     }
     let may_own: BTreeSet<NodeId> = writer
         .members()?
         .into_iter()
-        .filter(|member| member.state.may_own())
+        .filter(|member| member.state.may_own_partitions())
         .map(|member| member.id)
         .collect();
     for (_, owners) in owners {
         if !owners.iter().all(|owner| may_own.contains(owner)) {
-            return Ok(Err(Refusal::UnknownMember));
+            return Ok(Err(Rejection::UnknownMember));
         }
         let distinct: BTreeSet<&NodeId> = owners.iter().collect();
         if owners.is_empty() || distinct.len() != owners.len() {
-            return Ok(Err(Refusal::Invalid));
+            return Ok(Err(Rejection::Invalid));
         }
     }
     for (id, owners) in owners {
         let row = writer.partition(*id)?;
-        writer.put_row(Table::Partition, &key::partition(*id), &change(row, owners, cx))?;
+        writer.put_row(Table::Partition, &key::partition(*id), &reassign(row, owners, cx))?;
     }
     writer.set_number(Table::Meta, meta::PARTITIONS_BASE, cx.index)?;
     Ok(Ok(cx.index))
 }
 
 /// Returns the partition reassigned to `owners`.
-fn change(old: Partition, owners: &[NodeId], cx: &Context<'_>) -> Partition {
+fn reassign(old: Partition, owners: &[NodeId], cx: &Context<'_>) -> Partition {
     let same = old.owners.len() == owners.len() && owners.iter().all(|owner| old.owned_by(*owner));
     if same {
         return old;
@@ -78,10 +78,10 @@ pub(super) fn ready(
     partitions: &[(PartitionId, u64)],
 ) -> Effect {
     let Some(member) = writer.member(node)? else {
-        return Ok(Err(Refusal::UnknownMember));
+        return Ok(Err(Rejection::UnknownMember));
     };
     if member.generation != generation {
-        return Ok(Err(Refusal::StaleEvidence { needed: 1 }));
+        return Ok(Err(Rejection::StaleEvidence { needed: 1 }));
     }
     let mut counted = partitions.is_empty();
     for (id, added_at) in partitions {
@@ -98,7 +98,7 @@ pub(super) fn ready(
         }
         writer.put_row(Table::Partition, &key::partition(*id), &row)?;
     }
-    Ok(if counted { Ok(cx.index) } else { Err(Refusal::StaleBase) })
+    Ok(if counted { Ok(cx.index) } else { Err(Rejection::StaleBase) })
 }
 
 /// Drops a removed member from every partition. If it was an owner, the other owners must report readiness
@@ -112,7 +112,7 @@ pub(super) fn drop_member(writer: &mut Writer<'_>, cx: &Context<'_>, node: NodeI
         row.sources.retain(|source| *source != node);
         if row.owned_by(node) {
             row.owners.retain(|owner| owner.node != node);
-            reopen(&mut row, cx);
+            mark_unready(&mut row, cx);
             writer.set_number(Table::Meta, meta::PARTITIONS_BASE, cx.index)?;
         }
         writer.put_row(Table::Partition, &key::partition(id), &row)?;
@@ -122,21 +122,21 @@ pub(super) fn drop_member(writer: &mut Writer<'_>, cx: &Context<'_>, node: NodeI
 
 /// Requires the owners of `partitions` to report readiness again, because they may not have fetched all blobs
 /// from a departed member.
-pub(super) fn verify_again(
+pub(super) fn reset_readiness(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
     partitions: BTreeSet<PartitionId>,
 ) -> Result<(), StateError> {
     for id in partitions {
         let mut row = writer.partition(id)?;
-        reopen(&mut row, cx);
+        mark_unready(&mut row, cx);
         writer.put_row(Table::Partition, &key::partition(id), &row)?;
         writer.set_number(Table::Meta, meta::PARTITIONS_BASE, cx.index)?;
     }
     Ok(())
 }
 
-fn reopen(row: &mut Partition, cx: &Context<'_>) {
+fn mark_unready(row: &mut Partition, cx: &Context<'_>) {
     for owner in &mut row.owners {
         (owner.added_at, owner.ready) = (cx.index, false);
     }

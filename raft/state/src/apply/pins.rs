@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use trow_raft_types::limits::PINS_MAX;
-use trow_raft_types::{Digest, Reference, Refusal, RepoName};
+use trow_raft_types::{Digest, Reference, Rejection, RepoName};
 
 use super::{Context, Effect};
 use crate::StateError;
@@ -20,7 +20,7 @@ pub(super) fn set(
     remove: &[(RepoName, Reference)],
 ) -> Effect {
     if add.iter().any(|(repo, _)| !repo.is_cached()) {
-        return Ok(Err(Refusal::Invalid));
+        return Ok(Err(Rejection::Invalid));
     }
     let keys = |pins: &[(RepoName, Reference)]| {
         pins.iter().map(|(repo, of)| key::pin(repo, of)).collect::<BTreeSet<_>>()
@@ -40,7 +40,7 @@ pub(super) fn set(
     let count = writer.number(Table::Meta, meta::PINS)?;
     let after = count.saturating_sub(gone.len() as u64) + new.len() as u64;
     if after > PINS_MAX && !new.is_empty() {
-        return Ok(Err(Refusal::TooMany { limit: PINS_MAX }));
+        return Ok(Err(Rejection::TooMany { limit: PINS_MAX }));
     }
     for key in &new {
         writer.mark_new(Table::Pin, key)?;
@@ -51,7 +51,7 @@ pub(super) fn set(
     let pinned = new.iter().filter_map(|at| key::split_pin(at)).map(|(repo, of)| Change::Pinned(repo, of));
     let unpinned =
         gone.iter().filter_map(|at| key::split_pin(at)).map(|(repo, of)| Change::Unpinned(repo, of));
-    pinned.chain(unpinned).for_each(|change| writer.notes.other(change));
+    pinned.chain(unpinned).for_each(|change| writer.entry_changes.other(change));
     if !(new.is_empty() && gone.is_empty()) {
         writer.set_number(Table::Meta, meta::PINS, after)?;
     }
@@ -59,7 +59,7 @@ pub(super) fn set(
 }
 
 /// Returns whether the manifest is pinned, by digest or by a tag that points to it.
-pub(super) fn keeps(writer: &Writer<'_>, repo: &RepoName, digest: &Digest) -> Result<bool, StateError> {
+pub(super) fn is_pinned(writer: &Writer<'_>, repo: &RepoName, digest: &Digest) -> Result<bool, StateError> {
     if writer.has(Table::Pin, &key::pin(repo, &Reference::Digest(*digest)))? {
         return Ok(true);
     }

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use trow_raft_types::limits::{POLICY_MAX, SIGNER_MAX, SIGNERS_MAX, VERDICTS_MAX};
-use trow_raft_types::{Digest, Refusal};
+use trow_raft_types::limits::{POLICY_MAX, SIGNER_NAME_MAX, SIGNERS_MAX, VERDICTS_MAX};
+use trow_raft_types::{Digest, Rejection};
 
 use super::{Context, Effect};
 use crate::StateError;
@@ -20,11 +20,11 @@ use crate::writer::Writer;
 /// that keeps the revision and the verdicts.
 pub(super) fn set(writer: &mut Writer<'_>, cx: &Context<'_>, base: Option<u64>, document: &[u8]) -> Effect {
     if document.len() > POLICY_MAX {
-        return Ok(Err(Refusal::Invalid));
+        return Ok(Err(Rejection::Invalid));
     }
     let current = writer.number(Table::Meta, meta::POLICY)?;
     if base.is_some_and(|base| base != current) {
-        return Ok(Err(Refusal::RevisionDiffers { current }));
+        return Ok(Err(Rejection::RevisionDiffers { current }));
     }
     if current > 0 && writer.get(Table::Policy, &key::index(current))?.as_deref() == Some(document) {
         return Ok(Ok(current));
@@ -52,25 +52,25 @@ pub(super) fn put_verdict(
     revision: u64,
     signed_by: &[String],
 ) -> Effect {
-    let is_name = |name: &String| (1..=SIGNER_MAX).contains(&name.len());
+    let is_name = |name: &String| (1..=SIGNER_NAME_MAX).contains(&name.len());
     if signed_by.is_empty() || !signed_by.iter().all(is_name) {
-        return Ok(Err(Refusal::Invalid));
+        return Ok(Err(Rejection::Invalid));
     }
     let current = writer.number(Table::Meta, meta::POLICY)?;
     if current == 0 || revision != current {
-        return Ok(Err(Refusal::RevisionDiffers { current }));
+        return Ok(Err(Rejection::RevisionDiffers { current }));
     }
     let at = key::digest(digest);
     let known: Option<VerdictRow> = writer.row(Table::Verdict, &at)?;
     let names: BTreeSet<&String> =
         signed_by.iter().chain(known.iter().flat_map(|row| &row.signed_by)).collect();
     if names.len() > SIGNERS_MAX {
-        return Ok(Err(Refusal::Invalid));
+        return Ok(Err(Rejection::Invalid));
     }
     match &known {
         Some(row) if row.signed_by.len() == names.len() => return Ok(Ok(row.index)),
         Some(row) => drop(writer.remove(Table::VerdictAt, &key::index(row.index))?),
-        None => make_room(writer)?,
+        None => reserve_verdict(writer)?,
     }
     let row = VerdictRow { index: cx.index, signed_by: names.into_iter().cloned().collect() };
     writer.put_row(Table::Verdict, &at, &row)?;
@@ -80,7 +80,7 @@ pub(super) fn put_verdict(
 }
 
 /// Reserves capacity for one more verdict, evicting the oldest if the limit is reached.
-fn make_room(writer: &mut Writer<'_>) -> Result<(), StateError> {
+fn reserve_verdict(writer: &mut Writer<'_>) -> Result<(), StateError> {
     let count = writer.number(Table::Meta, meta::VERDICTS)?;
     if count < VERDICTS_MAX {
         return writer.set_number(Table::Meta, meta::VERDICTS, count + 1);

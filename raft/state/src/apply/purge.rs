@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use trow_raft_types::{Digest, NodeId, Refusal, RepoName};
+use trow_raft_types::{Digest, NodeId, Rejection, RepoName};
 
 use super::{Context, Effect, links, manifests, undo};
 use crate::key::{self, Table};
@@ -18,16 +18,16 @@ pub(super) fn purge(
 ) -> Effect {
     let named: BTreeSet<_> = manifests.iter().collect();
     for blob in blobs {
-        if !writer.users_of(blob)?.iter().all(|user| named.contains(user)) {
-            return Ok(Err(Refusal::InUse));
+        if !writer.manifests_referencing(blob)?.iter().all(|user| named.contains(user)) {
+            return Ok(Err(Rejection::InUse));
         }
     }
     for (repo, digest) in manifests {
         manifests::remove(writer, cx, repo, digest)?;
         if writer.has(Table::Deleted, &key::repo_digest(repo, digest))? {
-            writer.notes.image(repo, None, digest);
+            writer.entry_changes.image(repo, None, digest);
         }
-        undo::forget_manifest(writer, repo, digest)?;
+        undo::discard_manifest(writer, repo, digest)?;
     }
     // Running backups also contain the purged content. They restart when they find their hold cancelled.
     writer.remove_prefix(Table::Backup, &[])?;

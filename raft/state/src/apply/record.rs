@@ -3,30 +3,12 @@
 use std::collections::BTreeSet;
 
 use trow_raft_types::command::SYSTEM;
-use trow_raft_types::{Command, Digest, Envelope, RepoName, Tag};
+use trow_raft_types::{Command, Envelope};
 
 use crate::StateError;
-use crate::journal::{Change, Document, Image, ImageAction, Record, RobotAction};
+use crate::journal::{Change, EntryChanges, Image, ImageAction, PolicyKind, Record, RobotAction};
 use crate::rows::Rows as _;
 use crate::writer::Writer;
-
-/// The changes collected while applying one entry.
-#[derive(Default)]
-pub(crate) struct Notes {
-    /// Tags and manifests that were added or removed. The command determines which.
-    images: Vec<Image>,
-    others: Vec<Change>,
-}
-
-impl Notes {
-    pub(super) fn image(&mut self, repo: &RepoName, tag: Option<&Tag>, digest: &Digest) {
-        self.images.push(Image { repo: repo.clone(), tag: tag.cloned(), digest: *digest });
-    }
-
-    pub(super) fn other(&mut self, change: Change) {
-        self.others.push(change);
-    }
-}
 
 /// Drains the collected changes into a record for the entry at `index`. `effect` is the index at which its
 /// command took effect.
@@ -36,7 +18,7 @@ pub(super) fn take(
     envelope: &Envelope,
     effect: Option<u64>,
 ) -> Result<Option<Record>, StateError> {
-    let Notes { images, others } = std::mem::take(&mut writer.notes);
+    let EntryChanges { images, others } = std::mem::take(&mut writer.entry_changes);
     let mut changes = of_images(images, envelope);
     changes.extend(others);
     changes.extend(of_command(&envelope.command).filter(|_| effect == Some(index)));
@@ -74,10 +56,10 @@ fn of_images(images: Vec<Image>, envelope: &Envelope) -> Vec<Change> {
 /// Returns the change for a command that fully describes its own effect.
 fn of_command(command: &Command) -> Option<Change> {
     Some(match command {
-        Command::SetAccess { .. } => Change::Document(Document::Access),
-        Command::SetRoles { .. } => Change::Document(Document::Roles),
-        Command::SetPolicy { .. } => Change::Document(Document::Policy),
-        Command::SetRetention { .. } => Change::Document(Document::Retention),
+        Command::SetAccess { .. } => Change::Document(PolicyKind::Access),
+        Command::SetRoles { .. } => Change::Document(PolicyKind::Roles),
+        Command::SetPolicy { .. } => Change::Document(PolicyKind::Policy),
+        Command::SetRetention { .. } => Change::Document(PolicyKind::Retention),
         Command::LogOut => Change::LoggedOut,
         Command::PutRobot { name, base: 0, .. } => Change::Robot(name.clone(), RobotAction::Created),
         Command::PutRobot { name, .. } => Change::Robot(name.clone(), RobotAction::Rotated),

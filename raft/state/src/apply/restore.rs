@@ -1,7 +1,7 @@
 //! `Restore`: restores deleted manifests and previous tag targets.
 
 use trow_raft_types::command::NewManifest;
-use trow_raft_types::{Digest, Reference, Refusal, RepoName, Tag};
+use trow_raft_types::{Digest, Reference, Rejection, RepoName, Tag};
 
 use super::{Context, Effect, links, manifests, retention, tags};
 use crate::StateError;
@@ -22,17 +22,17 @@ pub(super) fn restore(
         let at = key::repo_digest(repo, digest);
         let comes_back = manifests.contains(digest) && writer.has(Table::Deleted, &at)?;
         if !comes_back && !writer.has(Table::Manifest, &at)? {
-            return Ok(Err(Refusal::ManifestsUnknown { digests: vec![*digest] }));
+            return Ok(Err(Rejection::ManifestsUnknown { digests: vec![*digest] }));
         }
     }
     for (tag, _, seen) in tags {
         let current = writer.tag(repo, tag)?;
         if current.as_ref().map_or(0, |row| row.revision) != *seen {
-            return Ok(Err(Refusal::ConditionFailed { current: current.map(|row| row.digest) }));
+            return Ok(Err(Rejection::ConditionFailed { current: current.map(|row| row.digest) }));
         }
     }
     for digest in manifests {
-        put_back(writer, cx, repo, digest)?;
+        restore_manifest(writer, cx, repo, digest)?;
     }
     for (tag, digest, _) in tags {
         // A restored tag must not displace a newer one when retention rules are evaluated.
@@ -46,10 +46,10 @@ pub(super) fn restore(
         writer.remove(Table::Due, &key::pin(repo, &Reference::Digest(*digest)))?;
     }
     // The manifests' pull times were discarded when they were deleted.
-    retention::note_pulls(writer, cx, manifests, false)
+    retention::record_pulls(writer, cx, manifests, false)
 }
 
-fn put_back(
+fn restore_manifest(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
     repo: &RepoName,

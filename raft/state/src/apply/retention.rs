@@ -3,8 +3,8 @@
 //! The leader evaluates the policy and plans the deletions. The state machine only checks that no image has
 //! become protected since.
 
-use trow_raft_types::command::{DATA_SAFETY_LEVEL, Running};
-use trow_raft_types::{Digest, Reference, Refusal, RepoName};
+use trow_raft_types::command::{DATA_SAFETY_LEVEL, RunningImage};
+use trow_raft_types::{Digest, Reference, Rejection, RepoName};
 
 use super::{Context, Effect, manifests, tags};
 use crate::StateError;
@@ -18,7 +18,12 @@ fn now(cx: &Context<'_>) -> Moment {
 }
 
 /// Applies `NotePulls`.
-pub(super) fn note_pulls(writer: &mut Writer<'_>, cx: &Context<'_>, digests: &[Digest], all: bool) -> Effect {
+pub(super) fn record_pulls(
+    writer: &mut Writer<'_>,
+    cx: &Context<'_>,
+    digests: &[Digest],
+    all: bool,
+) -> Effect {
     for at in digests.iter().map(key::digest) {
         if writer.has_prefix(Table::BodyIn, &at)? {
             writer.put_row(Table::Pulled, &at, &now(cx))?;
@@ -34,14 +39,14 @@ pub(super) fn note_pulls(writer: &mut Writer<'_>, cx: &Context<'_>, digests: &[D
 pub(super) fn set_running(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
-    set: &[Running],
-    remove: &[Running],
+    set: &[RunningImage],
+    remove: &[RunningImage],
     is_complete: bool,
 ) -> Effect {
     for one in remove {
         let at = key::running(&one.digest, &one.via);
         // The image may be running again by now.
-        if writer.row::<Running>(Table::Running, &at)?.as_ref() == Some(one) {
+        if writer.row::<RunningImage>(Table::Running, &at)?.as_ref() == Some(one) {
             writer.remove(Table::Running, &at)?;
         }
     }
@@ -82,12 +87,12 @@ pub(super) fn delete_due(
 ) -> Effect {
     let current = writer.number(Table::Meta, meta::RETENTION)?;
     if current > planned {
-        return Ok(Err(Refusal::RevisionDiffers { current }));
+        return Ok(Err(Rejection::RevisionDiffers { current }));
     }
     for (repo, reference) in references {
         let Some(digest) = resolve(writer, repo, reference)? else { continue };
         let due: Option<Moment> = writer.row(Table::Due, &key::pin(repo, reference))?;
-        if due.is_none_or(|due| due.index > planned) || is_saved(writer, &digest, planned)? {
+        if due.is_none_or(|due| due.index > planned) || is_protected(writer, &digest, planned)? {
             continue;
         }
         match reference {
@@ -111,7 +116,7 @@ fn resolve(
 }
 
 /// Returns whether the manifest is running, or may have been pulled after log index `planned`.
-fn is_saved(writer: &Writer<'_>, digest: &Digest, planned: u64) -> Result<bool, StateError> {
+fn is_protected(writer: &Writer<'_>, digest: &Digest, planned: u64) -> Result<bool, StateError> {
     let at = key::digest(digest);
     let pulls: [Option<Moment>; 2] = [writer.row(Table::Pulled, &at)?, writer.row(Table::Pulled, &[])?];
     Ok(pulls.iter().flatten().any(|pull| pull.index > planned) || writer.has_prefix(Table::Running, &at)?)

@@ -3,7 +3,7 @@
 //! If two nodes concurrently store a secret with the same name, the second write is rejected.
 
 use bytes::Bytes;
-use trow_raft_types::Refusal;
+use trow_raft_types::Rejection;
 use trow_raft_types::limits::{SEALED_COUNT_MAX, SEALED_MAX, SEALED_NAME_MAX};
 
 use super::{Context, Effect};
@@ -23,15 +23,15 @@ pub(super) fn put(
     let is_name =
         (1..=SEALED_NAME_MAX).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_graphic());
     if !is_name || ciphertext.len() > SEALED_MAX {
-        return Ok(Err(Refusal::Invalid));
+        return Ok(Err(Rejection::Invalid));
     }
     let known: Option<SealedRow> = writer.row(Table::Sealed, name.as_bytes())?;
     let current = known.map_or(0, |row| row.index);
     if base != current {
-        return Ok(Err(Refusal::RevisionDiffers { current }));
+        return Ok(Err(Rejection::RevisionDiffers { current }));
     }
     if current == 0 && writer.suffixes(Table::Sealed, &[])?.len() as u64 >= SEALED_COUNT_MAX {
-        return Ok(Err(Refusal::TooMany { limit: SEALED_COUNT_MAX }));
+        return Ok(Err(Rejection::TooMany { limit: SEALED_COUNT_MAX }));
     }
     let row = SealedRow { index: cx.index, ciphertext: ciphertext.clone() };
     writer.put_row(Table::Sealed, name.as_bytes(), &row)?;

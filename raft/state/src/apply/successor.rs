@@ -18,7 +18,7 @@ use crate::writer::Writer;
 use crate::{StateError, View};
 
 /// The parameters for bootstrapping the new cluster.
-pub struct Beginning {
+pub struct SuccessorBootstrap {
     /// The new cluster's ID.
     pub cluster: ClusterId,
     /// The new cluster's only voter.
@@ -47,7 +47,7 @@ pub struct Losses {
 /// Records the `losses`. The other members keep their partitions, so their replicas count from the start.
 pub(crate) fn recover(
     writer: &mut Writer<'_>,
-    beginning: &Beginning,
+    beginning: &SuccessorBootstrap,
     losses: &Losses,
 ) -> Result<(), StateError> {
     let cx = context(writer, beginning)?;
@@ -63,19 +63,19 @@ pub(crate) fn recover(
         )?;
     }
     mark_lost(writer, &losses.blobs)?;
-    begin(writer, beginning)
+    bootstrap(writer, beginning)
 }
 
 /// Combines a backup's rows with the members of `nodes`, the cluster that has received all of the backup's
 /// blobs except `lost`.
 pub(crate) fn restore(
     writer: &mut Writer<'_>,
-    beginning: &Beginning,
+    beginning: &SuccessorBootstrap,
     backup: BackupId,
     nodes: &View,
     lost: &[Digest],
 ) -> Result<(), StateError> {
-    without_nodes(writer)?;
+    strip_node_state(writer)?;
     let source = writer.number(Table::Meta, meta::CLUSTER)?;
     writer.set_number(Table::Meta, &meta::of_cluster(meta::RESTORED, source), backup.0)?;
     writer.set_number(Table::Meta, meta::RF, nodes.rf()?.into())?;
@@ -104,13 +104,13 @@ pub(crate) fn restore(
             }
         }
     }
-    for digest in held_away(nodes.rows())? {
+    for digest in away_blobs(nodes.rows())? {
         if let Some((row, here)) = writer.blob(&digest)?.zip(nodes.blob(&digest)?) {
             writer.set_blob(&digest, Some(&BlobRow { away: here.away, ..row }))?;
         }
     }
     mark_lost(writer, lost)?;
-    begin(writer, beginning)
+    bootstrap(writer, beginning)
 }
 
 fn mark_lost(writer: &mut Writer<'_>, blobs: &[Digest]) -> Result<(), StateError> {
@@ -123,8 +123,8 @@ fn mark_lost(writer: &mut Writer<'_>, blobs: &[Digest]) -> Result<(), StateError
 }
 
 /// Reduces the rows to those of a backup, by removing node state, secrets and blobs awaiting collection.
-pub(crate) fn without_nodes(writer: &mut Writer<'_>) -> Result<(), StateError> {
-    for digest in held_away(writer)? {
+pub(crate) fn strip_node_state(writer: &mut Writer<'_>) -> Result<(), StateError> {
+    for digest in away_blobs(writer)? {
         if let Some(row) = writer.blob(&digest)? {
             writer.set_blob(&digest, Some(&BlobRow { away: Vec::new(), ..row }))?;
         }
@@ -141,18 +141,18 @@ pub(crate) fn without_nodes(writer: &mut Writer<'_>) -> Result<(), StateError> {
             writer.set_blob(&digest, None)?;
         }
     }
-    for table in Table::ALL.iter().filter(|table| table.is_about_nodes()) {
+    for table in Table::ALL.iter().filter(|table| table.is_node_state()) {
         writer.remove_prefix(*table, &[])?;
     }
     writer.remove_prefix(Table::Meta, meta::ORIGIN)?;
     writer.remove(Table::Meta, meta::RESTORING).map(drop)
 }
 
-fn held_away(rows: &impl Rows) -> Result<Vec<Digest>, StateError> {
+fn away_blobs(rows: &impl Rows) -> Result<Vec<Digest>, StateError> {
     rows.collect(Table::Away, &[], |key, _| key::only_digest(key::split_number(key)?.1))
 }
 
-fn begin(writer: &mut Writer<'_>, beginning: &Beginning) -> Result<(), StateError> {
+fn bootstrap(writer: &mut Writer<'_>, beginning: &SuccessorBootstrap) -> Result<(), StateError> {
     let (cx, Ancestor { cluster: replaced, end, committed }) =
         (context(writer, beginning)?, beginning.replaces);
     writer.set_number(Table::Meta, meta::CLUSTER, beginning.cluster.0)?;
@@ -176,17 +176,17 @@ fn begin(writer: &mut Writer<'_>, beginning: &Beginning) -> Result<(), StateErro
         writer.remove_prefix(table, &[])?;
     }
     // Entries missing from this metadata may have added or deleted blob files.
-    partitions::verify_again(writer, &cx, PartitionId::all().collect())?;
+    partitions::reset_readiness(writer, &cx, PartitionId::all().collect())?;
     // Those entries may also have recorded pulls and Pods. Retention must not treat the gap as a period of disuse.
-    if cx.reclaims() {
-        let _ = retention::note_pulls(writer, &cx, &[], true)?;
+    if cx.supports_gc() {
+        let _ = retention::record_pulls(writer, &cx, &[], true)?;
         writer.remove(Table::Meta, meta::RUNNING_AT)?;
     }
     writer.put(Table::Consensus, meta::MEMBERSHIP, &beginning.membership)?;
     writer.advance(beginning.index, &beginning.log_id)
 }
 
-fn context(writer: &Writer<'_>, beginning: &Beginning) -> Result<Context<'static>, StateError> {
+fn context(writer: &Writer<'_>, beginning: &SuccessorBootstrap) -> Result<Context<'static>, StateError> {
     Ok(Context {
         index: beginning.index,
         level: writer.number(Table::Meta, meta::LEVEL)? as u32,

@@ -2,7 +2,7 @@
 
 use trow_raft_types::command::TagCondition;
 use trow_raft_types::limits::TAG_HISTORY;
-use trow_raft_types::{Digest, PushOrder, Reference, Refusal, RepoName, Tag};
+use trow_raft_types::{Digest, PushOrder, Reference, Rejection, RepoName, Tag};
 
 use super::{Context, Effect, undo};
 use crate::StateError;
@@ -12,18 +12,18 @@ use crate::rows::Rows;
 use crate::writer::Writer;
 
 /// Checks that the tag satisfies `condition`.
-pub(super) fn meets(
+pub(super) fn check_condition(
     writer: &Writer<'_>,
     repo: &RepoName,
     tag: &Tag,
     condition: TagCondition,
-) -> Result<Result<(), Refusal>, StateError> {
+) -> Result<Result<(), Rejection>, StateError> {
     let current = writer.tag(repo, tag)?.map(|row| row.digest);
     let met = match condition {
         TagCondition::Absent => current.is_none(),
         TagCondition::Is(digest) => current == Some(digest),
     };
-    Ok(if met { Ok(()) } else { Err(Refusal::ConditionFailed { current }) })
+    Ok(if met { Ok(()) } else { Err(Rejection::ConditionFailed { current }) })
 }
 
 /// Points the tag to `digest`. Returns the index of the entry that moved it there, which may be an earlier one.
@@ -57,7 +57,7 @@ pub(super) fn set(
     } else {
         writer.put_row(Table::Tag, &key::tag(repo, tag), &row)?;
     }
-    writer.notes.image(repo, Some(tag), digest);
+    writer.entry_changes.image(repo, Some(tag), digest);
     // This row is new, because the tag did not point to this digest.
     writer.mark_new(Table::TagOf, &key::tag_of(repo, digest, tag))?;
     Ok(cx.index)
@@ -72,15 +72,15 @@ pub(super) fn delete(
     condition: Option<TagCondition>,
 ) -> Effect {
     if let Some(condition) = condition
-        && let Err(refusal) = meets(writer, repo, tag, condition)?
+        && let Err(refusal) = check_condition(writer, repo, tag, condition)?
     {
         return Ok(Err(refusal));
     }
     let Some(digest) = remove(writer, cx, repo, tag)? else {
-        return Ok(Err(Refusal::NotFound));
+        return Ok(Err(Rejection::NotFound));
     };
     if writer.is_cached(repo, &digest)? {
-        writer.count_cached(0, row::TAG)?;
+        writer.count_cached(0, row::TAG_WEIGHT)?;
     }
     Ok(Ok(cx.index))
 }
@@ -98,6 +98,6 @@ pub(super) fn remove(
     writer.remove(Table::TagOf, &key::tag_of(repo, &digest, tag))?;
     writer.remove(Table::Due, &key::pin(repo, &Reference::Tag(tag.clone())))?;
     undo::keep_tag(writer, cx, repo, tag, row, true)?;
-    writer.notes.image(repo, Some(tag), &digest);
+    writer.entry_changes.image(repo, Some(tag), &digest);
     Ok(Some(digest))
 }

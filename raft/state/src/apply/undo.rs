@@ -9,7 +9,7 @@ use trow_raft_types::{Digest, Reference, RepoName, Tag};
 use super::{Context, Effect, links};
 use crate::StateError;
 use crate::key::{self, Table};
-use crate::row::{DeletedManifest, Ending, FormerTag, ManifestRow, TagRow};
+use crate::row::{ChangeInfo, DeletedManifest, FormerTag, ManifestRow, TagRow};
 use crate::rows::Rows;
 use crate::writer::Writer;
 
@@ -21,7 +21,9 @@ pub(super) fn keep_manifest(
     digest: &Digest,
     row: &ManifestRow,
 ) -> Result<(), StateError> {
-    let Some(ending) = begin(writer, cx, repo, &Reference::Digest(*digest))? else { return Ok(()) };
+    let Some(ending) = start_undo_period(writer, cx, repo, &Reference::Digest(*digest))? else {
+        return Ok(());
+    };
     let body = writer.get(Table::Body, &key::digest(digest))?.ok_or(StateError::Row { table: "body" })?;
     let descriptor = match &row.subject {
         Some(subject) => writer.get(Table::Referrer, &key::edge(repo, subject, digest))?.map(Into::into),
@@ -36,7 +38,7 @@ pub(super) fn keep_manifest(
             writer.mark(Table::DeletedUse, &key::deleted_use(layer, repo, digest))?;
         }
     }
-    let deleted = DeletedManifest { ending, manifest: row.clone(), body: body.into(), descriptor };
+    let deleted = DeletedManifest { change: ending, manifest: row.clone(), body: body.into(), descriptor };
     writer.put_row(Table::Deleted, &key::repo_digest(repo, digest), &deleted)
 }
 
@@ -49,27 +51,29 @@ pub(super) fn keep_tag(
     tag: TagRow,
     was_deleted: bool,
 ) -> Result<(), StateError> {
-    let Some(ending) = begin(writer, cx, repo, &Reference::Tag(name.clone()))? else { return Ok(()) };
-    let former = FormerTag { ending, tag, was_deleted };
+    let Some(ending) = start_undo_period(writer, cx, repo, &Reference::Tag(name.clone()))? else {
+        return Ok(());
+    };
+    let former = FormerTag { change: ending, tag, was_deleted };
     writer.put_row(Table::FormerTag, &key::former_tag(repo, name, cx.index), &former)
 }
 
 /// Starts the undo period for a manifest or tag. Returns `None` if it is not retained.
-fn begin(
+fn start_undo_period(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
     repo: &RepoName,
     what: &Reference,
-) -> Result<Option<Ending>, StateError> {
-    if !cx.reclaims() || repo.is_cached() {
+) -> Result<Option<ChangeInfo>, StateError> {
+    if !cx.supports_gc() || repo.is_cached() {
         return Ok(None);
     }
     writer.set_number(Table::Undo, &key::numbered(cx.index, &key::pin(repo, what)), cx.time)?;
-    Ok(Some(Ending { index: cx.index, time: cx.time, at: cx.now, by: cx.actor.to_owned() }))
+    Ok(Some(ChangeInfo { index: cx.index, time: cx.time, at: cx.now, by: cx.actor.to_owned() }))
 }
 
 /// Removes all rows of a deleted manifest, if it exists, and returns its blobs.
-pub(super) fn forget_manifest(
+pub(super) fn discard_manifest(
     writer: &mut Writer<'_>,
     repo: &RepoName,
     digest: &Digest,
@@ -78,7 +82,7 @@ pub(super) fn forget_manifest(
     let Some(deleted) = writer.row::<DeletedManifest>(Table::Deleted, &at)? else { return Ok(Vec::new()) };
     writer.remove(Table::Deleted, &at)?;
     let reference = key::pin(repo, &Reference::Digest(*digest));
-    writer.remove(Table::Undo, &key::numbered(deleted.ending.index, &reference))?;
+    writer.remove(Table::Undo, &key::numbered(deleted.change.index, &reference))?;
     for blob in deleted.manifest.referenced_blobs() {
         writer.remove(Table::DeletedUse, &key::deleted_use(blob, repo, digest))?;
     }
@@ -86,13 +90,13 @@ pub(super) fn forget_manifest(
 }
 
 /// Discards a deleted manifest and the links that existed only for it.
-fn give_up_manifest(
+fn expire_manifest(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
     repo: &RepoName,
     digest: &Digest,
 ) -> Result<(), StateError> {
-    for blob in forget_manifest(writer, repo, digest)? {
+    for blob in discard_manifest(writer, repo, digest)? {
         if let Some(link) = writer.link(repo, &blob)?
             && writer.is_released(repo, &blob, &link)?
             && !writer.has_prefix(Table::DeletedUse, &[key::digest(&blob), key::repo(repo)].concat())?
@@ -104,7 +108,7 @@ fn give_up_manifest(
 }
 
 /// Applies `GiveUpUndo`.
-pub(super) fn give_up(writer: &mut Writer<'_>, cx: &Context<'_>, through: u64) -> Effect {
+pub(super) fn expire(writer: &mut Writer<'_>, cx: &Context<'_>, through: u64) -> Effect {
     let mut oldest = Vec::new();
     writer.scan(Table::Undo, &[], Some(&key::index(through.saturating_add(1))), &mut |key, _| {
         oldest.push(key.to_vec());
@@ -113,7 +117,7 @@ pub(super) fn give_up(writer: &mut Writer<'_>, cx: &Context<'_>, through: u64) -
     for at in oldest {
         let parts = key::split_number(&at).and_then(|(index, rest)| Some((index, key::split_pin(rest)?)));
         match parts.ok_or(StateError::Row { table: "undo" })? {
-            (_, (repo, Reference::Digest(digest))) => give_up_manifest(writer, cx, &repo, &digest)?,
+            (_, (repo, Reference::Digest(digest))) => expire_manifest(writer, cx, &repo, &digest)?,
             (index, (repo, Reference::Tag(tag))) => {
                 writer.remove(Table::FormerTag, &key::former_tag(&repo, &tag, index))?;
             }

@@ -17,7 +17,7 @@ struct World {
     lag: BTreeMap<NodeId, u64>,
     level: u32,
     supported: u32,
-    noted: Noted,
+    noted: StoredWindow,
     level_delay: u64,
     time: u64,
 }
@@ -36,7 +36,7 @@ fn world(active: u64) -> World {
         members,
         level: 1,
         supported: 2,
-        noted: Noted::default(),
+        noted: StoredWindow::default(),
         level_delay: 0,
         time: 0,
     }
@@ -79,13 +79,13 @@ impl World {
             partitions: &self.partitions,
             base: 1,
             away: &self.away,
-            silence: &self.silence,
+            since_last_contact: &self.silence,
             lag: &self.lag,
             grace: GRACE,
             rf: 3,
             level: self.level,
             supported: self.supported,
-            noted: &self.noted,
+            rollback_window: &self.noted,
             level_delay: self.level_delay,
             time: self.time,
         })
@@ -103,7 +103,7 @@ fn becomes(id: u64, state: MemberState) -> Option<Command> {
 #[test]
 fn a_learner_that_caught_up_gets_row_and_vote_in_one_entry() {
     let mut world = world(2);
-    world.add(3, MemberState::Joining, CAUGHT_UP);
+    world.add(3, MemberState::Joining, CAUGHT_UP_MAX_LAG);
     let step = world.next().unwrap();
     assert_eq!(step, Step { command: becomes(3, MemberState::Active), voters: Some(ids(&[1, 2, 3])) });
 }
@@ -111,7 +111,7 @@ fn a_learner_that_caught_up_gets_row_and_vote_in_one_entry() {
 #[test]
 fn a_learner_that_lags_waits() {
     let mut world = world(2);
-    world.add(3, MemberState::Joining, CAUGHT_UP + 1);
+    world.add(3, MemberState::Joining, CAUGHT_UP_MAX_LAG + 1);
     assert!(!matches!(world.next(), Some(Step { voters: Some(_), .. })));
 }
 
@@ -200,7 +200,7 @@ fn a_draining_member_leaves_only_when_nothing_needs_it() {
 #[test]
 fn a_voter_that_leaves_gives_its_vote_up_before_its_drain_may_be_refused() {
     let mut world = world(3);
-    (world.level, world.supported) = (END_DRAIN, END_DRAIN);
+    (world.level, world.supported) = (END_DRAIN_LEVEL, END_DRAIN_LEVEL);
     world.set(3, MemberState::Draining);
     world.partitions[7].sources.push(NodeId(3));
     let leaves = |step: &Option<Step>| match step {

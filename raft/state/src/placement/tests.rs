@@ -28,7 +28,7 @@ impl World {
 
     fn join(&mut self, number: u64, zone: &str, weight: u32) {
         self.members.push(Member {
-            id: NodeId::of_key(&number.to_be_bytes()),
+            id: NodeId::from_public_key(&number.to_be_bytes()),
             name: format!("n{number}"),
             zone: zone.into(),
             state: MemberState::Active,
@@ -74,7 +74,7 @@ impl World {
     }
 
     fn loads(&self) -> BTreeMap<NodeId, usize> {
-        let eligible = self.members.iter().filter(|member| member.state.may_own());
+        let eligible = self.members.iter().filter(|member| member.state.may_own_partitions());
         let mut loads: BTreeMap<NodeId, usize> = eligible.map(|member| (member.id, 0)).collect();
         for owner in self.partitions.iter().flat_map(|row| &row.owners) {
             *loads.get_mut(&owner.node).expect("an owner that may own") += 1;
@@ -344,7 +344,7 @@ proptest! {
         for event in &events {
             happen(&mut world, event, &mut next);
             let may_own: BTreeSet<NodeId> =
-                world.members.iter().filter(|m| m.state.may_own()).map(|m| m.id).collect();
+                world.members.iter().filter(|m| m.state.may_own_partitions()).map(|m| m.id).collect();
             let complete = |owner: &Owner| {
                 owner.ready && may_own.contains(&owner.node) && !world.silent.contains(&owner.node)
             };
@@ -366,7 +366,7 @@ proptest! {
         }
         world.silent.clear();
         world.members.iter_mut().for_each(|member| member.zone.clear());
-        if world.members.iter().any(|member| member.state.may_own()) {
+        if world.members.iter().any(|member| member.state.may_own_partitions()) {
             for owner in world.partitions.iter_mut().flat_map(|row| &mut row.owners) {
                 owner.ready = true;
             }

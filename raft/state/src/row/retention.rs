@@ -2,7 +2,7 @@
 
 use prost::Message as _;
 use trow_raft_types::codec::{decode, encode};
-use trow_raft_types::command::Running;
+use trow_raft_types::command::RunningImage;
 use trow_raft_types::proto as entry;
 
 use super::Row;
@@ -27,7 +27,7 @@ impl Row for Moment {
     }
 }
 
-impl Row for Running {
+impl Row for RunningImage {
     const TABLE: &'static str = "running";
     fn encode(&self) -> Vec<u8> {
         encode::running(self).encode_to_vec()

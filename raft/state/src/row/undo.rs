@@ -8,7 +8,7 @@ use crate::proto;
 
 /// The time and actor of a deletion or tag move.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ending {
+pub struct ChangeInfo {
     /// The log index.
     pub index: u64,
     /// Cluster time in milliseconds.
@@ -23,7 +23,7 @@ pub struct Ending {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeletedManifest {
     /// The time and actor of the deletion.
-    pub ending: Ending,
+    pub change: ChangeInfo,
     /// The manifest's row before the deletion.
     pub manifest: ManifestRow,
     /// The manifest's exact bytes.
@@ -36,20 +36,20 @@ pub struct DeletedManifest {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FormerTag {
     /// The time and actor of the move or deletion.
-    pub ending: Ending,
+    pub change: ChangeInfo,
     /// The tag's previous row. Includes the history only if the tag was deleted.
     pub tag: TagRow,
     /// Whether the tag was deleted rather than moved.
     pub was_deleted: bool,
 }
 
-impl Ending {
-    fn coded(&self) -> Option<proto::Ending> {
+impl ChangeInfo {
+    fn to_proto(&self) -> Option<proto::Ending> {
         Some(proto::Ending { index: self.index, time: self.time, at: self.at, by: self.by.clone() })
     }
 
-    fn of(proto::Ending { index, time, at, by }: proto::Ending) -> Ending {
-        Ending { index, time, at, by }
+    fn from_proto(proto::Ending { index, time, at, by }: proto::Ending) -> ChangeInfo {
+        ChangeInfo { index, time, at, by }
     }
 }
 
@@ -57,7 +57,7 @@ impl Row for DeletedManifest {
     const TABLE: &'static str = "deleted";
     fn encode(&self) -> Vec<u8> {
         proto::DeletedManifest {
-            ending: self.ending.coded(),
+            ending: self.change.to_proto(),
             manifest: self.manifest.encode().into(),
             body: self.body.clone(),
             descriptor: self.descriptor.clone(),
@@ -67,7 +67,7 @@ impl Row for DeletedManifest {
     fn decode(bytes: &[u8]) -> Option<Self> {
         let row = proto::DeletedManifest::decode(bytes).ok()?;
         Some(DeletedManifest {
-            ending: Ending::of(row.ending?),
+            change: ChangeInfo::from_proto(row.ending?),
             manifest: ManifestRow::decode(&row.manifest)?,
             body: row.body,
             descriptor: row.descriptor,
@@ -78,13 +78,13 @@ impl Row for DeletedManifest {
 impl Row for FormerTag {
     const TABLE: &'static str = "former_tag";
     fn encode(&self) -> Vec<u8> {
-        let (ending, tag) = (self.ending.coded(), self.tag.encode().into());
+        let (ending, tag) = (self.change.to_proto(), self.tag.encode().into());
         proto::FormerTag { ending, tag, was_deleted: self.was_deleted }.encode_to_vec()
     }
     fn decode(bytes: &[u8]) -> Option<Self> {
         let row = proto::FormerTag::decode(bytes).ok()?;
         Some(FormerTag {
-            ending: Ending::of(row.ending?),
+            change: ChangeInfo::from_proto(row.ending?),
             tag: TagRow::decode(&row.tag)?,
             was_deleted: row.was_deleted,
         })

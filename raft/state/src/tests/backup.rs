@@ -3,16 +3,17 @@
 use bytes::Bytes;
 use trow_raft_types::command::RestoreStep;
 use trow_raft_types::limits::BACKUP_HOLD;
-use trow_raft_types::{BackupId, ClusterId, Command, Digest, Outcome, Planted, Refusal};
+use trow_raft_types::{BackupId, ClusterId, Command, Digest, Outcome, Planted, Rejection};
 
 use super::super::key::Table;
-use super::super::successor::{self, Beginning, Losses};
+use super::super::successor::{self, Losses, SuccessorBootstrap};
 use super::super::{Import, State, check};
 use super::bench::{Bench, commit, held_by, manifest, node, put, repo};
 use super::file::rows;
 use super::reclaim::check_indexes;
-use crate::backup::{self, STAGING_REPO};
+use crate::backup;
 use crate::lineage::{Ancestor, LogEnd};
+use trow_raft_types::name::STAGING_REPO;
 
 fn cluster() -> Bench {
     Bench::born(Planted::NONE, 3, 3).raised()
@@ -26,9 +27,9 @@ fn step(by: u64, step: RestoreStep) -> Command {
     Command::SetRestoring { node: node(by), step }
 }
 
-fn beginning(index: u64) -> Beginning {
+fn beginning(index: u64) -> SuccessorBootstrap {
     let (log_id, membership) = (Bytes::from_static(b"id"), Bytes::from_static(b"n1"));
-    Beginning {
+    SuccessorBootstrap {
         cluster: ClusterId(8),
         founder: node(1),
         replaces: Ancestor {
@@ -60,7 +61,7 @@ fn a_backup_holds_blobs_until_it_falls_silent() {
     assert!(bench.view().blob(&layer).unwrap().is_none());
     assert_eq!(
         bench.run(hold(true)),
-        Outcome::Refused(Refusal::NotFound),
+        Outcome::Rejected(Rejection::NotFound),
         "it must learn that blobs may be gone"
     );
 }
@@ -68,7 +69,7 @@ fn a_backup_holds_blobs_until_it_falls_silent() {
 #[test]
 fn during_a_restore_nothing_is_accepted_that_it_would_undo_and_one_node_finishes_it() {
     let (mut bench, layer) = (cluster(), Digest::sha256(b"layer"));
-    assert_eq!(bench.run(step(1, RestoreStep::Finish)), Outcome::Refused(Refusal::NotFound));
+    assert_eq!(bench.run(step(1, RestoreStep::Finish)), Outcome::Rejected(Rejection::NotFound));
     bench.done(step(1, RestoreStep::Fill));
     bench.done(commit(STAGING_REPO, layer, held_by(&[1, 2])));
     let policy = Command::SetPolicy { base: None, document: Bytes::from_static(b"version: 1") };
@@ -77,7 +78,7 @@ fn during_a_restore_nothing_is_accepted_that_it_would_undo_and_one_node_finishes
         put(STAGING_REPO, &manifest("m", &[layer], &[]), &["1"]),
         policy,
     ] {
-        assert_eq!(bench.run(lost), Outcome::Refused(Refusal::Restoring));
+        assert_eq!(bench.run(lost), Outcome::Rejected(Rejection::Restoring));
     }
     bench.done(Command::Tick { elapsed: 1000 });
     bench.done(Command::Reclaim {
@@ -89,12 +90,12 @@ fn during_a_restore_nothing_is_accepted_that_it_would_undo_and_one_node_finishes
 
     bench.done(step(2, RestoreStep::Finish));
     for other in [RestoreStep::Fill, RestoreStep::Finish, RestoreStep::Cancel] {
-        assert_eq!(bench.run(step(1, other)), Outcome::Refused(Refusal::Restoring));
+        assert_eq!(bench.run(step(1, other)), Outcome::Rejected(Rejection::Restoring));
     }
     bench.done(Command::RemoveMember { node: node(2) });
     bench.done(step(1, RestoreStep::Cancel));
     bench.done(commit("a", layer, held_by(&[1, 3])));
-    assert_eq!(bench.run(step(1, RestoreStep::Fill)), Outcome::Refused(Refusal::InUse));
+    assert_eq!(bench.run(step(1, RestoreStep::Fill)), Outcome::Rejected(Rejection::InUse));
 }
 
 #[test]
@@ -134,7 +135,7 @@ fn a_restored_state_has_the_content_of_the_backup_and_the_nodes_of_the_new_clust
     successor::restore(&restored, &beginning(64), BackupId(1), &new.view(), &[]).unwrap();
 
     let view = restored.view().unwrap();
-    assert_eq!(check::damage(&view, &mut drop).unwrap(), None);
+    assert_eq!(check::find_corruption(&view, &mut drop).unwrap(), None);
     check_indexes(&view);
     let content = |rows: Vec<(Table, Vec<u8>, Vec<u8>)>| {
         let differs = |table| {
@@ -143,7 +144,7 @@ fn a_restored_state_has_the_content_of_the_backup_and_the_nodes_of_the_new_clust
                 Table::Consensus | Table::Meta | Table::Blob | Table::UnlinkedBlob | Table::Pulled
             )
         };
-        rows.into_iter().filter(|(table, ..)| !table.is_about_nodes() && !differs(*table)).collect::<Vec<_>>()
+        rows.into_iter().filter(|(table, ..)| !table.is_node_state() && !differs(*table)).collect::<Vec<_>>()
     };
     assert_eq!(content(rows(&view)), content(before));
     assert_eq!(
@@ -162,7 +163,7 @@ fn survivors_keep_their_partitions_and_number_their_proposals_anew() {
     let losses = Losses { nodes: [node(2), node(3)].into(), blobs: Vec::new() };
     successor::recover(&bench.state, &beginning(64), &losses).unwrap();
     let view = bench.view();
-    assert_eq!(check::damage(&view, &mut drop).unwrap(), None);
+    assert_eq!(check::find_corruption(&view, &mut drop).unwrap(), None);
     assert!(view.removed(node(2)).unwrap() && view.removed(node(3)).unwrap());
     let owners = view.partition(layer.partition()).unwrap().owners;
     assert_eq!(owners.iter().map(|owner| (owner.node, owner.ready)).collect::<Vec<_>>(), [(node(1), false)]);

@@ -1,11 +1,11 @@
 //! Cached manifests of upstream registries, and pins.
 
 use trow_raft_types::command::NewManifest;
-use trow_raft_types::limits::{CACHED_MAX, CACHED_TAGS_MAX, PINS_MAX, RECLAIMED_TAGS};
-use trow_raft_types::{Command, Digest, Outcome, Planted, Reference, Refusal, RepoName};
+use trow_raft_types::limits::{CACHED_MAX, CACHED_TAGS_MAX, PINS_MAX, RECLAIMED_TAGS_MAX};
+use trow_raft_types::{Command, Digest, Outcome, Planted, Reference, Rejection, RepoName};
 
 use super::bench::{Bench, commit, held_by, manifest, put, repo, tag};
-use crate::row::{ManifestRow, TAG};
+use crate::row::{ManifestRow, TAG_WEIGHT};
 use crate::{Import, State, View};
 
 const NGINX: &str = "f/docker.io/library/nginx";
@@ -32,9 +32,9 @@ fn drop_all(name: &str, manifests: &[&NewManifest]) -> Command {
     Command::DropCached { repo: repo(name), digests: manifests.iter().map(|one| one.digest).collect() }
 }
 
-fn refused(outcome: Outcome) -> Refusal {
+fn refused(outcome: Outcome) -> Rejection {
     match outcome {
-        Outcome::Refused(refusal) => refusal,
+        Outcome::Rejected(refusal) => refusal,
         Outcome::Done => panic!("it was done"),
     }
 }
@@ -56,13 +56,17 @@ fn a_cached_manifest_needs_nothing_that_it_names() {
     let (view, nginx) = (bench.view(), repo(NGINX));
     assert_eq!(view.tag(&nginx, &tag("1")).unwrap().unwrap().revision, first);
     assert_eq!(view.body(&m.digest).unwrap().unwrap(), m.bytes);
-    assert_eq!(view.lists(&nginx, &layer).unwrap(), Some(m.digest));
-    assert_eq!(view.lists(&repo("f/quay.io/nginx"), &layer).unwrap(), None, "another name lists it not");
+    assert_eq!(view.first_manifest_referencing(&nginx, &layer).unwrap(), Some(m.digest));
+    assert_eq!(
+        view.first_manifest_referencing(&repo("f/quay.io/nginx"), &layer).unwrap(),
+        None,
+        "another name lists it not"
+    );
     assert_eq!(view.referrer(&nginx, &subject, &m.digest).unwrap().unwrap(), "{}");
     assert_eq!(view.parents(&nginx, &m.digest).unwrap(), [index.digest]);
     assert!(view.parents(&nginx, &index.digest).unwrap().is_empty());
     assert_eq!(view.tags_of(&nginx, &index.digest).unwrap(), [tag("1")]);
-    assert_eq!(view.asked_for(&nginx, &m.digest).unwrap(), Some(70));
+    assert_eq!(view.requested_at(&nginx, &m.digest).unwrap(), Some(70));
     assert_eq!(view.link(&nginx, &layer).unwrap(), None);
     assert_eq!(view.blob(&layer).unwrap(), None, "no blob is durable by being named");
 }
@@ -71,10 +75,10 @@ fn a_cached_manifest_needs_nothing_that_it_names() {
 fn only_what_is_an_upstreams_by_its_name_is_cached() {
     let mut bench = bench();
     for name in ["nginx", "f", "f-g/a"] {
-        assert_eq!(refused(bench.run(cache(name, &manifest("m", &[], &[]), None))), Refusal::Invalid);
-        assert_eq!(refused(bench.run(drop_all(name, &[]))), Refusal::Invalid);
+        assert_eq!(refused(bench.run(cache(name, &manifest("m", &[], &[]), None))), Rejection::Invalid);
+        assert_eq!(refused(bench.run(drop_all(name, &[]))), Rejection::Invalid);
         let pin = vec![(repo(name), Reference::Tag(tag("1")))];
-        assert_eq!(refused(bench.run(Command::SetPins { add: pin, remove: vec![] })), Refusal::Invalid);
+        assert_eq!(refused(bench.run(Command::SetPins { add: pin, remove: vec![] })), Rejection::Invalid);
     }
 }
 
@@ -92,7 +96,7 @@ fn nothing_is_pushed_where_an_upstreams_repositories_are() {
     }
     let mut bench = bench.raised();
     for push in pushes("f/old").into_iter().chain(pushes("f/new")) {
-        assert_eq!(refused(bench.run(push)), Refusal::Invalid);
+        assert_eq!(refused(bench.run(push)), Rejection::Invalid);
     }
     for push in pushes("g") {
         bench.done(push);
@@ -114,11 +118,11 @@ fn a_slow_refresh_does_not_move_a_tag_back() {
     let moved = bench.done(cache(NGINX, &d2, Some(("t", seen))));
     // This node asked the upstream when the tag was at d1 there, and proposes too late.
     let late = refused(bench.run(cache(NGINX, &d1, Some(("t", seen)))));
-    assert_eq!(late, Refusal::ConditionFailed { current: Some(d2.digest) });
+    assert_eq!(late, Rejection::ConditionFailed { current: Some(d2.digest) });
     let absent = refused(bench.run(cache(NGINX, &d1, Some(("t", 0)))));
-    assert_eq!(absent, Refusal::ConditionFailed { current: Some(d2.digest) });
+    assert_eq!(absent, Rejection::ConditionFailed { current: Some(d2.digest) });
     let gone = refused(bench.run(cache(NGINX, &d1, Some(("u", seen)))));
-    assert_eq!(gone, Refusal::ConditionFailed { current: None });
+    assert_eq!(gone, Rejection::ConditionFailed { current: None });
     let view = bench.view();
     assert_eq!(points_to(&view, NGINX, "t"), Some(d2.digest));
     assert_eq!(view.manifest(&repo(NGINX), &d1.digest).unwrap(), None, "a refusal stores nothing");
@@ -139,7 +143,7 @@ fn what_is_recorded_again_reports_the_first_entry() {
     bench.done(Command::Tick { elapsed: 5 });
     assert_eq!(bench.done(cache(NGINX, &m, None)), first);
     assert_eq!(bench.done(cache(NGINX, &m, Some(("t", tagged)))), tagged);
-    assert_eq!(bench.view().asked_for(&repo(NGINX), &m.digest).unwrap(), Some(5));
+    assert_eq!(bench.view().requested_at(&repo(NGINX), &m.digest).unwrap(), Some(5));
 }
 
 #[test]
@@ -158,8 +162,8 @@ fn dropping_takes_tags_edges_and_last_bytes_and_leaves_other_names_alone() {
     bench.done(drop_all(NGINX, &[&m, &manifest("never there", &[], &[])]));
     let view = bench.view();
     assert_eq!(view.tags(&repo(NGINX), None, 9).unwrap(), [tag("other")]);
-    assert_eq!(view.lists(&repo(NGINX), &layer).unwrap(), Some(other.digest));
-    assert_eq!(view.asked_for(&repo(NGINX), &m.digest).unwrap(), None);
+    assert_eq!(view.first_manifest_referencing(&repo(NGINX), &layer).unwrap(), Some(other.digest));
+    assert_eq!(view.requested_at(&repo(NGINX), &m.digest).unwrap(), None);
     assert_eq!(points_to(&view, "own", "t"), Some(m.digest));
     assert_eq!(points_to(&view, "f/quay.io/nginx", "two"), Some(m.digest));
     bench.done(drop_all(NGINX, &[&other]));
@@ -181,7 +185,7 @@ fn pins_are_a_bounded_set() {
     bench.done(set(vec![pin(1), pin(2)], vec![pin(PINS_MAX)]));
     assert_eq!(bench.view().pin_count().unwrap(), PINS_MAX - 1);
     bench.done(set(vec![pin(0)], vec![]));
-    let full = Refusal::TooMany { limit: PINS_MAX };
+    let full = Rejection::TooMany { limit: PINS_MAX };
     assert_eq!(refused(bench.run(set(vec![pin(PINS_MAX)], vec![]))), full);
     assert_eq!(refused(bench.run(set(vec![pin(PINS_MAX), pin(PINS_MAX + 1)], vec![pin(0)]))), full);
     assert!(bench.view().is_pinned(&repo(NGINX), &pin(0).1).unwrap(), "a refusal takes nothing away");
@@ -339,11 +343,11 @@ fn what_is_cached_has_a_bound_and_room_comes_back() {
     let full = loop {
         match bench.run(cache(NGINX, &padded(index), None)) {
             Outcome::Done => index += 1,
-            Outcome::Refused(refusal) => break refusal,
+            Outcome::Rejected(refusal) => break refusal,
         }
         assert!(index < 100, "there is no end of it");
     };
-    assert_eq!(full, Refusal::TooMany { limit: CACHED_MAX });
+    assert_eq!(full, Rejection::TooMany { limit: CACHED_MAX });
     let held = bench.view().cached_bytes().unwrap();
     assert!(held <= CACHED_MAX && held > CACHED_MAX - 101_000, "{held}");
     assert!(bench.view().manifest(&repo(NGINX), &padded(index).digest).unwrap().is_none());
@@ -357,7 +361,7 @@ fn what_is_cached_has_a_bound_and_room_comes_back() {
     let mut other = padded(1);
     (other.media_type, other.blobs) = ("other".into(), vec![]);
     bench.done(cache(NGINX, &other, None));
-    let held = held - 256 + TAG;
+    let held = held - 256 + TAG_WEIGHT;
     assert_eq!(bench.view().cached_bytes().unwrap(), held, "one edge less and a tag");
     // Pushed manifests do not count.
     let own = manifest(&"y".repeat(200_000), &[], &[]);
@@ -381,7 +385,7 @@ fn what_is_cached_has_a_bound_and_room_comes_back() {
     assert_eq!(left, expect);
     assert_eq!(
         bench.view().cached_bytes().unwrap(),
-        ManifestRow::weight_of(&padded(2)) + ManifestRow::weight_of(&small) + TAG
+        ManifestRow::weight_of(&padded(2)) + ManifestRow::weight_of(&small) + TAG_WEIGHT
     );
 }
 
@@ -389,20 +393,20 @@ fn what_is_cached_has_a_bound_and_room_comes_back() {
 fn a_tag_of_what_is_cached_travels_without_its_bytes() {
     let mut bench = bench();
     let (m, n) = (manifest("m", &[blob("a")], &[]), manifest("n", &[], &[]));
-    assert_eq!(refused(bench.run(tag_only(NGINX, &m, "t", 0))), Refusal::NotFound);
-    assert_eq!(refused(bench.run(tag_only("own", &m, "t", 0))), Refusal::Invalid);
+    assert_eq!(refused(bench.run(tag_only(NGINX, &m, "t", 0))), Rejection::NotFound);
+    assert_eq!(refused(bench.run(tag_only("own", &m, "t", 0))), Rejection::Invalid);
     bench.done(commit("own", blob("a"), held_by(&[1, 2])));
     bench.done(put("own", &m, &["t"]));
-    assert_eq!(refused(bench.run(tag_only(NGINX, &m, "t", 0))), Refusal::NotFound, "it is in another name");
+    assert_eq!(refused(bench.run(tag_only(NGINX, &m, "t", 0))), Rejection::NotFound, "it is in another name");
     bench.done(cache(NGINX, &m, None));
     bench.done(cache(NGINX, &n, None));
     bench.done(Command::Tick { elapsed: 7 });
     let at = bench.done(tag_only(NGINX, &m, "t", 0));
     assert_eq!(points_to(&bench.view(), NGINX, "t"), Some(m.digest));
-    assert_eq!(bench.view().asked_for(&repo(NGINX), &m.digest).unwrap(), Some(7));
+    assert_eq!(bench.view().requested_at(&repo(NGINX), &m.digest).unwrap(), Some(7));
     // The same conditions hold as with its bytes.
     let late = refused(bench.run(tag_only(NGINX, &n, "t", 0)));
-    assert_eq!(late, Refusal::ConditionFailed { current: Some(m.digest) });
+    assert_eq!(late, Rejection::ConditionFailed { current: Some(m.digest) });
     for seen in [0, at, 99] {
         assert_eq!(bench.done(tag_only(NGINX, &m, "t", seen)), at);
     }
@@ -426,20 +430,20 @@ fn tags_of_what_is_cached_weigh_and_have_a_bound() {
             _ => tag_only(NGINX, &m, &of.to_string(), 0),
         };
         bench.done(command);
-        assert_eq!(held(&bench), alone + (of + 1) * TAG);
+        assert_eq!(held(&bench), alone + (of + 1) * TAG_WEIGHT);
     }
-    let full = Refusal::TooMany { limit: CACHED_TAGS_MAX };
+    let full = Rejection::TooMany { limit: CACHED_TAGS_MAX };
     assert_eq!(refused(bench.run(tag_only(NGINX, &m, "more", 0))), full);
     assert_eq!(refused(bench.run(cache(NGINX, &m, Some(("more", 0))))), full);
     // Tags that are there already are no change. A tag that moves away makes room here, and counts there.
     let seen = bench.done(tag_only(NGINX, &m, "0", 0));
     bench.done(tag_only(NGINX, &n, "0", seen));
-    assert_eq!(held(&bench), alone + CACHED_TAGS_MAX * TAG);
+    assert_eq!(held(&bench), alone + CACHED_TAGS_MAX * TAG_WEIGHT);
     bench.done(tag_only(NGINX, &m, "more", 0));
-    assert_eq!(held(&bench), alone + (CACHED_TAGS_MAX + 1) * TAG);
+    assert_eq!(held(&bench), alone + (CACHED_TAGS_MAX + 1) * TAG_WEIGHT);
     let condition = Some(trow_raft_types::command::TagCondition::Is(n.digest));
     bench.done(Command::DeleteTag { repo: repo(NGINX), tag: tag("0"), condition });
-    assert_eq!(held(&bench), alone + CACHED_TAGS_MAX * TAG);
+    assert_eq!(held(&bench), alone + CACHED_TAGS_MAX * TAG_WEIGHT);
     bench.done(drop_all(NGINX, &[&m]));
     assert_eq!(held(&bench), ManifestRow::weight_of(&n), "they go with it");
 }
@@ -450,13 +454,13 @@ fn tags_alone_do_not_fill_the_state() {
     let mut index = 0;
     'full: loop {
         let m = manifest(&format!("m{index}"), &[], &[]);
-        if let Outcome::Refused(refusal) = bench.run(cache(NGINX, &m, None)) {
-            assert_eq!(refusal, Refusal::TooMany { limit: CACHED_MAX });
+        if let Outcome::Rejected(refusal) = bench.run(cache(NGINX, &m, None)) {
+            assert_eq!(refusal, Rejection::TooMany { limit: CACHED_MAX });
             break;
         }
         for of in 0..CACHED_TAGS_MAX {
-            if let Outcome::Refused(refusal) = bench.run(tag_only(NGINX, &m, &format!("{index}-{of}"), 0)) {
-                assert_eq!(refusal, Refusal::TooMany { limit: CACHED_MAX });
+            if let Outcome::Rejected(refusal) = bench.run(tag_only(NGINX, &m, &format!("{index}-{of}"), 0)) {
+                assert_eq!(refusal, Rejection::TooMany { limit: CACHED_MAX });
                 break 'full;
             }
         }
@@ -470,11 +474,14 @@ fn tags_alone_do_not_fill_the_state() {
         (0..=index).map(|n| (repo(NGINX), manifest(&format!("m{n}"), &[], &[]).digest)).collect();
     let tags = |bench: &Bench| bench.view().tags(&repo(NGINX), None, 9999).unwrap().len() as u64;
     let mut before = tags(&bench);
-    assert!(before > 2 * RECLAIMED_TAGS, "{before}");
+    assert!(before > 2 * RECLAIMED_TAGS_MAX, "{before}");
     while before > 0 {
         bench.done(Command::ReclaimCached { manifests: all.clone(), before: 9 });
         let after = tags(&bench);
-        assert!(after < before && before - after < RECLAIMED_TAGS + CACHED_TAGS_MAX, "{before} to {after}");
+        assert!(
+            after < before && before - after < RECLAIMED_TAGS_MAX + CACHED_TAGS_MAX,
+            "{before} to {after}"
+        );
         before = after;
     }
     bench.done(Command::ReclaimCached { manifests: all, before: 9 });
@@ -488,9 +495,9 @@ fn tags_that_were_pushed_before_the_level_rose_are_counted_with_what_is_cached_o
     bench.done(put("f/old", &m, &["a", "b"]));
     let mut bench = bench.raised();
     assert_eq!(bench.view().cached_bytes().unwrap(), 0);
-    assert_eq!(refused(bench.run(tag_only("f/old", &m, "c", 0))), Refusal::NotFound, "it is not cached");
+    assert_eq!(refused(bench.run(tag_only("f/old", &m, "c", 0))), Rejection::NotFound, "it is not cached");
     bench.done(cache("f/old", &m, Some(("a", 0))));
-    assert_eq!(bench.view().cached_bytes().unwrap(), ManifestRow::weight_of(&m) + 2 * TAG);
+    assert_eq!(bench.view().cached_bytes().unwrap(), ManifestRow::weight_of(&m) + 2 * TAG_WEIGHT);
     bench.done(Command::DeleteTag { repo: repo("f/old"), tag: tag("b"), condition: None });
     bench.done(Command::DeleteManifest { repo: repo("f/old"), digest: m.digest });
     assert_eq!(bench.view().cached_bytes().unwrap(), 0);

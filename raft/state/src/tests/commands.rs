@@ -4,7 +4,7 @@ use trow_raft_types::command::{LEVEL, TagCondition};
 use trow_raft_types::limits::TAG_HISTORY;
 use trow_raft_types::{
     Algorithm, ClusterId, Command, Digest, Generation, Member, MemberState, Outcome, PartitionId, Planted,
-    Refusal,
+    Rejection,
 };
 
 use super::super::StateError;
@@ -18,9 +18,9 @@ fn blob(text: &str) -> Digest {
     Digest::sha256(text.as_bytes())
 }
 
-fn refused(outcome: Outcome) -> Refusal {
+fn refused(outcome: Outcome) -> Rejection {
     match outcome {
-        Outcome::Refused(refusal) => refusal,
+        Outcome::Rejected(refusal) => refusal,
         Outcome::Done => panic!("it was done"),
     }
 }
@@ -32,7 +32,7 @@ fn a_manifest_needs_its_blobs_linked_in_the_same_repository() {
     bench.done(commit("one", a, held_by(&[1, 2])));
     bench.done(commit("other", b, held_by(&[1, 2])));
     let m = manifest("m", &[a, b], &[]);
-    let missing = Refusal::BlobsUnknown { digests: vec![b] };
+    let missing = Rejection::BlobsUnknown { digests: vec![b] };
     assert_eq!(refused(bench.run(put("one", &m, &["t"]))), missing);
     assert_eq!(bench.view().tag(&repo("one"), &tag("t")).unwrap(), None);
     bench.done(Command::MountBlob { from: repo("other"), to: repo("one"), digest: b });
@@ -45,7 +45,7 @@ fn a_manifest_needs_its_blobs_linked_in_the_same_repository() {
     let repos: Vec<String> = view.repos_of(&b).unwrap().iter().map(|name| name.to_string()).collect();
     assert_eq!(repos, ["one", "other"]);
     let absent = Command::MountBlob { from: repo("nowhere"), to: repo("one"), digest: b };
-    assert_eq!(refused(bench.run(absent)), Refusal::NotFound);
+    assert_eq!(refused(bench.run(absent)), Rejection::NotFound);
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn an_index_needs_its_children_unless_it_is_sparse() {
     let mut bench = bench();
     let child = manifest("child", &[], &[]);
     let index = manifest("index", &[], &[child.digest]);
-    let missing = Refusal::ManifestsUnknown { digests: vec![child.digest] };
+    let missing = Rejection::ManifestsUnknown { digests: vec![child.digest] };
     assert_eq!(refused(bench.run(put("r", &index, &[]))), missing);
     let Command::PutManifest { repo, manifest, tags, condition, .. } = put("sparse", &index, &[]) else {
         unreachable!()
@@ -89,10 +89,10 @@ fn tags_keep_a_bounded_history_and_honour_conditions() {
     let set = |bench: &mut Bench, n: usize, condition| bench.run(put_if("r", &all[n], &["t"], condition));
     assert_eq!(
         refused(set(&mut bench, 0, Some(TagCondition::Is(all[1].digest)))),
-        Refusal::ConditionFailed { current: None }
+        Rejection::ConditionFailed { current: None }
     );
     assert_eq!(set(&mut bench, 0, Some(TagCondition::Absent)), Outcome::Done);
-    let taken = Refusal::ConditionFailed { current: Some(all[0].digest) };
+    let taken = Rejection::ConditionFailed { current: Some(all[0].digest) };
     assert_eq!(refused(set(&mut bench, 1, Some(TagCondition::Absent))), taken);
     assert_eq!(bench.view().manifest(&repo("r"), &all[1].digest).unwrap(), None, "a refusal stores nothing");
     for n in 1..15 {
@@ -105,9 +105,9 @@ fn tags_keep_a_bounded_history_and_honour_conditions() {
     assert!(row.history.windows(2).all(|pair| pair[0].revision > pair[1].revision));
     let wrong = Some(TagCondition::Is(all[0].digest));
     let delete = |condition| Command::DeleteTag { repo: repo("r"), tag: tag("t"), condition };
-    assert!(matches!(refused(bench.run(delete(wrong))), Refusal::ConditionFailed { .. }));
+    assert!(matches!(refused(bench.run(delete(wrong))), Rejection::ConditionFailed { .. }));
     bench.done(delete(None));
-    assert_eq!(refused(bench.run(delete(None))), Refusal::NotFound);
+    assert_eq!(refused(bench.run(delete(None))), Rejection::NotFound);
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn deleting_a_manifest_takes_its_tags_edges_and_last_bytes() {
     bench.done(put("s", &m, &["three"]));
     assert_eq!(bench.view().referrer(&repo("r"), &subject, &m.digest).unwrap().unwrap(), "{}");
     let unlink = |name: &str| Command::DeleteLink { repo: repo(name), digest: a };
-    assert_eq!(refused(bench.run(unlink("r"))), Refusal::InUse);
+    assert_eq!(refused(bench.run(unlink("r"))), Rejection::InUse);
     bench.done(Command::Tick { elapsed: 500 });
     bench.done(Command::DeleteManifest { repo: repo("r"), digest: m.digest });
     let view = bench.view();
@@ -137,7 +137,7 @@ fn deleting_a_manifest_takes_its_tags_edges_and_last_bytes() {
     bench.done(Command::DeleteManifest { repo: repo("s"), digest: m.digest });
     assert_eq!(bench.view().body(&m.digest).unwrap(), None);
     let again = Command::DeleteManifest { repo: repo("s"), digest: m.digest };
-    assert_eq!(refused(bench.run(again)), Refusal::NotFound);
+    assert_eq!(refused(bench.run(again)), Rejection::NotFound);
 }
 
 #[test]
@@ -186,9 +186,9 @@ fn a_lost_blob_is_absent_until_somebody_has_it() {
     bench.done(lost(committed));
     assert_eq!(bench.view().lost_count().unwrap(), 1);
     let m = manifest("m", &[a], &[]);
-    assert_eq!(refused(bench.run(put("r", &m, &[]))), Refusal::BlobsUnknown { digests: vec![a] });
+    assert_eq!(refused(bench.run(put("r", &m, &[]))), Rejection::BlobsUnknown { digests: vec![a] });
     let mount = Command::MountBlob { from: repo("r"), to: repo("s"), digest: a };
-    assert_eq!(refused(bench.run(mount)), Refusal::NotFound);
+    assert_eq!(refused(bench.run(mount)), Rejection::NotFound);
     bench.done(Command::SettleBlobs { blobs: vec![(a, held_by(&[3]))] });
     assert_eq!(bench.view().lost_count().unwrap(), 0);
     bench.done(put("r", &m, &[]));
@@ -200,9 +200,9 @@ fn a_blob_has_one_size() {
     let a = blob("a");
     bench.done(commit("r", a, held_by(&[1, 2])));
     let other = Command::CommitBlob { repo: repo("r"), digest: a, size: 101, evidence: held_by(&[1, 2]) };
-    assert_eq!(refused(bench.run(other)), Refusal::SizeDiffers { known: 100 });
+    assert_eq!(refused(bench.run(other)), Rejection::SizeDiffers { known: 100 });
     let nobody = Command::SettleBlobs { blobs: vec![(a, held_by(&[9]))] };
-    assert_eq!(refused(bench.run(nobody)), Refusal::StaleEvidence { needed: 2 });
+    assert_eq!(refused(bench.run(nobody)), Rejection::StaleEvidence { needed: 2 });
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn members_live_through_their_states() {
     let state = |number, state| Command::SetMemberState { node: node(number), state };
     let mut fourth = member(4);
     fourth.name = "n1".into();
-    let taken = Refusal::NameTaken { by: node(1) };
+    let taken = Rejection::NameTaken { by: node(1) };
     assert_eq!(refused(bench.run(Command::ChangeMember { member: fourth.clone() })), taken);
     fourth.name = "n4".into();
     fourth.state = MemberState::Active;
@@ -219,8 +219,8 @@ fn members_live_through_their_states() {
     assert_eq!(bench.view().member(node(4)).unwrap().unwrap().state, MemberState::Joining);
     assert_eq!(bench.view().write_quorum().unwrap(), 2, "a joining member does not count");
     let x = blob("x");
-    assert!(matches!(refused(bench.run(commit("r", x, held_by(&[1, 4])))), Refusal::StaleEvidence { .. }));
-    assert_eq!(refused(bench.run(state(4, MemberState::Retired))), Refusal::Invalid);
+    assert!(matches!(refused(bench.run(commit("r", x, held_by(&[1, 4])))), Rejection::StaleEvidence { .. }));
+    assert_eq!(refused(bench.run(state(4, MemberState::Retired))), Rejection::Invalid);
     bench.done(state(4, MemberState::Active));
     bench.done(state(4, MemberState::Retired));
     bench.done(state(4, MemberState::Active));
@@ -231,8 +231,8 @@ fn members_live_through_their_states() {
     let row = bench.view().member(node(4)).unwrap().unwrap();
     assert_eq!((row.client.as_str(), row.generation), ("10.0.0.4:5000", Generation(1)));
     bench.done(state(4, MemberState::Draining));
-    assert_eq!(refused(bench.run(state(4, MemberState::Active))), Refusal::Invalid);
-    assert_eq!(refused(bench.run(state(9, MemberState::Active))), Refusal::UnknownMember);
+    assert_eq!(refused(bench.run(state(4, MemberState::Active))), Rejection::Invalid);
+    assert_eq!(refused(bench.run(state(9, MemberState::Active))), Rejection::UnknownMember);
 }
 
 #[test]
@@ -258,8 +258,8 @@ fn a_removed_member_is_nowhere_and_stays_removed() {
     assert_eq!(view.partitions_base().unwrap(), base, "it was a source only");
     assert!(removed_at > base);
     let late = bench.run_as(node(4), 1, 2, Command::Tick { elapsed: 1 });
-    assert_eq!(late.outcome, Outcome::Refused(Refusal::Removed));
-    assert_eq!(refused(bench.run(Command::ChangeMember { member: member(4) })), Refusal::Removed);
+    assert_eq!(late.outcome, Outcome::Rejected(Rejection::Removed));
+    assert_eq!(refused(bench.run(Command::ChangeMember { member: member(4) })), Rejection::Removed);
     bench.done(Command::RemoveMember { node: node(4) });
     // When an owner is removed, the others must report again.
     let added_at = bench.own(&x, &[1, 2]);
@@ -297,12 +297,12 @@ fn placement_changes_only_from_what_it_was_planned_on() {
         owners: vec![(x.partition(), owners.iter().map(|number| node(*number)).collect())],
         base,
     };
-    assert_eq!(refused(bench.run(set(&[1, 2], base - 1))), Refusal::StaleBase);
-    assert_eq!(refused(bench.run(set(&[1, 1], base))), Refusal::Invalid);
-    assert_eq!(refused(bench.run(set(&[], base))), Refusal::Invalid);
-    assert_eq!(refused(bench.run(set(&[1, 9], base))), Refusal::UnknownMember);
+    assert_eq!(refused(bench.run(set(&[1, 2], base - 1))), Rejection::StaleBase);
+    assert_eq!(refused(bench.run(set(&[1, 1], base))), Rejection::Invalid);
+    assert_eq!(refused(bench.run(set(&[], base))), Rejection::Invalid);
+    assert_eq!(refused(bench.run(set(&[1, 9], base))), Rejection::UnknownMember);
     bench.done(Command::SetMemberState { node: node(3), state: MemberState::Retired });
-    assert_eq!(refused(bench.run(set(&[1, 3], base))), Refusal::UnknownMember);
+    assert_eq!(refused(bench.run(set(&[1, 3], base))), Rejection::UnknownMember);
     bench.ready(1, x.partition(), base);
     // The same owners in another order are no change.
     bench.done(set(&[2, 1], base));
@@ -314,8 +314,8 @@ fn placement_changes_only_from_what_it_was_planned_on() {
     assert!(bench.view().partition(x.partition()).unwrap().owners.iter().any(|owner| owner.ready));
     // A report from an older generation does not count.
     bench.done(Command::FenceStore { node: node(2), generation: Generation(2) });
-    assert!(matches!(refused(bench.ready(2, x.partition(), base)), Refusal::StaleEvidence { .. }));
-    assert_eq!(refused(bench.ready(1, PartitionId::new(0).unwrap(), base)), Refusal::StaleBase);
+    assert!(matches!(refused(bench.ready(2, x.partition(), base)), Rejection::StaleEvidence { .. }));
+    assert_eq!(refused(bench.ready(1, PartitionId::new(0).unwrap(), base)), Rejection::StaleBase);
 }
 
 #[test]
@@ -324,27 +324,27 @@ fn a_cluster_is_born_once_and_its_level_only_rises() {
     let known = ClusterId(7);
     let birth = |cluster| Command::Bootstrap { cluster, rf: 5, level: 1 };
     bench.done(birth(known));
-    assert_eq!(refused(bench.run(birth(ClusterId(8)))), Refusal::AlreadyBootstrapped { cluster: known });
+    assert_eq!(refused(bench.run(birth(ClusterId(8)))), Rejection::AlreadyBootstrapped { cluster: known });
     let view = bench.view();
     assert_eq!((view.cluster().unwrap(), view.rf().unwrap(), view.level().unwrap()), (Some(known), 3, 1));
     bench.done(Command::SetRf { rf: 1 });
     assert_eq!(bench.view().write_quorum().unwrap(), 1);
-    assert_eq!(refused(bench.run(Command::SetRf { rf: 0 })), Refusal::Invalid);
-    assert_eq!(refused(bench.run(Command::SetLevel { level: 0 })), Refusal::Invalid);
+    assert_eq!(refused(bench.run(Command::SetRf { rf: 0 })), Rejection::Invalid);
+    assert_eq!(refused(bench.run(Command::SetLevel { level: 0 })), Rejection::Invalid);
     let mut old = member(8);
     old.max_level = 0;
-    assert_eq!(refused(bench.run(Command::ChangeMember { member: old })), Refusal::LevelUnsupported);
+    assert_eq!(refused(bench.run(Command::ChangeMember { member: old })), Rejection::LevelUnsupported);
     // A level that no member supports is refused by every build. One that all others support ends this build.
     let level = LEVEL + 1;
-    assert_eq!(refused(bench.run(Command::SetLevel { level })), Refusal::LevelUnsupported);
+    assert_eq!(refused(bench.run(Command::SetLevel { level })), Rejection::LevelUnsupported);
     let born = Command::Bootstrap { cluster: ClusterId(8), rf: 3, level };
-    assert_eq!(refused(bench.run(born)), Refusal::AlreadyBootstrapped { cluster: known });
+    assert_eq!(refused(bench.run(born)), Rejection::AlreadyBootstrapped { cluster: known });
     for member in bench.view().members().unwrap() {
         bench.done(Command::ChangeMember { member: Member { max_level: level, ..member } });
     }
     let above = bench.entry(Command::SetLevel { level });
     let ends = bench.state.apply(&[above]).unwrap_err();
-    assert!(matches!(ends, StateError::Level { level: found } if found == level) && ends.is_too_old());
+    assert!(matches!(ends, StateError::Level { level: found } if found == level) && ends.requires_upgrade());
 }
 
 #[test]
@@ -352,7 +352,7 @@ fn a_command_of_the_cache_waits_for_its_level() {
     let mut bench = bench();
     let m = manifest("m", &[blob("a")], &[]);
     let put = Command::PutCached { repo: repo("f/h/a"), manifest: m, tag: None };
-    assert_eq!(refused(bench.run(put.clone())), Refusal::LevelUnsupported);
+    assert_eq!(refused(bench.run(put.clone())), Rejection::LevelUnsupported);
     bench.done(Command::SetLevel { level: 2 });
     bench.done(put);
 }
@@ -360,12 +360,12 @@ fn a_command_of_the_cache_waits_for_its_level() {
 #[test]
 fn a_command_above_the_level_is_refused_whatever_it_says_of_itself() {
     let mut bench = bench();
-    assert_eq!(refused(bench.run(Command::Probe)), Refusal::LevelUnsupported);
+    assert_eq!(refused(bench.run(Command::Probe)), Rejection::LevelUnsupported);
     for member in bench.view().members().unwrap() {
         bench.done(Command::ChangeMember { member: Member { max_level: LEVEL, ..member } });
     }
     bench.done(Command::SetLevel { level: LEVEL });
-    assert_eq!(refused(bench.run(Command::Probe)), Refusal::LevelUnsupported);
+    assert_eq!(refused(bench.run(Command::Probe)), Rejection::LevelUnsupported);
 }
 
 #[test]

@@ -44,7 +44,7 @@ impl StorageBackend for Counting {
 fn repository(tags: usize) -> (Bench, Arc<AtomicU64>) {
     let reads = Arc::new(AtomicU64::new(0));
     let backend = Counting { inner: InMemoryBackend::new(), reads: reads.clone() };
-    let state = State::on(file::on(backend, 0).unwrap(), Planted::NONE).unwrap();
+    let state = State::from_database(file::with_backend(backend, 0).unwrap(), Planted::NONE).unwrap();
     let mut bench = Bench::born_in(state, 1, 1);
     let names: Vec<String> = (0..tags).map(name).collect();
     for some in names.chunks(1000) {
@@ -117,7 +117,7 @@ fn what_was_looked_for_ahead_is_not_read_from_the_file_by_apply() {
     let counter = Arc::new(AtomicU64::new(0));
     let backend = Counting { inner: InMemoryBackend::new(), reads: counter.clone() };
     // The cache has room for some pages, but not for all.
-    let state = State::on(file::on(backend, 512 << 10).unwrap(), Planted::NONE).unwrap();
+    let state = State::from_database(file::with_backend(backend, 512 << 10).unwrap(), Planted::NONE).unwrap();
     let mut bench = Bench::born_in(state, 1, 1);
     let before: Vec<_> = (0..4_000).map(|number| bench.entry(new_manifest(number))).collect();
     bench.state.apply(&before).unwrap();

@@ -110,7 +110,7 @@ fn rows_that_no_state_has_are_refused() {
     let bytes = std::fs::read(&sent).unwrap();
     refused(bench.dir.path(), &bytes).unwrap();
     let forged = |what: &str, bytes: &[u8]| match refused(bench.dir.path(), bytes) {
-        Err(ImportError::Forged(_)) => {}
+        Err(ImportError::Invalid(_)) => {}
         other => panic!("{what}: {other:?}"),
     };
     forged("cut off in a row", &bytes[..bytes.len() - 1]);
@@ -125,7 +125,7 @@ fn rows_that_no_state_has_are_refused() {
         let mut wrong = bytes.clone();
         wrong[at] ^= 1 << (at % 8);
         match refused(bench.dir.path(), &wrong) {
-            Err(ImportError::Forged(_)) => {}
+            Err(ImportError::Invalid(_)) => {}
             Err(ImportError::State(error)) => panic!("byte {at}: {error}"),
             Ok(()) => {
                 taken += 1;

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use trow_raft_types::limits::{
-    POLICY_MAX, SEALED_COUNT_MAX, SEALED_MAX, SEALED_NAME_MAX, SIGNER_MAX, SIGNERS_MAX, VERDICTS_MAX,
+    POLICY_MAX, SEALED_COUNT_MAX, SEALED_MAX, SEALED_NAME_MAX, SIGNER_NAME_MAX, SIGNERS_MAX, VERDICTS_MAX,
 };
-use trow_raft_types::{Command, Digest, Outcome, Planted, Refusal};
+use trow_raft_types::{Command, Digest, Outcome, Planted, Rejection};
 
 use super::bench::{Bench, node};
 use crate::key::Table;
@@ -49,7 +49,7 @@ fn rows(view: &View, table: Table) -> usize {
 fn there_is_no_policy_before_the_first() {
     let mut bench = bench();
     assert_eq!((bench.view().policy().unwrap(), bench.view().policy_revision().unwrap()), (None, None));
-    let refused = Outcome::Refused(Refusal::RevisionDiffers { current: 0 });
+    let refused = Outcome::Rejected(Rejection::RevisionDiffers { current: 0 });
     assert_eq!(bench.run(set(Some(3), "x")), refused);
     assert_eq!(bench.run(verdict(image("a"), 0, &["k"])), refused);
     let first = bench.done(set(Some(0), "one"));
@@ -64,8 +64,8 @@ fn a_policy_replaces_the_one_that_was_seen() {
     let second = bench.done(set(Some(first), "two"));
     assert!(second > first);
     for base in [0, first, second + 1] {
-        let refused = Refusal::RevisionDiffers { current: second };
-        assert_eq!(bench.run(set(Some(base), "late")), Outcome::Refused(refused));
+        let refused = Rejection::RevisionDiffers { current: second };
+        assert_eq!(bench.run(set(Some(base), "late")), Outcome::Rejected(refused));
     }
     assert_eq!(bench.view().policy().unwrap().unwrap().document, "two");
     let third = bench.done(set(None, "one"));
@@ -82,9 +82,9 @@ fn the_current_policy_again_changes_nothing() {
     for base in [None, Some(revision)] {
         assert_eq!(bench.done(set(base, "")), revision, "{base:?}");
     }
-    let refused = Refusal::RevisionDiffers { current: revision };
+    let refused = Rejection::RevisionDiffers { current: revision };
     for base in [0, revision + 1] {
-        assert_eq!(bench.run(set(Some(base), "")), Outcome::Refused(refused.clone()));
+        assert_eq!(bench.run(set(Some(base), "")), Outcome::Rejected(refused.clone()));
     }
     assert_eq!(bench.view().policy().unwrap(), was);
     assert_eq!(signed_by(&bench.view(), image("a")), ["k"]);
@@ -115,7 +115,7 @@ fn a_verdict_gains_keys_and_ends_with_its_policy() {
     let next = bench.done(set(Some(revision), "two"));
     assert_eq!(bench.view().verdict(&image("a")).unwrap(), None);
     let late = bench.run(verdict(image("a"), revision, &["k"]));
-    assert_eq!(late, Outcome::Refused(Refusal::RevisionDiffers { current: next }));
+    assert_eq!(late, Outcome::Rejected(Rejection::RevisionDiffers { current: next }));
     bench.done(verdict(image("a"), next, &["x"]));
     assert_eq!(signed_by(&bench.view(), image("a")), ["x"]);
     assert_eq!((rows(&bench.view(), Table::Verdict), rows(&bench.view(), Table::VerdictAt)), (1, 1));
@@ -150,7 +150,7 @@ fn a_secret_replaces_the_one_that_was_seen() {
     assert_eq!(bench.view().sealed("ca").unwrap(), None);
     let first = bench.done(seal("ca", 0, "one"));
     for (base, current) in [(0, first), (first + 1, first)] {
-        let refused = Outcome::Refused(Refusal::RevisionDiffers { current });
+        let refused = Outcome::Rejected(Rejection::RevisionDiffers { current });
         assert_eq!(bench.run(seal("ca", base, "late")), refused);
     }
     let other = bench.done(seal("other", 0, "o"));
@@ -166,7 +166,7 @@ fn what_is_too_large_or_too_much_is_refused() {
     let long = |len: usize| "x".repeat(len);
     let revision = bench.done(set(None, &long(POLICY_MAX)));
     bench.done(seal(&long(SEALED_NAME_MAX), 0, &long(SEALED_MAX)));
-    let names: Vec<String> = (0..SIGNERS_MAX).map(|n| format!("{n:0SIGNER_MAX$}")).collect();
+    let names: Vec<String> = (0..SIGNERS_MAX).map(|n| format!("{n:0SIGNER_NAME_MAX$}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     bench.done(verdict(image("a"), revision, &names));
     let invalid = [
@@ -179,17 +179,22 @@ fn what_is_too_large_or_too_much_is_refused() {
         verdict(image("a"), revision, &["one too many"]),
         verdict(image("b"), revision, &[]),
         verdict(image("b"), revision, &["k", ""]),
-        verdict(image("b"), revision, &[&long(SIGNER_MAX + 1)]),
+        verdict(image("b"), revision, &[&long(SIGNER_NAME_MAX + 1)]),
     ];
     for command in invalid {
         let text = format!("{command:?}");
-        assert_eq!(bench.run(command), Outcome::Refused(Refusal::Invalid), "{}", &text[..60.min(text.len())]);
+        assert_eq!(
+            bench.run(command),
+            Outcome::Rejected(Rejection::Invalid),
+            "{}",
+            &text[..60.min(text.len())]
+        );
     }
     for n in 1..SEALED_COUNT_MAX {
         bench.done(seal(&format!("s{n}"), 0, ""));
     }
     let limit = SEALED_COUNT_MAX;
-    assert_eq!(bench.run(seal("more", 0, "")), Outcome::Refused(Refusal::TooMany { limit }));
+    assert_eq!(bench.run(seal("more", 0, "")), Outcome::Rejected(Rejection::TooMany { limit }));
     let known = bench.view().sealed("s1").unwrap().unwrap().index;
     bench.done(seal("s1", known, "again"));
 }
@@ -199,7 +204,7 @@ fn below_the_level_there_is_none_of_it() {
     let mut bench = Bench::born(Planted::NONE, 1, 1);
     bench.done(Command::SetLevel { level: 2 });
     for command in [set(None, "x"), verdict(image("a"), 0, &["k"]), seal("s", 0, "x")] {
-        assert_eq!(bench.run(command), Outcome::Refused(Refusal::LevelUnsupported));
+        assert_eq!(bench.run(command), Outcome::Rejected(Rejection::LevelUnsupported));
     }
 }
 

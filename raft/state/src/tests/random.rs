@@ -255,7 +255,7 @@ fn check(view: &View, hash_now: u64) {
     let of = |wanted: Table| all.iter().filter(move |(table, _, _)| *table == wanted);
     let keys = |table| of(table).map(|(_, key, _)| key.clone()).collect::<BTreeSet<_>>();
 
-    let agreed = all.iter().filter(|(table, _, _)| table.is_agreed());
+    let agreed = all.iter().filter(|(table, _, _)| table.is_hashed());
     let sum = agreed.map(|(table, key, value)| hash::of_row(*table, key, value));
     assert_eq!(sum.fold(0, u64::wrapping_add), hash_now, "the hash follows the rows");
 
@@ -309,7 +309,7 @@ fn check(view: &View, hash_now: u64) {
     let weights = of(Table::Cached).map(|(_, at, _)| {
         let row = of(Table::Manifest).find(|(_, key, _)| key == at).map(|(_, _, value)| value);
         let tags = of(Table::TagOf).filter(|(_, key, _)| key.starts_with(at)).count() as u64;
-        ManifestRow::decode(row.unwrap()).unwrap().weight() + row::TAG * tags
+        ManifestRow::decode(row.unwrap()).unwrap().weight() + row::TAG_WEIGHT * tags
     });
     assert_eq!(weights.sum::<u64>(), view.cached_bytes().unwrap());
     assert_eq!(view.pins().unwrap().len() as u64, view.pin_count().unwrap());

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use trow_raft_types::command::{RECLAIM_LEVEL, Running};
-use trow_raft_types::{Command, Digest, Outcome, Planted, Reference, Refusal};
+use trow_raft_types::command::{RECLAIM_LEVEL, RunningImage};
+use trow_raft_types::{Command, Digest, Outcome, Planted, Reference, Rejection};
 
 use super::super::key::{self, Table};
 use super::super::row::{DeletedManifest, FormerTag, Row as _};
@@ -29,11 +29,11 @@ pub(super) fn check_indexes(view: &View) {
                 let ((name, digest), row) =
                     key::split_repo_digest(at).zip(DeletedManifest::decode(value)).unwrap();
                 assert!(view.manifest(&name, &digest).unwrap().is_none(), "deleted and there");
-                undo.insert(key::numbered(row.ending.index, &key::pin(&name, &Reference::Digest(digest))));
+                undo.insert(key::numbered(row.change.index, &key::pin(&name, &Reference::Digest(digest))));
                 uses.extend(row.manifest.blobs.iter().map(|blob| key::deleted_use(blob, &name, &digest)));
             }
             Table::FormerTag => {
-                let until = FormerTag::decode(value).unwrap().ending.index;
+                let until = FormerTag::decode(value).unwrap().change.index;
                 undo.insert(key::numbered(until, &at[..at.len() - 9]));
             }
             Table::Due => match key::split_pin(at).unwrap() {
@@ -109,7 +109,7 @@ fn a_deleted_manifest_keeps_its_blobs_until_it_is_given_up() {
     bench.done(Command::GiveUpUndo { through });
     bench.done(reclaim("a"));
     assert_eq!(bench.view().blob_totals().unwrap(), (0, 0));
-    assert_eq!(bench.run(restore), Outcome::Refused(Refusal::ManifestsUnknown { digests: vec![digest] }));
+    assert_eq!(bench.run(restore), Outcome::Rejected(Rejection::ManifestsUnknown { digests: vec![digest] }));
 }
 
 #[test]
@@ -137,9 +137,9 @@ fn a_purge_is_refused_while_another_manifest_has_the_blob() {
         manifests: names.iter().map(|name| (repo(name), digest)).collect(),
         blobs: vec![layer()],
     };
-    assert_eq!(bench.run(purge(&["a"])), Outcome::Refused(Refusal::InUse));
+    assert_eq!(bench.run(purge(&["a"])), Outcome::Rejected(Rejection::InUse));
     bench.done(Command::DeleteManifest { repo: repo("b"), digest });
-    assert_eq!(bench.run(purge(&["a"])), Outcome::Refused(Refusal::InUse), "it can be put back");
+    assert_eq!(bench.run(purge(&["a"])), Outcome::Rejected(Rejection::InUse), "it can be put back");
     bench.done(purge(&["a", "b"]));
     assert!(
         rows(&bench.view())
@@ -152,7 +152,8 @@ fn a_purge_is_refused_while_another_manifest_has_the_blob() {
 fn whatever_happens_after_the_plan_saves_a_tag_from_it() {
     let image = manifest("image", &[layer()], &[]);
     let digest = image.digest;
-    let runs = Running { digest, via: String::new(), users: Vec::new(), first_seen: 0, gone_since: None };
+    let runs =
+        RunningImage { digest, via: String::new(), users: Vec::new(), first_seen: 0, gone_since: None };
     for (meanwhile, stays) in [
         (DAY, false),
         (put("a", &image, &["t"]), true),

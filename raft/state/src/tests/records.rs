@@ -6,7 +6,7 @@ use trow_raft_types::{Command, MemberState, Planted, Reference};
 
 use super::bench::{Bench, manifest, member, node, put, repo, tag};
 use crate::ApplyEntry;
-use crate::journal::{Change, Document, Image, ImageAction, MemberAction};
+use crate::journal::{Change, Image, ImageAction, MemberAction, PolicyKind};
 
 fn bench() -> Bench {
     Bench::born(Planted::NONE, 2, 1).raised()
@@ -48,7 +48,7 @@ fn what_is_refused_retried_or_there_already_is_no_change() {
     check(&mut bench, put("a", &manifest("2", &[one.digest], &[]), &["x"]), &[]);
     let access = |base| Command::SetAccess { base, document: Bytes::from_static(b"a") };
     check(&mut bench, access(Some(1)), &[]);
-    check(&mut bench, access(None), &[Change::Document(Document::Access)]);
+    check(&mut bench, access(None), &[Change::Document(PolicyKind::Access)]);
     check(&mut bench, access(None), &[]);
 }
 

@@ -30,7 +30,7 @@ fn a_stamp_holds_while_other_rows_change() {
     bench.done(put("r0", &manifest("m", &[], &[]), &["another-tag"]));
     // A command without effect changes nothing.
     bench.done(put("r1", &manifest("m", &[], &[]), &["t"]));
-    let holding = stamps.iter().filter(|stamp| stamp.holds()).count();
+    let holding = stamps.iter().filter(|stamp| stamp.is_valid()).count();
     assert!(holding >= 17, "hashes are shared by chance, but only {holding} of 20 hold");
 }
 
@@ -52,13 +52,13 @@ fn each_way_to_change_a_reply_ends_its_stamp() {
         let mut bench = Bench::born(Planted::NONE, 1, 1);
         bench.done(put("r", &old, &["t"]));
         let before = stamp(&bench.view(), "r");
-        assert!(before.holds());
+        assert!(before.is_valid());
         for command in &change {
             bench.done(command.clone());
-            assert!(!before.holds(), "{change:?}");
+            assert!(!before.is_valid(), "{change:?}");
         }
         if bench.view().tag(&repo("r"), &tag("t")).unwrap().is_some() {
-            assert!(stamp(&bench.view(), "r").holds());
+            assert!(stamp(&bench.view(), "r").is_valid());
         }
     }
 }
@@ -70,8 +70,8 @@ fn a_reader_that_was_overtaken_keeps_nothing() {
     let overtaken = bench.view();
     bench.done(put("r", &manifest("new", &[], &[]), &["t"]));
     // The reader read the old row, and caches it only now.
-    assert!(!stamp(&overtaken, "r").holds());
-    assert!(stamp(&bench.view(), "r").holds());
+    assert!(!stamp(&overtaken, "r").is_valid());
+    assert!(stamp(&bench.view(), "r").is_valid());
 }
 
 #[test]
@@ -86,11 +86,11 @@ fn a_stamp_ends_before_the_change_can_be_seen() {
     let (_, changes, _) = apply::batch(before_it, &entries, &bench.state.versions, Planted::NONE).unwrap();
     let meanwhile = bench.view();
     assert_eq!(meanwhile.tag(&repo("r"), &tag("t")).unwrap().unwrap().digest, old.digest);
-    assert!(!before.holds(), "the old row would be given after the new one was seen");
-    assert!(!stamp(&meanwhile, "r").holds());
+    assert!(!before.is_valid(), "the old row would be given after the new one was seen");
+    assert!(!stamp(&meanwhile, "r").is_valid());
     bench.state.publish(changes);
-    assert!(!stamp(&meanwhile, "r").holds());
-    assert!(stamp(&bench.view(), "r").holds());
+    assert!(!stamp(&meanwhile, "r").is_valid());
+    assert!(stamp(&bench.view(), "r").is_valid());
 }
 
 #[test]
@@ -100,16 +100,16 @@ fn no_stamp_of_a_retired_state_holds() {
     let view = bench.view();
     let before = stamp(&view, "r");
     bench.state.retire();
-    assert!(!before.holds());
-    assert!(!stamp(&view, "r").holds());
+    assert!(!before.is_valid());
+    assert!(!stamp(&view, "r").is_valid());
 }
 
 #[test]
 fn nothing_is_kept_of_index_0() {
     let versions = Arc::new(Versions::default());
     let row = (super::super::key::Table::Tag, &b"k"[..]);
-    assert!(!Stamp::new(&versions, 0, [row, row]).holds());
-    assert!(Stamp::new(&versions, 1, [row, row]).holds());
+    assert!(!Stamp::new(&versions, 0, [row, row]).is_valid());
+    assert!(Stamp::new(&versions, 1, [row, row]).is_valid());
 }
 
 /// Tags that are moved and deleted, and for each the index of its last acknowledged change.
@@ -127,7 +127,7 @@ impl Race {
     fn read(&self, name: usize) {
         let acknowledged = self.acknowledged[name].load(Ordering::Acquire);
         let kept = self.kept.lock().unwrap().get(&name).cloned();
-        if let Some((_, revision)) = kept.filter(|(stamp, _)| stamp.holds()) {
+        if let Some((_, revision)) = kept.filter(|(stamp, _)| stamp.is_valid()) {
             assert!(revision >= acknowledged, "{revision} was given after {acknowledged}");
             self.hits.fetch_add(1, Ordering::Relaxed);
             return;

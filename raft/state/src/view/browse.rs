@@ -9,7 +9,7 @@ use crate::rows::Rows as _;
 use crate::versions::Stamp;
 
 /// A callback that receives a digest and a repository that contains it, and returns whether to continue.
-pub type SeePlace<'s> = &'s mut dyn FnMut(Digest, &str) -> Result<bool, StateError>;
+pub type LocationVisitor<'s> = &'s mut dyn FnMut(Digest, &str) -> Result<bool, StateError>;
 
 impl View {
     /// Returns a stamp for detecting later changes to any tag or manifest in the repository.
@@ -18,16 +18,16 @@ impl View {
     }
 
     /// Calls `see` for each link of a blob whose digest starts with `bytes`, in digest order.
-    pub fn links_beginning(&self, bytes: &[u8], see: SeePlace<'_>) -> Result<(), StateError> {
-        self.places(Table::LinkedIn, bytes, see)
+    pub fn links_with_prefix(&self, bytes: &[u8], see: LocationVisitor<'_>) -> Result<(), StateError> {
+        self.scan_locations(Table::LinkedIn, bytes, see)
     }
 
     /// Calls `see` for each repository of a manifest whose digest starts with `bytes`, in digest order.
-    pub fn manifests_beginning(&self, bytes: &[u8], see: SeePlace<'_>) -> Result<(), StateError> {
-        self.places(Table::BodyIn, bytes, see)
+    pub fn manifests_with_prefix(&self, bytes: &[u8], see: LocationVisitor<'_>) -> Result<(), StateError> {
+        self.scan_locations(Table::BodyIn, bytes, see)
     }
 
-    fn places(&self, table: Table, bytes: &[u8], see: SeePlace<'_>) -> Result<(), StateError> {
+    fn scan_locations(&self, table: Table, bytes: &[u8], see: LocationVisitor<'_>) -> Result<(), StateError> {
         let mut goes_on = true;
         for prefix in key::digest_prefixes(bytes) {
             self.rows.scan_prefix(table, &prefix, &mut |key, _| {

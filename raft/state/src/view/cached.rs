@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use trow_raft_types::name::CACHED;
+use trow_raft_types::name::CACHED_PREFIX;
 use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
-use super::{View, past, resume, unreadable};
+use super::{View, after_repo, resume, unreadable};
 use crate::key::{self, Table, meta};
 use crate::rows::Rows as _;
 use crate::{StateError, row};
@@ -18,12 +18,16 @@ pub struct Cached {
     /// The manifest's digest.
     pub digest: Digest,
     /// The cluster time in milliseconds at which the manifest was last stored or requested.
-    pub asked_for: u64,
+    pub requested_at: u64,
 }
 
 impl View {
     /// Returns any manifest in the repository that references the blob.
-    pub fn lists(&self, repo: &RepoName, blob: &Digest) -> Result<Option<Digest>, StateError> {
+    pub fn first_manifest_referencing(
+        &self,
+        repo: &RepoName,
+        blob: &Digest,
+    ) -> Result<Option<Digest>, StateError> {
         let prefix = key::repo_digest(repo, blob);
         let mut found = None;
         self.rows.scan_prefix(Table::Use, &prefix, &mut |key, _| {
@@ -69,14 +73,14 @@ impl View {
             let (repo, rest) = key::split_repo(key).ok_or_else(|| unreadable(Table::Cached))?;
             let (digest, _) = key::split_digest(rest).ok_or_else(|| unreadable(Table::Cached))?;
             let asked_for = value.try_into().map_err(|_| unreadable(Table::Cached))?;
-            found.push(Cached { repo, digest, asked_for: u64::from_be_bytes(asked_for) });
+            found.push(Cached { repo, digest, requested_at: u64::from_be_bytes(asked_for) });
             Ok(true)
         })?;
         Ok(found)
     }
 
     /// Returns the cluster time at which the cached manifest was last stored or requested.
-    pub fn asked_for(&self, repo: &RepoName, digest: &Digest) -> Result<Option<u64>, StateError> {
+    pub fn requested_at(&self, repo: &RepoName, digest: &Digest) -> Result<Option<u64>, StateError> {
         let at = key::repo_digest(repo, digest);
         if !self.rows.has(Table::Cached, &at)? {
             return Ok(None);
@@ -92,7 +96,7 @@ impl View {
     /// Returns the estimated size in bytes of a cached manifest and its tags, or `None` if it does not exist.
     pub fn cached_weight(&self, repo: &RepoName, digest: &Digest) -> Result<Option<u64>, StateError> {
         let Some(row) = self.manifest(repo, digest)? else { return Ok(None) };
-        Ok(Some(row.weight() + row::TAG * self.tag_count(repo, digest)?))
+        Ok(Some(row.weight() + row::TAG_WEIGHT * self.tag_count(repo, digest)?))
     }
 
     /// Returns the estimated size in bytes of all cached manifests and their tags, which is at most
@@ -103,12 +107,12 @@ impl View {
 
     /// Returns up to `limit` cached repositories after `after`, in byte order.
     pub fn cached_repos(&self, after: Option<&str>, limit: usize) -> Result<Vec<RepoName>, StateError> {
-        let to = key::after_prefix(CACHED.as_bytes());
-        let mut from = after.map_or_else(|| CACHED.as_bytes().to_vec(), past);
+        let to = key::after_prefix(CACHED_PREFIX.as_bytes());
+        let mut from = after.map_or_else(|| CACHED_PREFIX.as_bytes().to_vec(), after_repo);
         let mut found = Vec::new();
         while found.len() < limit {
             let Some(name) = self.first_repo(&[Table::Manifest], &from, to.as_deref())? else { break };
-            from = past(name.as_str());
+            from = after_repo(name.as_str());
             found.push(name);
         }
         Ok(found)

@@ -1,6 +1,6 @@
 //! Queries for the retention policy and the data that it is evaluated against.
 
-use trow_raft_types::command::Running;
+use trow_raft_types::command::RunningImage;
 use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
 use super::{Page, Position, View};
@@ -71,9 +71,9 @@ impl View {
     }
 
     /// Returns the workloads that run or recently ran `digest`, or those of all manifests if it is `None`.
-    pub fn running(&self, digest: Option<&Digest>) -> Result<Vec<Running>, StateError> {
+    pub fn running(&self, digest: Option<&Digest>) -> Result<Vec<RunningImage>, StateError> {
         let prefix = digest.map(key::digest).unwrap_or_default();
-        self.rows.collect(Table::Running, &prefix, |_, value| Running::decode(value))
+        self.rows.collect(Table::Running, &prefix, |_, value| RunningImage::decode(value))
     }
 
     /// Returns the cluster time at which the list of running images was last complete.

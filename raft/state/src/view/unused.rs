@@ -82,7 +82,7 @@ impl View {
     }
 
     /// Returns the manifests that reference the blob, including deleted ones.
-    pub fn users_of(&self, blob: &Digest) -> Result<Vec<(RepoName, Digest)>, StateError> {
-        self.rows.users_of(blob)
+    pub fn manifests_referencing(&self, blob: &Digest) -> Result<Vec<(RepoName, Digest)>, StateError> {
+        self.rows.manifests_referencing(blob)
     }
 }

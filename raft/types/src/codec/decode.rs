@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use crate::codec::{CodecError, digest_from};
 use crate::command::{
-    Command, ForeignLayers, NewManifest, RestoreStep, Running, ScanProgress, TagCondition, max_level,
+    Command, ForeignLayers, NewManifest, RestoreStep, RunningImage, ScanProgress, TagCondition, max_level,
 };
 use crate::digest::{Digest, PartitionId};
 use crate::id::{BackupId, ClusterId, Generation, NodeId};
@@ -235,7 +235,7 @@ pub fn robot(it: proto::Robot) -> Decoded<Robot> {
         groups: it.groups,
         secret: secret(it.secret.unwrap_or_default())?,
         previous: it.previous.map(secret).transpose()?,
-        life: it.life,
+        secret_lifetime: it.life,
         created_at: it.created_at,
         created_by: it.created_by,
     })
@@ -246,9 +246,9 @@ pub(super) fn origin(it: proto::Origin) -> Origin {
 }
 
 /// Decodes the record of a running image.
-pub fn running(it: proto::Running) -> Decoded<Running> {
+pub fn running(it: proto::Running) -> Decoded<RunningImage> {
     let proto::Running { digest: bytes, via, users, first_seen, gone_since } = it;
-    Ok(Running { digest: digest(&bytes)?, via, users, first_seen, gone_since })
+    Ok(RunningImage { digest: digest(&bytes)?, via, users, first_seen, gone_since })
 }
 
 fn member(it: proto::Member) -> Decoded<Member> {

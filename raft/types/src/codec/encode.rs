@@ -1,7 +1,9 @@
 //! Encodes commands.
 
 use crate::codec::digest_bytes;
-use crate::command::{Command, ForeignLayers, NewManifest, RestoreStep, Running, ScanProgress, TagCondition};
+use crate::command::{
+    Command, ForeignLayers, NewManifest, RestoreStep, RunningImage, ScanProgress, TagCondition,
+};
 use crate::digest::Digest;
 use crate::id::NodeId;
 use crate::member::{Evidence, Member};
@@ -253,7 +255,7 @@ fn add_foreign_layers(manifests: &[ForeignLayers], progress: &ScanProgress) -> p
 
 /// Encodes a robot account.
 pub fn robot(robot: &Robot) -> proto::Robot {
-    let Robot { groups, secret, previous, life, created_at, created_by } = robot.clone();
+    let Robot { groups, secret, previous, secret_lifetime: life, created_at, created_by } = robot.clone();
     let coded =
         |it: RobotSecret| proto::RobotSecret { hash: it.hash.to_vec().into(), expires_at: it.expires_at };
     proto::Robot {
@@ -273,8 +275,8 @@ pub(super) fn origin(origin: &Origin) -> Option<proto::Origin> {
 }
 
 /// Encodes the record of a running image.
-pub fn running(running: &Running) -> proto::Running {
-    let Running { digest, via, users, first_seen, gone_since } = running.clone();
+pub fn running(running: &RunningImage) -> proto::Running {
+    let RunningImage { digest, via, users, first_seen, gone_since } = running.clone();
     proto::Running { digest: digest_bytes(&digest), via, users, first_seen, gone_since }
 }
 

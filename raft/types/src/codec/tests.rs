@@ -1,7 +1,7 @@
 //! Everything is decoded as it was encoded, and unknown content is refused.
 
 use super::*;
-use crate::command::{Command, LEVEL, NewManifest, Refusal, TagCondition};
+use crate::command::{Command, LEVEL, NewManifest, Rejection, TagCondition};
 use crate::digest::PartitionId;
 use crate::id::{ClusterId, Generation};
 use crate::member::{Evidence, Member, MemberState};
@@ -57,7 +57,7 @@ fn commands() -> Vec<Command> {
         peer: String::new(),
     };
     let partition = PartitionId::new(1023).unwrap();
-    let running = |gone_since| crate::command::Running {
+    let running = |gone_since| crate::command::RunningImage {
         digest: a,
         via: "a:1".into(),
         users: vec!["Pod a/b".into()],
@@ -132,7 +132,7 @@ fn commands() -> Vec<Command> {
                 groups: vec!["dev".to_owned()],
                 secret: crate::robot::RobotSecret { hash: [1; 32], expires_at: None },
                 previous: Some(crate::robot::RobotSecret { hash: [2; 32], expires_at: Some(0) }),
-                life: Some(7),
+                secret_lifetime: Some(7),
                 created_at: 5,
                 created_by: "alice".to_owned(),
             },
@@ -169,29 +169,29 @@ fn every_command_comes_back_as_it_was() {
 fn every_outcome_comes_back_as_it_was() {
     let digests = vec![Digest::sha256(b"a"), Digest::of(Algorithm::Sha512, b"b")];
     let refusals = [
-        Refusal::StaleEvidence { needed: 0 },
-        Refusal::StaleEvidence { needed: 2 },
-        Refusal::SizeDiffers { known: 1 << 40 },
-        Refusal::BlobsUnknown { digests: digests.clone() },
-        Refusal::ManifestsUnknown { digests: digests.clone() },
-        Refusal::NotFound,
-        Refusal::Restoring,
-        Refusal::InUse,
-        Refusal::ConditionFailed { current: None },
-        Refusal::ConditionFailed { current: Some(digests[1]) },
-        Refusal::UnknownMember,
-        Refusal::NameTaken { by: NodeId(0) },
-        Refusal::Removed,
-        Refusal::StaleBase,
-        Refusal::StaleSequence,
-        Refusal::AlreadyBootstrapped { cluster: ClusterId(9) },
-        Refusal::LevelUnsupported,
-        Refusal::Invalid,
-        Refusal::TooMany { limit: 10_000 },
-        Refusal::RevisionDiffers { current: 0 },
-        Refusal::RevisionDiffers { current: 1 << 40 },
+        Rejection::StaleEvidence { needed: 0 },
+        Rejection::StaleEvidence { needed: 2 },
+        Rejection::SizeDiffers { known: 1 << 40 },
+        Rejection::BlobsUnknown { digests: digests.clone() },
+        Rejection::ManifestsUnknown { digests: digests.clone() },
+        Rejection::NotFound,
+        Rejection::Restoring,
+        Rejection::InUse,
+        Rejection::ConditionFailed { current: None },
+        Rejection::ConditionFailed { current: Some(digests[1]) },
+        Rejection::UnknownMember,
+        Rejection::NameTaken { by: NodeId(0) },
+        Rejection::Removed,
+        Rejection::StaleBase,
+        Rejection::StaleSequence,
+        Rejection::AlreadyBootstrapped { cluster: ClusterId(9) },
+        Rejection::LevelUnsupported,
+        Rejection::Invalid,
+        Rejection::TooMany { limit: 10_000 },
+        Rejection::RevisionDiffers { current: 0 },
+        Rejection::RevisionDiffers { current: 1 << 40 },
     ];
-    let outcomes = refusals.into_iter().map(Outcome::Refused).chain([Outcome::Done]);
+    let outcomes = refusals.into_iter().map(Outcome::Rejected).chain([Outcome::Done]);
     for outcome in outcomes {
         let applied = Applied { index: 42, outcome };
         assert_eq!(decode_applied(encode_applied(&applied)).unwrap(), applied);

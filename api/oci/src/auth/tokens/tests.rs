@@ -14,7 +14,7 @@ async fn cluster(level: u32) -> (Metadata, tempfile::TempDir) {
     // Without a delay, the leader would raise the feature level automatically.
     let settings = trow_raft_consensus::Settings {
         level_delay: HOUR,
-        ..trow_raft_consensus::Settings::alone(id, dir.path())
+        ..trow_raft_consensus::Settings::single_node(id, dir.path())
     };
     let metadata = Metadata::open(settings).await.unwrap();
     metadata.initialize(BTreeSet::from([id])).await.unwrap();
@@ -34,8 +34,8 @@ async fn cluster(level: u32) -> (Metadata, tempfile::TempDir) {
 }
 
 /// Of a node with this secret.
-fn keys(metadata: &Metadata, secret: u8) -> Tokens {
-    Tokens::new(metadata.clone(), Arc::new(move |_, log_outs| [secret + log_outs as u8; 32]))
+fn keys(metadata: &Metadata, secret: u8) -> SignerCache {
+    SignerCache::new(metadata.clone(), Arc::new(move |_, log_outs| [secret + log_outs as u8; 32]))
 }
 
 fn tokens(metadata: &Metadata, secret: u8) -> Signer {
@@ -45,7 +45,7 @@ fn tokens(metadata: &Metadata, secret: u8) -> Signer {
 fn alice() -> Holder {
     Holder::User {
         name: "alice".to_owned(),
-        fingerprint: Fingerprint::of(b"a hash of enough bytes"),
+        fingerprint: Fingerprint::from_hash(b"a hash of enough bytes"),
         loaded_at: None,
     }
 }
@@ -55,7 +55,7 @@ async fn every_node_of_the_cluster_reads_a_token_and_nobody_else_makes_one() {
     let (metadata, _dir) = cluster(LEVEL).await;
     let (made, now) = (tokens(&metadata, 1), SystemTime::now());
     let scopes = vec!["repository:a/b:pull,push".parse().unwrap()];
-    let text = made.make(alice(), &scopes, now, HOUR.as_secs());
+    let text = made.issue(alice(), &scopes, now, HOUR.as_secs());
     let read = tokens(&metadata, 1).read(&text, false, now).unwrap();
     assert_eq!((read.holder, read.scopes), (alice(), scopes));
     assert_eq!(tokens(&metadata, 2).read(&text, false, now), None);
@@ -75,7 +75,7 @@ async fn every_node_of_the_cluster_reads_a_token_and_nobody_else_makes_one() {
 async fn clocks_may_differ_by_minutes_and_a_body_on_its_way_is_let_in() {
     let (metadata, _dir) = cluster(LEVEL).await;
     let (tokens, made) = (tokens(&metadata, 1), SystemTime::now());
-    let text = tokens.make(Holder::Nobody, &[], made, HOUR.as_secs());
+    let text = tokens.issue(Holder::Nobody, &[], made, HOUR.as_secs());
     let counts = |now, streams| tokens.read(&text, streams, now).is_some();
     // A reader whose clock is behind does not find it too early.
     assert!(counts(made - HOUR, false));
@@ -97,9 +97,9 @@ async fn clocks_may_differ_by_minutes_and_a_body_on_its_way_is_let_in() {
 #[tokio::test]
 async fn tokens_are_agreed_once_every_member_knows_them() {
     let (old, _old) = cluster(LEVEL - 1).await;
-    assert!(!keys(&old, 1).all_nodes_know_them());
+    assert!(!keys(&old, 1).tokens_supported());
     let (new, _new) = cluster(LEVEL).await;
-    assert!(keys(&new, 1).all_nodes_know_them());
+    assert!(keys(&new, 1).tokens_supported());
 }
 
 #[tokio::test]
@@ -108,7 +108,7 @@ async fn a_token_fits_a_header_whatever_it_was_asked_for() {
     let (tokens, now) = (tokens(&metadata, 1), SystemTime::now());
     let scope = |n: usize| format!("repository:team/some-application-{n}:pull,push").parse().unwrap();
     let scopes: Vec<Scope> = (0..1000).map(scope).collect();
-    let text = tokens.make(alice(), &scopes, now, HOUR.as_secs());
+    let text = tokens.issue(alice(), &scopes, now, HOUR.as_secs());
     assert!(text.len() < 7 << 10, "{} bytes", text.len());
     let read = tokens.read(&text, false, now).unwrap().scopes;
     assert!(read.contains(&scopes[999]) && read.contains(&scopes[0]) && read.len() > 20, "{}", read.len());
@@ -117,7 +117,7 @@ async fn a_token_fits_a_header_whatever_it_was_asked_for() {
     for place in [0, 500, 999] {
         let mut scopes: Vec<Scope> = (0..1000).map(reads).collect();
         scopes[place] = scope(place);
-        let text = tokens.make(alice(), &scopes, now, HOUR.as_secs());
+        let text = tokens.issue(alice(), &scopes, now, HOUR.as_secs());
         let read = tokens.read(&text, false, now).unwrap().scopes;
         assert!(read.contains(&scopes[place]), "the scope to write at {place} is left out");
     }
@@ -128,7 +128,7 @@ async fn a_login_ends_on_time_and_neither_kind_of_token_passes_for_the_other() {
     let (metadata, _dir) = cluster(LEVEL).await;
     let (keys, now) = (keys(&metadata, 1), SystemTime::now());
     let signer = keys.signer(0).unwrap();
-    let (login, token) = (signer.make_login(alice(), now, 60), signer.make(alice(), &[], now, 60));
+    let (login, token) = (signer.issue_login(alice(), now, 60), signer.issue(alice(), &[], now, 60));
     assert!(signer.read_login(&login, now + Duration::from_secs(58)).is_some());
     assert_eq!(signer.read_login(&login, now + Duration::from_secs(61)), None);
     assert_eq!(signer.read_login(&format!("{LOGIN_PREFIX}{token}"), now), None);

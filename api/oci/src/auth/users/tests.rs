@@ -21,7 +21,7 @@ fn waiting(users: &Users) -> usize {
 
 #[tokio::test]
 async fn a_changed_file_counts_at_once() {
-    let users = Users::with(file(&[("alice", "old"), ("bob", "b")]), LIMITS);
+    let users = Users::with_limits(file(&[("alice", "old"), ("bob", "b")]), LIMITS);
     for _ in 0..2 {
         assert_eq!(users.verify("alice", b"old", None).await, Ok(true));
         assert_eq!(users.verify("alice", b"new", None).await, Ok(false));
@@ -34,7 +34,7 @@ async fn a_changed_file_counts_at_once() {
 
 #[tokio::test]
 async fn a_check_of_the_old_file_is_not_remembered_for_the_new_one() {
-    let users = Users::with(file(&[("alice", "old")]), LIMITS);
+    let users = Users::with_limits(file(&[("alice", "old")]), LIMITS);
     // Nothing can be decided while this is held.
     let slot = users.0.slots.acquire().await.unwrap();
     let (asked, old) = (users.clone(), users.clone());
@@ -54,7 +54,7 @@ fn what_was_given_by_a_line_ends_with_it_and_a_line_to_come_is_believed_for_a_wh
     let (old, new) = (file(&[("alice", "old"), ("bob", "b")]), file(&[("alice", "new")]));
     let [of_old, of_new] = [&old, &new].map(|file| file.fingerprint("alice").unwrap());
     let bob = old.fingerprint("bob").unwrap();
-    let users = Users::with(old, LIMITS);
+    let users = Users::with_limits(old, LIMITS);
     let known =
         |name, fingerprint| [Some(u64::MAX), None].map(|loaded| users.accepts(name, fingerprint, loaded));
     assert_eq!(known("alice", of_old), [true, true]);
@@ -68,7 +68,7 @@ fn what_was_given_by_a_line_ends_with_it_and_a_line_to_come_is_believed_for_a_wh
 
 #[tokio::test]
 async fn the_same_credentials_are_checked_once() {
-    let users = Users::with(file(&[("alice", "a")]), LIMITS);
+    let users = Users::with_limits(file(&[("alice", "a")]), LIMITS);
     // Far more than may wait.
     let all = join_all((0..100).map(|_| users.verify("alice", b"a", address(1)))).await;
     assert!(all.iter().all(|right| *right == Ok(true)), "{all:?}");
@@ -77,7 +77,7 @@ async fn the_same_credentials_are_checked_once() {
 
 #[tokio::test]
 async fn a_flood_of_guesses_is_refused_and_the_others_get_in() {
-    let users = Users::with(file(&[("alice", "a"), ("bob", "b")]), LIMITS);
+    let users = Users::with_limits(file(&[("alice", "a"), ("bob", "b")]), LIMITS);
     assert_eq!(users.verify("alice", b"a", address(1)).await, Ok(true));
     let slot = users.0.slots.acquire().await.unwrap();
     let guesses = (0..20).map(|n| {
@@ -113,7 +113,7 @@ fn a_network_of_ipv6_counts_as_one_address() {
 
 #[tokio::test]
 async fn the_queue_is_bounded_for_all_together() {
-    let users = Users::with(file(&[("alice", "a")]), LIMITS);
+    let users = Users::with_limits(file(&[("alice", "a")]), LIMITS);
     let slot = users.0.slots.acquire().await.unwrap();
     let ask = |n: u8| {
         let users = users.clone();
@@ -132,7 +132,8 @@ async fn the_queue_is_bounded_for_all_together() {
 
 #[tokio::test]
 async fn nobody_waits_for_ever() {
-    let users = Users::with(file(&[("alice", "a")]), Limits { wait: Duration::from_millis(20), ..LIMITS });
+    let users =
+        Users::with_limits(file(&[("alice", "a")]), Limits { wait: Duration::from_millis(20), ..LIMITS });
     let slot = users.0.slots.acquire().await.unwrap();
     assert_eq!(users.verify("alice", b"a", None).await, Err(Busy));
     drop(slot);

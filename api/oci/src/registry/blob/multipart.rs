@@ -21,7 +21,7 @@ use crate::http::metrics::HttpMetrics;
 use crate::http::request_id;
 
 /// Number of parts to open ahead of the one being sent, because they may come from another node.
-const AHEAD: usize = 4;
+const PREFETCH_PARTS: usize = 4;
 
 /// A future that opens one part.
 pub(crate) type OpeningPart = BoxFuture<'static, io::Result<ByteStream>>;
@@ -37,7 +37,7 @@ pub(crate) struct Multipart {
 
 impl Multipart {
     /// Builds the 206 response. `first` is the data of the first part, and `open` opens the others.
-    pub(crate) fn reply(
+    pub(crate) fn into_response(
         self,
         first: ByteStream,
         open: impl Fn(Range<u64>) -> OpeningPart + Send + 'static,
@@ -45,7 +45,7 @@ impl Multipart {
     ) -> Response {
         let boundary = self.boundary();
         let heads: Vec<Bytes> =
-            self.ranges.iter().enumerate().map(|(at, part)| self.head(at, part)).collect();
+            self.ranges.iter().enumerate().map(|(at, part)| self.part_header(at, part)).collect();
         let end = Bytes::from(format!("\r\n--{boundary}--\r\n"));
         let parts: u64 = self.ranges.iter().map(|part| part.end - part.start).sum();
         let length = parts + (heads.iter().map(Bytes::len).sum::<usize>() + end.len()) as u64;
@@ -57,7 +57,7 @@ impl Multipart {
             (Some(id), opening) => id.scope(opening).boxed(),
             (None, opening) => opening.boxed(),
         };
-        let others = stream::iter(self.ranges.into_iter().skip(1)).map(open).buffered(AHEAD);
+        let others = stream::iter(self.ranges.into_iter().skip(1)).map(open).buffered(PREFETCH_PARTS);
         let bodies = stream::iter([Ok(first)]).chain(others);
         let parts = stream::iter(heads).zip(bodies).flat_map(|(head, body)| {
             let body = body.unwrap_or_else(|cause| Box::pin(stream::iter([Err(cause)])));
@@ -78,7 +78,7 @@ impl Multipart {
     }
 
     /// Returns the boundary line and headers that precede a part's data.
-    fn head(&self, at: usize, part: &Range<u64>) -> Bytes {
+    fn part_header(&self, at: usize, part: &Range<u64>) -> Bytes {
         let (before, boundary, size) = (if at == 0 { "" } else { "\r\n" }, self.boundary(), self.size);
         let range = format!("bytes {}-{}/{size}", part.start, part.end.saturating_sub(1));
         let kind = "application/octet-stream";

@@ -19,7 +19,7 @@ use crate::http::{etag, headers};
 /// Returns the request's `Range`, or `None` if `If-Range` does not match and the whole blob must be sent.
 pub(crate) fn requested_range<'a>(request: &'a HeaderMap, digest: &Digest) -> Option<&'a str> {
     let text = |name: HeaderName| request.get(name).and_then(|value| value.to_str().ok());
-    let applies = text(IF_RANGE).is_none_or(|tag| tag == etag::of(digest));
+    let applies = text(IF_RANGE).is_none_or(|tag| tag == etag::from_digest(digest));
     text(RANGE).filter(|_| applies)
 }
 
@@ -34,7 +34,7 @@ pub(crate) fn range_not_satisfiable(size: u64) -> Error {
 }
 
 /// Builds a 200 response for a blob of `size` bytes, or a 206 response for a part of it.
-pub(crate) fn whole_or_part(
+pub(crate) fn full_or_partial(
     size: u64,
     part: Range<u64>,
     is_part: bool,
@@ -56,7 +56,7 @@ pub(crate) fn reply(status: StatusCode, digest: &Digest, length: u64, body: Body
     let mut response = Response::new(body);
     *response.status_mut() = status;
     let all = response.headers_mut();
-    all.reserve(headers::USUAL);
+    all.reserve(headers::PULL_HEADER_CAPACITY);
     all.insert(CONTENT_LENGTH, HeaderValue::from(length));
     // A browser must not execute the blob, whatever its content.
     all.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));

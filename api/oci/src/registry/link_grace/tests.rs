@@ -38,7 +38,7 @@ fn link_grace(log: &Arc<Log>) -> LinkGrace {
             Ok(Applied { index: 1, outcome: Outcome::Done })
         })
     });
-    LinkGrace::with(propose, Duration::from_secs(10))
+    LinkGrace::with_proposer(propose, Duration::from_secs(10))
 }
 
 fn link(n: usize) -> Link {

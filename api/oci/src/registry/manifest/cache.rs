@@ -17,11 +17,11 @@ use crate::registry::memory_cache::{CacheStats, Equivalent, MemoryCache, Weighte
 use crate::registry::metadata_reader::Lookup;
 
 /// The capacity of the cache, in bytes.
-const LIMIT: u64 = 32 << 20;
+const CAPACITY: u64 = 32 << 20;
 /// Maximum size of a cached manifest, in bytes. A HEAD of a larger manifest does not read its content.
 const CACHED_MAX: u64 = 256 << 10;
 /// The usual size of a manifest, in bytes.
-const TYPICAL: u64 = 2 << 10;
+const TYPICAL_SIZE: u64 = 2 << 10;
 /// Memory per entry in addition to its key and content, in bytes.
 const OVERHEAD: u64 = 640;
 
@@ -77,7 +77,7 @@ impl Weighter<OwnedKey, (Stamp, Arc<CachedManifest>)> for Weight {
 
 impl Default for ManifestCache {
     fn default() -> Self {
-        ManifestCache(MemoryCache::new(LIMIT, TYPICAL, CACHED_MAX, Weight))
+        ManifestCache(MemoryCache::new(CAPACITY, TYPICAL_SIZE, CACHED_MAX, Weight))
     }
 }
 
@@ -89,12 +89,12 @@ impl ManifestCache {
 
     /// Evicts entries that are no longer valid, such as deleted manifests.
     pub fn drop_outdated(&self) {
-        self.0.retain(|(stamp, _)| stamp.holds());
+        self.0.retain(|(stamp, _)| stamp.is_valid());
     }
 
     /// Returns the cached manifest, if it still matches this node's metadata.
     pub(crate) fn get(&self, key: ManifestKey<'_>) -> Option<Lookup<Arc<CachedManifest>>> {
-        let (stamp, manifest) = self.0.get(&key, |(stamp, _)| stamp.holds())?;
+        let (stamp, manifest) = self.0.get(&key, |(stamp, _)| stamp.is_valid())?;
         Some(Lookup { value: Some(manifest), log_index: stamp.at(), warning: None })
     }
 
@@ -130,7 +130,7 @@ impl ManifestCache {
             // The manifest was validated on push, so these fallbacks are never used.
             media_type: text(&row.media_type).unwrap_or(HeaderValue::from_static("application/octet-stream")),
             digest_text: text(&digest.to_string()).unwrap_or(HeaderValue::from_static("")),
-            etag: text(&etag::of(&digest)).unwrap_or(HeaderValue::from_static("")),
+            etag: text(&etag::from_digest(&digest)).unwrap_or(HeaderValue::from_static("")),
         });
         if keep && self.0.admit(&key) {
             let key = OwnedKey { repo: repo.clone(), reference: reference.clone() };
@@ -142,7 +142,7 @@ impl ManifestCache {
 
 impl CachedManifest {
     pub(crate) fn put_headers(&self, all: &mut HeaderMap) {
-        all.reserve(headers::USUAL);
+        all.reserve(headers::PULL_HEADER_CAPACITY);
         all.insert(CONTENT_LENGTH, HeaderValue::from(self.size));
         all.insert(CONTENT_TYPE, self.media_type.clone());
         all.insert(ETAG, self.etag.clone());

@@ -11,7 +11,7 @@ use trow_raft_types::command::TagCondition;
 ///
 /// # Errors
 /// `ManifestInvalid` for anything other than a single `If-Match: "<digest>"` or `If-None-Match: *`.
-pub(super) fn of(request: &HeaderMap) -> Result<Option<TagCondition>, Error> {
+pub(super) fn from_headers(request: &HeaderMap) -> Result<Option<TagCondition>, Error> {
     let one = |name| -> Result<Option<&str>, Error> {
         let mut values = request.get_all(name).iter();
         match (values.next(), values.next()) {
@@ -33,7 +33,7 @@ pub(super) fn of(request: &HeaderMap) -> Result<Option<TagCondition>, Error> {
 }
 
 /// Returns the 400 error for a precondition on a request without a tag.
-pub(super) fn only_tags() -> Error {
+pub(super) fn tag_required() -> Error {
     Error::new(Problem::ManifestInvalid, "If-Match and If-None-Match require a tag")
         .detail(json!({ "header": "If-Match" }))
 }
@@ -57,7 +57,7 @@ mod tests {
             for (name, value) in pairs {
                 headers.append(name, value.parse().unwrap());
             }
-            of(&headers).map_err(|error| error.problem())
+            from_headers(&headers).map_err(|error| error.problem())
         };
         let quoted = format!("\"{digest}\"");
         assert_eq!(read(&[]), Ok(None));

@@ -9,8 +9,8 @@ use axum::response::Response;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue};
 use serde_json::json;
-use trow_api_policy::access::Rights;
-use trow_api_spec::manifest::parse::{Parsed, parse, size_differs};
+use trow_api_policy::access::Permissions;
+use trow_api_spec::manifest::parse::{ParsedManifest, parse, size_mismatch};
 use trow_api_spec::text::excerpt;
 use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::Metadata;
@@ -24,10 +24,10 @@ use crate::http::body::RequestBody;
 use crate::http::headers;
 use crate::http::memory_budget::MemoryBudget;
 use crate::http::query::Query;
-use crate::registry::blob::visible;
+use crate::registry::blob::visible_size;
 use crate::registry::errors::missing;
 use crate::registry::metadata_reader::MetadataReader;
-use crate::registry::propose::propose_keeping;
+use crate::registry::propose::propose_with_immutable_tags;
 
 /// Maximum number of tags per push. The distribution-spec asks for at least 10.
 const TAGS_MAX: usize = 100;
@@ -45,17 +45,17 @@ pub(crate) struct ManifestPush<'a> {
     pub(crate) sparse: bool,
     pub(crate) memory: &'a MemoryBudget,
     pub(crate) repo: &'a RepoName,
-    pub(crate) rights: &'a Rights,
+    pub(crate) rights: &'a Permissions,
 }
 
 /// The result of checking a manifest's references against the repository.
-enum References {
+enum ReferenceCheck {
     /// All references exist and have the declared sizes.
     Complete,
     /// These digests are missing.
     Missing(Vec<Digest>),
     /// The declared size of this digest does not match its content.
-    SizeDiffers { digest: Digest, size: u64, known: u64 },
+    SizeMismatch { digest: Digest, size: u64, known: u64 },
 }
 
 impl ManifestPush<'_> {
@@ -68,9 +68,9 @@ impl ManifestPush<'_> {
         body: RequestBody,
     ) -> Result<Response, Error> {
         let tags = tags(reference, query)?;
-        let condition = condition::of(request)?;
+        let condition = condition::from_headers(request)?;
         if condition.is_some() && tags.is_empty() {
-            return Err(condition::only_tags());
+            return Err(condition::tag_required());
         }
         let content_type = request.get(CONTENT_TYPE).map(HeaderValue::to_str).transpose();
         let content_type = content_type.map_err(|_| {
@@ -104,8 +104,14 @@ impl ManifestPush<'_> {
             sparse: self.sparse,
         };
         let (actor, fixed) = (self.rights.caller().name(), self.rights.unmovable_tags(self.repo));
-        let index =
-            propose_keeping(self.metadata, actor, command, (self.repo, fixed), "push another tag").await?;
+        let index = propose_with_immutable_tags(
+            self.metadata,
+            actor,
+            command,
+            (self.repo, fixed),
+            "push another tag",
+        )
+        .await?;
         let mut response = headers::created(self.repo, "manifests", &digest, index);
         if let Some(subject) = subject {
             headers::put(&mut response, headers::SUBJECT, &subject.to_string());
@@ -128,7 +134,7 @@ impl ManifestPush<'_> {
     fn require_pushed_layers(&self, manifest: &mut NewManifest) -> Result<(), StateError> {
         let (view, mut absent) = (self.metadata.local(), Vec::new());
         for layer in manifest.foreign_layers.take().into_iter().flatten() {
-            match visible(&view, self.repo, &layer)? {
+            match visible_size(&view, self.repo, &layer)? {
                 Some(_) => manifest.blobs.push(layer),
                 None => absent.push(layer),
             }
@@ -139,10 +145,10 @@ impl ManifestPush<'_> {
     }
 
     /// Checks the references. If any are missing on this node, confirms that with a quorum.
-    async fn check(&self, parsed: &Parsed) -> Result<(), Error> {
+    async fn check(&self, parsed: &ParsedManifest) -> Result<(), Error> {
         let look = |view: &View| self.references(view, parsed).map(Some);
         let certain = |view: &View| match self.references(view, parsed)? {
-            References::Missing(_) if !self.sparse => Ok(None),
+            ReferenceCheck::Missing(_) if !self.sparse => Ok(None),
             known => Ok(Some(known)),
         };
         let here = self.reader.local(certain)?;
@@ -151,22 +157,24 @@ impl ManifestPush<'_> {
             None => self.reader.confirm(CHECK_WAIT, look).await?,
         };
         match found.value {
-            Some(References::SizeDiffers { digest, size, known }) => Err(size_differs(&digest, size, known)),
-            Some(References::Missing(digests)) if !self.sparse => {
+            Some(ReferenceCheck::SizeMismatch { digest, size, known }) => {
+                Err(size_mismatch(&digest, size, known))
+            }
+            Some(ReferenceCheck::Missing(digests)) if !self.sparse => {
                 Err(missing(&digests).header(headers::LOG_ID, HeaderValue::from(found.log_index)))
             }
             _ => Ok(()),
         }
     }
 
-    fn references(&self, view: &View, parsed: &Parsed) -> Result<References, StateError> {
+    fn references(&self, view: &View, parsed: &ParsedManifest) -> Result<ReferenceCheck, StateError> {
         let manifest = &parsed.manifest;
         let mut missing = Vec::new();
         for (digest, size) in &parsed.sizes {
-            let blob = visible(view, self.repo, digest)?;
+            let blob = visible_size(view, self.repo, digest)?;
             let child = view.manifest(self.repo, digest)?.map(|row| row.size);
             if let Some(known) = blob.or(child).filter(|known| known != size) {
-                return Ok(References::SizeDiffers { digest: *digest, size: *size, known });
+                return Ok(ReferenceCheck::SizeMismatch { digest: *digest, size: *size, known });
             }
             let lacks_blob = blob.is_none() && manifest.blobs.binary_search(digest).is_ok();
             let lacks_child = child.is_none() && manifest.children.binary_search(digest).is_ok();
@@ -174,7 +182,7 @@ impl ManifestPush<'_> {
                 missing.push(*digest);
             }
         }
-        Ok(if missing.is_empty() { References::Complete } else { References::Missing(missing) })
+        Ok(if missing.is_empty() { ReferenceCheck::Complete } else { ReferenceCheck::Missing(missing) })
     }
 }
 

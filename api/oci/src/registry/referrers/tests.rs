@@ -119,7 +119,7 @@ fn walk(view: &View, wanted: Option<&str>, query: &str) -> Vec<Vec<String>> {
             let descriptor: Value = serde_json::from_slice(bytes).unwrap();
             descriptor["digest"].as_str().unwrap().to_owned()
         };
-        pages.push(listed.shown.iter().map(digest).collect());
+        pages.push(listed.descriptors.iter().map(digest).collect());
         assert!(listed.next.is_none() || listed.next > after, "no way forward");
         after = listed.next;
         if after.is_none() {
@@ -147,7 +147,8 @@ fn a_page_ends_where_it_looked_at_enough_and_says_how_to_go_on() {
     for last in [digests[5000].clone(), digests[5000][..30].to_owned(), format!("{}Z", &digests[5000][..30])]
     {
         let asked = Query::parse(Some(&format!("n=3&last={last}"))).unwrap();
-        let shown = read_page(&view, &repo(), &subject(), None, &Page::parse(&asked).unwrap()).unwrap().shown;
+        let shown =
+            read_page(&view, &repo(), &subject(), None, &Page::parse(&asked).unwrap()).unwrap().descriptors;
         let from = digests.partition_point(|digest| *digest <= last);
         let expected = digests[from..from + 3].iter();
         for (descriptor, digest) in shown.iter().zip(expected) {

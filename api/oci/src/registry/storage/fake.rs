@@ -13,9 +13,9 @@ use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, stream};
 use trow_raft_consensus::{Metadata, ProposeError};
 use trow_raft_state::StateError;
-use trow_raft_types::{Algorithm, Applied, Command, Digest, Evidence, Outcome, Refusal, RepoName};
+use trow_raft_types::{Algorithm, Applied, Command, Digest, Evidence, Outcome, Rejection, RepoName};
 
-use super::{Blobs, ByteStream, Held, ReadBlobError, UploadError, UploadToken};
+use super::{BlobReplicas, Blobs, ByteStream, ReadBlobError, UploadError, UploadToken};
 
 /// Blobs are read in chunks of this size, so that tests see more than one.
 const CHUNK: usize = 64 * 1024;
@@ -50,7 +50,7 @@ impl FakeBlobs {
     }
 
     /// Removes or replaces a blob's data without updating the metadata, as a faulty disk would.
-    pub fn damage(&self, digest: &Digest, bytes: Option<Bytes>) {
+    pub fn corrupt(&self, digest: &Digest, bytes: Option<Bytes>) {
         let mut inner = self.lock();
         match bytes {
             Some(bytes) => inner.blobs.insert(*digest, bytes),
@@ -64,7 +64,7 @@ impl FakeBlobs {
     }
 
     /// Sets whether to simulate a full disk.
-    pub fn fill(&self, full: bool) {
+    pub fn set_disk_full(&self, full: bool) {
         self.lock().full = full;
     }
 
@@ -135,10 +135,10 @@ impl Blobs for FakeBlobs {
         Ok(Box::pin(stream::iter(chunks)))
     }
 
-    async fn holders(&self, digest: &Digest) -> Result<Held, StateError> {
+    async fn locate_replicas(&self, digest: &Digest) -> Result<BlobReplicas, StateError> {
         let is_here = self.lock().blobs.contains_key(digest);
-        let by = self.evidence.iter().filter(|_| is_here).map(|word| word.node).collect();
-        Ok(Held { by, silent: Vec::new() })
+        let confirmed = self.evidence.iter().filter(|_| is_here).map(|word| word.node).collect();
+        Ok(BlobReplicas { confirmed, unreachable: Vec::new() })
     }
 
     async fn start(&self, repo: &RepoName, _hint: Option<Algorithm>) -> Result<UploadToken, UploadError> {
@@ -206,7 +206,7 @@ impl Blobs for FakeBlobs {
             ProposeError::Unknown(why) => UploadError::OutcomeUnknown(why),
             other => UploadError::Unavailable(other.to_string()),
         })?;
-        if let Outcome::Refused(refusal @ Refusal::StaleEvidence { .. }) = &applied.outcome {
+        if let Outcome::Rejected(refusal @ Rejection::StaleEvidence { .. }) = &applied.outcome {
             return Err(UploadError::Unavailable(refusal.to_string()));
         }
         if let Some(session) = self.lock().sessions.get_mut(token) {

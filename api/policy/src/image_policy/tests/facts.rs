@@ -2,7 +2,7 @@
 
 use trow_raft_types::Digest;
 
-use super::super::{Copies, Fact, Facts, Policy};
+use super::super::{Fact, Facts, Policy, ReplicationStatus};
 use super::{decide, image, needs};
 
 const POLICY: &str = "\
@@ -293,8 +293,13 @@ fn facts(text: &str) -> Facts {
     };
     let mut facts = Facts::default();
     for (what, value) in text.split_whitespace().map(|fact| fact.split_once('=').unwrap()) {
-        let copies =
-            |value: &str| if yes(value) { Copies::Enough } else { Copies::Missing("n2 lacks it".into()) };
+        let copies = |value: &str| {
+            if yes(value) {
+                ReplicationStatus::Complete
+            } else {
+                ReplicationStatus::UnderReplicated("n2 lacks it".into())
+            }
+        };
         match what {
             "exists" => facts.exists = fact(value, yes),
             "copies" => facts.replicated = fact(value, copies),
@@ -324,7 +329,7 @@ fn what_is_known_in_a_namespace_comes_to_what_is_written_beside_it() {
             name.replace(&format!("@{which}"), &format!("@{}", digest(which)))
         });
         let decision = decide(&policy, &image(&written), namespace, &facts(known));
-        let rule = match decision.rule.listed().filter(|_| decision.rule.kind() != "requireDigest") {
+        let rule = match decision.rule.rule_ref().filter(|_| decision.rule.kind() != "requireDigest") {
             Some(listed) => format!("{}[{}]", listed.list, listed.index),
             None => decision.rule.to_string(),
         };
@@ -332,7 +337,7 @@ fn what_is_known_in_a_namespace_comes_to_what_is_written_beside_it() {
         let row = format!("{name} in {namespace:?} with {known:?}");
         assert_eq!(format!("{mode} {verdict} {rule}"), *expected, "{row}: {}", decision.why);
         assert!(decision.why.contains(why), "{row}: {}", decision.why);
-        assert_eq!(decision.runs(), verdict == "allow" || mode != "enforce", "{row}");
+        assert_eq!(decision.is_admitted(), verdict == "allow" || mode != "enforce", "{row}");
     }
 }
 
@@ -352,6 +357,6 @@ fn only_what_the_rule_that_decides_requires_is_asked_for() {
         ("open", "own.io/exists/bad:latest", &["exists"]),
         ("none", "own.io/exists/a:1", &[]),
     ] {
-        assert_eq!(needs(&policy, &image(name), namespace).words(), words, "{name} in {namespace}");
+        assert_eq!(needs(&policy, &image(name), namespace).descriptions(), words, "{name} in {namespace}");
     }
 }

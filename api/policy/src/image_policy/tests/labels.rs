@@ -82,7 +82,7 @@ fn a_denial_for_want_of_labels_says_so() {
     let policy = Policy::parse(POLICY).unwrap();
     let denied = while_unknown(&policy, &image("own.io/b:1"), "a", &Facts::default());
     assert_eq!(
-        denied.sentence(Some("web")),
+        denied.message(Some("web")),
         "image \"own.io/b:1\" (container \"web\") denied by requireDigest: the labels of namespace a are unknown: it rains"
     );
     let anyway = while_unknown(&policy, &image("x.io/b:1"), "plain", &Facts::default());
@@ -105,9 +105,9 @@ fn labels_are_asked_for_only_where_they_matter() {
             "{of_match}"
         );
         assert_eq!(policy.needs_labels("x"), policy.uses_labels());
-        let scope = policy.scope("x", &Fact::NotAsked);
+        let scope = policy.scope("x", &Fact::NotChecked);
         assert_eq!(scope.others.len(), usize::from(policy.uses_labels()));
-        assert_eq!(scope.plain.decide(&image("a.io/b:1"), &Facts::default()).verdict, Verdict::Deny);
+        assert_eq!(scope.primary.decide(&image("a.io/b:1"), &Facts::default()).verdict, Verdict::Deny);
     }
     assert!(Policy::parse("version: 1").unwrap().level() <= 3 && Policy::allow_all().level() <= 3);
 }

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use trow_api_spec::ImageName;
 use trow_raft_types::Digest;
 
-use super::super::{Copies, Fact, Facts, Labels, Policy, Verdict};
+use super::super::{Fact, Facts, Labels, Policy, ReplicationStatus, Verdict};
 use super::{model, while_unknown};
 
 /// A rule, its pattern in pieces; one of `deny` has a pattern alone.
@@ -180,10 +180,16 @@ fn facts(known: &Known, asked: bool) -> Facts {
         match known {
             Some(known) => Fact::Known(is(known)),
             None if asked => Fact::Unknown("nobody knows".to_owned()),
-            None => Fact::NotAsked,
+            None => Fact::NotChecked,
         }
     }
-    let copies = |enough: &bool| if *enough { Copies::Enough } else { Copies::Missing("n2 lacks it".into()) };
+    let copies = |enough: &bool| {
+        if *enough {
+            ReplicationStatus::Complete
+        } else {
+            ReplicationStatus::UnderReplicated("n2 lacks it".into())
+        }
+    };
     Facts {
         exists: fact(&known.exists, asked, |exists| *exists),
         replicated: fact(&known.copies, asked, copies),
@@ -257,7 +263,7 @@ proptest! {
             let (mode, allowed, by) = model::decide(&model, place, &image, &known);
             let decided = (decision.mode.as_str(), decision.verdict == Verdict::Allow, decision.rule.to_string());
             prop_assert_eq!(decided, (mode, allowed, by), "{} in {:?}: {:?}", name, place, decision);
-            prop_assert_eq!(decision.runs(), allowed || mode != "enforce");
+            prop_assert_eq!(decision.is_admitted(), allowed || mode != "enforce");
 
             // A decision by name assumes that all requirements are met, and lists them.
             let (by_name, needs) = there.decide_by_name(&name);

@@ -250,11 +250,11 @@ const ROWS: &[(&str, &str)] = &[
 fn decided(policy: &Policy, image: &str) -> String {
     let decision = match image.parse::<ImageName>() {
         Ok(image) => decide(policy, &image, "default", &Facts::default()),
-        Err(why) => policy.in_namespace("default", &Labels::new()).decide_unreadable(&why),
+        Err(why) => policy.in_namespace("default", &Labels::new()).decide_invalid_reference(&why),
     };
     let allowed = decision.rule.kind() == "allow";
     assert_eq!(decision.verdict == Verdict::Allow, allowed, "{image}: {decision:?}");
-    assert!(!decision.why.is_empty() && decision.sentence(None).len() < 1500, "{image}: {decision:?}");
+    assert!(!decision.why.is_empty() && decision.message(None).len() < 1500, "{image}: {decision:?}");
     match &decision.rule {
         DecidedBy::Allow(listed) | DecidedBy::Deny(listed) => format!("{}[{}]", listed.list, listed.index),
         other => other.to_string(),

@@ -34,7 +34,7 @@ fn other_keys_are_refused_and_the_reason_said() {
     check(pem!("ecdsa-p521"), InvalidKey::Unsupported("ECDSA on this curve"));
     check(pem!("ecdsa-compressed"), InvalidKey::Unsupported("ECDSA with a compressed point"));
     check(pem!("ecdsa-explicit"), InvalidKey::Unsupported("an unnamed curve"));
-    check(pem!("ecdsa-off-curve"), InvalidKey::Numbers("ECDSA key"));
+    check(pem!("ecdsa-off-curve"), InvalidKey::InvalidParameters("ECDSA key"));
     check(pem!("ed448"), InvalidKey::Unsupported("this key algorithm"));
     check(pem!("rsa-pss"), InvalidKey::Unsupported("RSA with PSS"));
     check(pem!("rsa-1024"), InvalidKey::RsaSize { bits: 1024 });
@@ -55,7 +55,7 @@ fn a_key_that_any_signature_would_fit_is_refused() {
         der[point] = first;
         let pem =
             format!("-----BEGIN PUBLIC KEY-----\n{}\n-----END PUBLIC KEY-----\n", STANDARD.encode(&der));
-        assert_eq!(PublicKey::from_pem(&pem), Err(InvalidKey::Numbers("Ed25519 key")));
+        assert_eq!(PublicKey::from_pem(&pem), Err(InvalidKey::InvalidParameters("Ed25519 key")));
     }
 }
 

@@ -8,7 +8,7 @@ use super::*;
 const IMAGE: &str = "application/vnd.oci.image.manifest.v1+json";
 const INDEX: &str = media_type::INDEX;
 
-fn read(content_type: &str, document: &str) -> Result<Parsed, Problem> {
+fn read(content_type: &str, document: &str) -> Result<ParsedManifest, Problem> {
     let bytes = Bytes::copy_from_slice(document.as_bytes());
     let result = parse(Digest::sha256(document.as_bytes()), Some(content_type), bytes);
     result.map_err(|error| error.problem())

@@ -74,7 +74,7 @@ impl Rows {
     }
 
     pub(super) fn least(&self, max: usize) -> (u64, Vec<u64>) {
-        let mut numbers: Vec<u64> = self.rows.keys().map(Digest::number).collect();
+        let mut numbers: Vec<u64> = self.rows.keys().map(Digest::prefix_u64).collect();
         let count = numbers.len() as u64;
         if numbers.len() > max {
             numbers.select_nth_unstable(max);

@@ -37,7 +37,7 @@ impl Scene {
                 &dir,
                 |_| None,
                 |id| {
-                    let open = Metadata::open(trow_raft_consensus::Settings::alone(id, &log));
+                    let open = Metadata::open(trow_raft_consensus::Settings::single_node(id, &log));
                     let metadata = tokio::task::block_in_place(|| {
                         tokio::runtime::Handle::current().block_on(open).unwrap()
                     });

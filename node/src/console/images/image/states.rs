@@ -22,7 +22,7 @@ pub(super) fn signed(detail: &DetailDocument) -> Markup {
 
 /// What the policy says. None if there is no policy, or the visitor may not ask.
 pub(super) async fn may_run(visit: &Visit, name: &ImageName) -> Option<Markup> {
-    if visit.is_poll() || !visit.rights().has_name() {
+    if visit.is_poll() || !visit.rights().is_authenticated() {
         return None;
     }
     let full = format!("{}/{}", visit.host(), name.full());

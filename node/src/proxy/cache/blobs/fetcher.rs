@@ -6,7 +6,7 @@ use std::io;
 
 use futures::{StreamExt as _, stream};
 use trow_api_oci::ByteStream;
-use trow_api_oci::proxy::PullError;
+use trow_api_oci::upstreams::PullError;
 use trow_raft_types::{NodeId, RepoName};
 
 use super::fill::{Reader, Stopped};

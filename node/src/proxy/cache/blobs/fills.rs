@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 use trow_api_oci::http::task;
-use trow_api_oci::proxy::PullError;
+use trow_api_oci::upstreams::PullError;
 use trow_api_spec::{Host, UpstreamName};
 use trow_raft_types::{Digest, NodeId};
 

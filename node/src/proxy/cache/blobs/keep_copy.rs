@@ -35,7 +35,7 @@ impl CopyKeeper {
     /// Fetches the blob from another node and keeps it as cached, if it is not here.
     pub async fn keep(&self, digest: &Digest, from: KeepFrom) -> Result<(), Fault> {
         let KeepFrom { sources, origin, for_user } = from;
-        let name = origin.as_ref().and_then(UpstreamName::of_stored);
+        let name = origin.as_ref().and_then(UpstreamName::from_stored);
         if for_user && !name.is_some_and(|name| self.registries.needs_user(&name)) {
             // This node does not know yet that the repository is private, and would serve the blob to
             // everybody.

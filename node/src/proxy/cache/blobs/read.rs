@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::timeout;
 use trow_api_oci::ByteStream;
-use trow_api_oci::proxy::PullError;
+use trow_api_oci::upstreams::PullError;
 use trow_raft_types::{NodeId, RepoName};
 
 use super::fetcher::{BlobFetcher, Opened};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tokio::time::timeout;
-use trow_api_oci::proxy::{PullError, Relayed};
+use trow_api_oci::upstreams::{PullError, UpstreamList};
 use trow_api_spec::UpstreamName;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::Digest;
@@ -40,7 +40,7 @@ pub struct ListFetcher {
 
 impl ListFetcher {
     /// The upstream's list, or the cached one if the upstream does not answer.
-    pub async fn list(&self, name: &UpstreamName, list: &List) -> Result<Relayed, PullError> {
+    pub async fn list(&self, name: &UpstreamName, list: &List) -> Result<UpstreamList, PullError> {
         match list {
             List::Tags { n, last } => self.tags(name, *n, last.as_deref()).await,
             List::Referrers { subject, artifact_type } => {
@@ -58,7 +58,7 @@ impl ListFetcher {
         name: &UpstreamName,
         n: Option<usize>,
         last: Option<&str>,
-    ) -> Result<Relayed, PullError> {
+    ) -> Result<UpstreamList, PullError> {
         let none = match self.ask(name, self.registries.tags(name, n, last)).await? {
             Ok(relayed) => return Ok(relayed),
             Err(none) => none,
@@ -73,7 +73,7 @@ impl ListFetcher {
         tags.truncate(limit);
         let next = tags.last().filter(|_| more).map(|tag| tag.as_str().to_owned());
         let json = json!({ "name": name.repo(), "tags": tags }).to_string().into();
-        Ok(Relayed { json, next, filtered: false, stale: Some(none.stale) })
+        Ok(UpstreamList { json, next, filtered: false, stale: Some(none.stale) })
     }
 
     async fn referrers(
@@ -81,7 +81,7 @@ impl ListFetcher {
         name: &UpstreamName,
         subject: &Digest,
         artifact_type: Option<&str>,
-    ) -> Result<Relayed, PullError> {
+    ) -> Result<UpstreamList, PullError> {
         let asked = self.ask(name, self.registries.referrers(name, subject, artifact_type, None)).await?;
         let none = match asked {
             Ok(relayed) => return Ok(relayed),
@@ -99,7 +99,7 @@ impl ListFetcher {
             return Err(none.error);
         }
         let filtered = artifact_type.is_some();
-        Ok(Relayed { json: index(cached), next: None, filtered, stale: Some(none.stale) })
+        Ok(UpstreamList { json: index(cached), next: None, filtered, stale: Some(none.stale) })
     }
 
     /// Asks the upstream, if that is allowed.
@@ -107,7 +107,7 @@ impl ListFetcher {
         &self,
         name: &UpstreamName,
         asked: impl Future<Output = Result<ListPage, UpstreamError>>,
-    ) -> Result<Result<Relayed, NoList>, PullError> {
+    ) -> Result<Result<UpstreamList, NoList>, PullError> {
         if RepoRules::of(&self.registries, name)?.offline {
             return Ok(Err(NoList::of(name, PullError::Offline)));
         }
@@ -116,7 +116,7 @@ impl ListFetcher {
             Err(UpstreamError::Unavailable { why, retry: RETRY })
         });
         Ok(match answer {
-            Ok(ListPage { json, next, filtered }) => Ok(Relayed { json, next, filtered, stale: None }),
+            Ok(ListPage { json, next, filtered }) => Ok(UpstreamList { json, next, filtered, stale: None }),
             Err(error) => Err(NoList::of(name, errors::from_upstream(error))),
         })
     }

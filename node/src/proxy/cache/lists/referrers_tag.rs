@@ -8,7 +8,7 @@
 use futures::{StreamExt as _, stream};
 use serde::Deserialize;
 use serde_json::Value;
-use trow_api_oci::proxy::{PullError, Relayed};
+use trow_api_oci::upstreams::{PullError, UpstreamList};
 use trow_api_spec::UpstreamName;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, Reference, Tag};
@@ -35,8 +35,8 @@ pub async fn referrers(
     manifests: &Manifests,
     name: &UpstreamName,
     subject: &Digest,
-) -> Result<Relayed, PullError> {
-    let list = |found, stale| Relayed { json: index(found), next: None, filtered: false, stale };
+) -> Result<UpstreamList, PullError> {
+    let list = |found, stale| UpstreamList { json: index(found), next: None, filtered: false, stale };
     let Some(tag) = referrers_tag(subject) else { return Ok(list(Vec::new(), None)) };
     let pulled = match manifests.manifest(name, &Reference::Tag(tag), false).await {
         Ok(pulled) => pulled,

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tracing::info;
 use trow_api_spec::UpstreamName;
 use trow_api_spec::manifest::kind;
-use trow_api_spec::manifest::parse::{self, Parsed};
+use trow_api_spec::manifest::parse::{self, ParsedManifest};
 use trow_raft_types::{Digest, RepoName};
 
 /// How long a manifest is kept. By then it is recorded or purged; if it could not be recorded, it is fetched
@@ -31,14 +31,14 @@ pub struct UpstreamManifest {
     /// All of it.
     pub bytes: Bytes,
     /// The parsed manifest, if it would be valid as a push.
-    pub parsed: Option<Arc<Parsed>>,
+    pub parsed: Option<Arc<ParsedManifest>>,
 }
 
 impl UpstreamManifest {
     /// Parses what an upstream sent. A manifest that cannot be parsed is still served.
     pub fn read(name: &UpstreamName, digest: Digest, media_type: &str, bytes: Bytes) -> UpstreamManifest {
         // Nodes of older versions forward the upstream's media type unchecked.
-        let media_type = kind::of(&bytes, Some(media_type)).unwrap_or_else(|| media_type.to_owned());
+        let media_type = kind::detect(&bytes, Some(media_type)).unwrap_or_else(|| media_type.to_owned());
         let parsed = match parse::parse(digest, Some(&media_type), bytes.clone()) {
             Ok(parsed) => Some(Arc::new(parsed)),
             Err(error) => {

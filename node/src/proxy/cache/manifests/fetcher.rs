@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use trow_api_oci::proxy::{PullError, Pulled};
+use trow_api_oci::upstreams::{PullError, PulledManifest};
 use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, Reference};
 
@@ -47,7 +47,7 @@ impl ManifestFetcher {
         name: &UpstreamName,
         reference: &Reference,
         head: bool,
-    ) -> Result<Pulled, PullError> {
+    ) -> Result<PulledManifest, PullError> {
         let rules = &RepoRules::of(&self.registries, name)?;
         let request = Request { name, reference, head, rules };
         match reference {
@@ -63,7 +63,7 @@ impl ManifestFetcher {
         name: &UpstreamName,
         digest: &Digest,
         head: bool,
-    ) -> Result<Option<Pulled>, PullError> {
+    ) -> Result<Option<PulledManifest>, PullError> {
         let Some(here) = self.local.get(name.as_stored(), digest)? else { return Ok(None) };
         if here.recorded.is_none() {
             self.recorder.record(name, NewRecord::manifest(*digest));
@@ -71,7 +71,7 @@ impl ManifestFetcher {
         Ok(Some(here.into_answer(head)))
     }
 
-    async fn by_digest(&self, request: Request<'_>, digest: &Digest) -> Result<Pulled, PullError> {
+    async fn by_digest(&self, request: Request<'_>, digest: &Digest) -> Result<PulledManifest, PullError> {
         let Request { name, reference, head, rules } = request;
         if let Some(here) = self.local(name, digest, head)? {
             return Ok(here);
@@ -92,7 +92,7 @@ impl ManifestFetcher {
         }
     }
 
-    async fn by_tag(&self, request: Request<'_>) -> Result<Pulled, PullError> {
+    async fn by_tag(&self, request: Request<'_>) -> Result<PulledManifest, PullError> {
         let Request { name, reference, rules, .. } = request;
         let (recorded, memory) = self.tags.lookup(name, reference)?;
         match decide(recorded, &memory, rules, self.answers.now()) {
@@ -111,7 +111,7 @@ impl ManifestFetcher {
     }
 
     /// Waits for the upstream, but serves `cached` when that takes too long or fails.
-    async fn refreshed_or(&self, request: Request<'_>, cached: &Digest) -> Result<Pulled, PullError> {
+    async fn refreshed_or(&self, request: Request<'_>, cached: &Digest) -> Result<PulledManifest, PullError> {
         let refresh = self.tags.refresh(request.name, request.reference);
         let (why, error) = match refresh.within(REFRESH_WAIT).await {
             Some(Ok(())) => return self.answered(request).await,
@@ -130,14 +130,14 @@ impl ManifestFetcher {
     }
 
     /// Waits for the upstream, and answers as it does.
-    async fn refreshed(&self, request: Request<'_>) -> Result<Pulled, PullError> {
+    async fn refreshed(&self, request: Request<'_>) -> Result<PulledManifest, PullError> {
         let Request { name, reference, .. } = request;
         self.tags.refresh(name, reference).within(WAIT).await.unwrap_or_else(|| Err(slow(name)))?;
         self.answered(request).await
     }
 
     /// Serves the upstream's last answer, unless something newer has been recorded since.
-    async fn answered(&self, request: Request<'_>) -> Result<Pulled, PullError> {
+    async fn answered(&self, request: Request<'_>) -> Result<PulledManifest, PullError> {
         let Request { name, reference, head, rules } = request;
         let (recorded, memory) = self.tags.lookup(name, reference)?;
         match (memory.valid(recorded).map(|last| &last.answer), recorded) {
@@ -149,7 +149,7 @@ impl ManifestFetcher {
                 self.registries.may_fetch(name).map_err(errors::from_upstream)?;
                 let (digest, media_type, size) = (*digest, media_type.clone(), *size);
                 let index = self.local.applied()?;
-                Ok(Pulled { digest, media_type, size, bytes: None, index, stale: None })
+                Ok(PulledManifest { digest, media_type, size, bytes: None, index, stale: None })
             }
             (Some(Answer::Is { digest, .. }), _) => self.serve(request, digest, None).await,
             (Some(Answer::Gone), Some(recorded)) if !rules.follow_deletes => {
@@ -168,7 +168,7 @@ impl ManifestFetcher {
         request: Request<'_>,
         digest: &Digest,
         stale: Option<Stale>,
-    ) -> Result<Pulled, PullError> {
+    ) -> Result<PulledManifest, PullError> {
         let Request { name, reference, head, .. } = request;
         let mut pulled = match self.local.get(name.as_stored(), digest)? {
             Some(here) => here.into_answer(head),
@@ -189,13 +189,13 @@ impl ManifestFetcher {
     }
 
     /// A manifest from the upstream, waited for.
-    async fn fetched(&self, name: &UpstreamName, digest: &Digest) -> Result<Pulled, PullError> {
+    async fn fetched(&self, name: &UpstreamName, digest: &Digest) -> Result<PulledManifest, PullError> {
         let fetched = self.downloads.fetch(name, digest, true).within(WAIT).await;
         let manifest = fetched.unwrap_or_else(|| Err(slow(name)))?;
         let index = self.local.applied()?;
         let size = manifest.bytes.len() as u64;
         let (digest, media_type) = (manifest.digest, manifest.media_type);
-        Ok(Pulled { digest, media_type, size, bytes: Some(manifest.bytes), index, stale: None })
+        Ok(PulledManifest { digest, media_type, size, bytes: Some(manifest.bytes), index, stale: None })
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tracing::warn;
-use trow_api_oci::proxy::PullError;
+use trow_api_oci::upstreams::PullError;
 use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, Reference, RepoName};
 

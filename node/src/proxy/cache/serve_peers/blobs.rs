@@ -41,7 +41,7 @@ async fn blob(
     fetcher.local.store.indexed().await;
     let mut reply = Response::builder().header(header::CONTENT_TYPE, OCTETS);
     let failed = |error: http::Error| Refused(Fault::unavailable(error));
-    let name = UpstreamName::of_stored(&repo_of(&headers)?).ok_or(Fault::Unknown)?;
+    let name = UpstreamName::from_stored(&repo_of(&headers)?).ok_or(Fault::Unknown)?;
     may_tell(&fetcher.upstream.registries, &name, headers.contains_key(wire::FOR_USER))?;
     if method == http::Method::HEAD {
         let size = match fetcher.local.size(&name, &digest) {

@@ -34,7 +34,7 @@ pub struct Answers {
 impl Answers {
     /// The repository's upstream name, if its content may be sent to the calling node.
     fn may_tell(&self, repo: &RepoName, for_user: bool) -> Option<UpstreamName> {
-        UpstreamName::of_stored(repo).filter(|name| may_tell(&self.registries, name, for_user).is_ok())
+        UpstreamName::from_stored(repo).filter(|name| may_tell(&self.registries, name, for_user).is_ok())
     }
 }
 

@@ -96,7 +96,7 @@ fn count(view: &View, last: Option<&Count>, again: bool) -> Result<(Count, usize
     };
     let mut repos = BTreeMap::new();
     for name in names {
-        if let Some(tags) = last.and_then(|last| last.repos.get(&name)).filter(|tags| tags.stamp.holds()) {
+        if let Some(tags) = last.and_then(|last| last.repos.get(&name)).filter(|tags| tags.stamp.is_valid()) {
             repos.insert(name, tags.clone());
             continue;
         }

@@ -4,8 +4,8 @@ mod attached;
 mod copies;
 
 use serde::Deserialize;
-use trow_api_policy::access::{Rights, Verb};
-use trow_api_policy::retention::running::{refusal, resolve};
+use trow_api_policy::access::{Permissions, Verb};
+use trow_api_policy::retention::running::{in_use_message, resolve};
 use trow_raft_state::{StateError, TagRow, View};
 use trow_raft_types::{Digest, Reference, Tag};
 
@@ -59,7 +59,7 @@ pub(super) async fn get(
     let (browse, repo) = (&admin.browse, query.name.repo.clone());
     viewer.check(&repo)?;
     let (reference, may_pull) = (query.reference()?, viewer.rights.may(Verb::Pull, &repo));
-    let has_name = viewer.rights.has_name();
+    let has_name = viewer.rights.is_authenticated();
     let (stale, viewer, may_delete) = (browse.is_stale().await, viewer.clone(), browse.may_delete);
     let known =
         browse.read(move |view| read(Manifests::new(view, &repo), &viewer, &reference, may_delete)).await?;
@@ -168,7 +168,7 @@ fn tagged_before(manifests: &Manifests<'_>, digest: &Digest) -> Result<Option<Di
 /// What `/v2` would accept from the caller.
 fn changes(
     manifests: &Manifests<'_>,
-    rights: &Rights,
+    rights: &Permissions,
     (tag, digest): (Option<&Tag>, &Digest),
     may_delete: bool,
 ) -> Result<ChangesDocument, StateError> {
@@ -177,7 +177,7 @@ fn changes(
     if !may_delete || !rights.may(Verb::Delete, repo) {
         return Ok(ChangesDocument { move_tag, delete_tag: false, delete_image: false, why_not: None });
     }
-    let (runs, fixed) = (refusal(view, repo, digest)?, rights.undeletable_tags(repo));
+    let (runs, fixed) = (in_use_message(view, repo, digest)?, rights.undeletable_tags(repo));
     let delete_tag = runs.is_none() && tag.is_some_and(|tag| !fixed.contains(tag));
     let why_not = runs.or(first_immutable(view, &fixed, repo, digest)?);
     Ok(ChangesDocument { move_tag, delete_tag, delete_image: why_not.is_none(), why_not })

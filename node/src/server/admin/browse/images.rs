@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use serde::Deserialize;
 use trow_raft_state::{StateError, View};
-use trow_raft_types::request::within;
+use trow_raft_types::request::wildcard_match;
 use trow_raft_types::{Digest, RepoName, Tag};
 
 use super::listing::{Listed, Listing, Which};
@@ -102,7 +102,7 @@ impl ImagesQuery {
     }
 
     fn matches(&self, tag: &Tag) -> bool {
-        self.tag.as_ref().is_none_or(|pattern| within(pattern, tag.as_str()))
+        self.tag.as_ref().is_none_or(|pattern| wildcard_match(pattern, tag.as_str()))
     }
 
     /// The page without platforms, and the parts of each of its images.

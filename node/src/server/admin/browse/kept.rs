@@ -80,7 +80,7 @@ impl KeptListings {
     fn find(&self, of: &(RepoName, Which), asked: u64) -> Option<Arc<Listing>> {
         let mut kept = self.lock();
         let at =
-            kept.iter().position(|one| one.of == *of && (one.stamp.holds() || one.stamp.at() >= asked))?;
+            kept.iter().position(|one| one.of == *of && (one.stamp.is_valid() || one.stamp.at() >= asked))?;
         let found = Kept { asked_at: Instant::now(), ..kept.remove(at) };
         let listing = found.listing.clone();
         kept.push(found);

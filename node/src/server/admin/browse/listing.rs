@@ -91,7 +91,7 @@ fn tagged(view: &View, repo: &RepoName, limit: usize) -> Result<Option<Listing>,
         }
     }
     // Small keys, which are quicker to sort than the rows.
-    let mut order: Vec<(u64, u32)> = rows.iter().zip(0..).map(|(row, at)| (row.0.number(), at)).collect();
+    let mut order: Vec<(u64, u32)> = rows.iter().zip(0..).map(|(row, at)| (row.0.prefix_u64(), at)).collect();
     order.sort_unstable_by(|a, b| {
         let (one, other) = (&rows[a.1 as usize], &rows[b.1 as usize]);
         a.0.cmp(&b.0).then_with(|| {
@@ -123,7 +123,7 @@ fn untagged(view: &View, repo: &RepoName, limit: usize) -> Result<Option<Listing
     let (mut images, mut listed) = (Vec::new(), HashSet::new());
     for (read, found) in Page::all(|from| view.manifests_of(repo, from)).enumerate() {
         let (digest, row) = found?;
-        listed.extend(row.children.iter().map(Digest::number));
+        listed.extend(row.children.iter().map(Digest::prefix_u64));
         if read == limit || listed.len() > limit {
             return Ok(None);
         }
@@ -132,12 +132,12 @@ fn untagged(view: &View, repo: &RepoName, limit: usize) -> Result<Option<Listing
             images.push(Listed { digest, revision: row.index, tags: 0..0, newest: 0 });
         }
     }
-    images.retain(|image| !listed.contains(&image.digest.number()));
+    images.retain(|image| !listed.contains(&image.digest.prefix_u64()));
     Ok(Some(Listing { images, tags: Vec::new() }))
 }
 
 /// Whether the tag only attaches something to an image of the repository.
 pub(super) fn is_attachment(view: &View, repo: &RepoName, tag: &Tag) -> Result<bool, StateError> {
-    let Some(subject) = Subject::named_by(tag) else { return Ok(false) };
-    Ok(view.tag(repo, tag)?.is_some_and(|row| !subject.is(&row.digest)) && subject.is_in(view, repo)?)
+    let Some(subject) = Subject::from_tag_name(tag) else { return Ok(false) };
+    Ok(view.tag(repo, tag)?.is_some_and(|row| !subject.matches(&row.digest)) && subject.is_in(view, repo)?)
 }

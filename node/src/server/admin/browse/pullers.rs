@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use http::Uri;
 use tokio::time::{Instant, timeout, timeout_at};
-use trow_api_policy::access::Rights;
+use trow_api_policy::access::Permissions;
 use trow_api_policy::retention::running::resolve;
 use trow_raft_state::StateError;
 use trow_raft_types::Reference;
@@ -44,7 +44,7 @@ struct Tally {
 
 pub(in crate::server::admin) async fn get(
     admin: &Admin,
-    rights: &Rights,
+    rights: &Permissions,
     uri: &Uri,
 ) -> Result<PullersDocument, AdminError> {
     let query: ImageQuery = query(uri)?;

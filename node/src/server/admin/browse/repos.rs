@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use serde::Deserialize;
 use trow_api_policy::access::Verb;
 use trow_raft_types::RepoName;
-use trow_raft_types::request::within;
+use trow_raft_types::request::wildcard_match;
 
 use super::count::Count;
 use super::pulls::Pulls;
@@ -68,8 +68,9 @@ struct Figures<'f> {
 
 impl Figures<'_> {
     fn page(&self, mut names: Vec<RepoName>, query: &ReposQuery, after: Option<&Place>) -> ReposDocument {
-        let is_wanted =
-            |name: &RepoName| query.pattern.as_ref().is_none_or(|pattern| within(pattern, name.as_str()));
+        let is_wanted = |name: &RepoName| {
+            query.pattern.as_ref().is_none_or(|pattern| wildcard_match(pattern, name.as_str()))
+        };
         let sizes = self.count.map(|count| count.shares.among(&|name| self.viewer.sees(name), &is_wanted));
         let bytes = |name: &RepoName| sizes.as_ref()?.of(name);
         let tags = |name: &RepoName| self.count?.repos.get(name);

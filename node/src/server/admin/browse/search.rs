@@ -163,9 +163,9 @@ fn digests(view: &View, viewer: &Viewer, digits: &str, found: &mut SearchDocumen
             Ok(count <= PAGE)
         };
         if is_manifest {
-            view.manifests_beginning(&bytes, &mut see)
+            view.manifests_with_prefix(&bytes, &mut see)
         } else {
-            view.links_beginning(&bytes, &mut see)
+            view.links_with_prefix(&bytes, &mut see)
         }?;
         found.complete &= count <= PAGE;
         for (digest, repos) in places {
@@ -185,7 +185,9 @@ fn describe(
     let (mut kind, mut images) =
         (if is_manifest { DigestKind::Manifest } else { DigestKind::Layer }, Vec::new());
     for repo in &repos {
-        let Some(manifest) = (if is_manifest { Some(digest) } else { view.lists(repo, &digest)? }) else {
+        let Some(manifest) =
+            (if is_manifest { Some(digest) } else { view.first_manifest_referencing(repo, &digest)? })
+        else {
             continue;
         };
         let mut manifests = Manifests::new(view, repo);

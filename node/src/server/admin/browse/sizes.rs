@@ -66,7 +66,7 @@ impl Shares {
             Ok(())
         };
         let (mut blob, mut set) = (None, Vec::new());
-        view.links_beginning(&[], &mut |digest, repo| {
+        view.links_with_prefix(&[], &mut |digest, repo| {
             if blob != Some(digest) {
                 add(blob.replace(digest), &set)?;
                 set.clear();

@@ -191,6 +191,6 @@ fn document(one: &CachedManifest, held: &[(NodeId, BTreeSet<Digest>)], page: &Pa
         nodes,
         pinned: one.pinned,
         pushed_at: rfc3339(one.row.pushed_at),
-        unused_ms: page.time.saturating_sub(one.cached.asked_for),
+        unused_ms: page.time.saturating_sub(one.cached.requested_at),
     }
 }

@@ -1,26 +1,26 @@
 //! How cached images, and places in their list, are written in requests and replies.
 
-use trow_api_spec::{Host, Image, InvalidImage, UpstreamName};
-use trow_raft_types::name::CACHED;
+use trow_api_spec::{Host, InvalidImage, UpstreamImage, UpstreamName};
+use trow_raft_types::name::CACHED_PREFIX;
 use trow_raft_types::{Digest, Reference, RepoName};
 
 use crate::server::admin::error::AdminError;
 
 /// Reads an image.
-pub(super) fn image(text: &str) -> Result<Image, AdminError> {
+pub(super) fn image(text: &str) -> Result<UpstreamImage, AdminError> {
     text.parse().map_err(|error: InvalidImage| AdminError::BadRequest(error.to_string()))
 }
 
 /// The prefix of the names of all cached repositories, or of those of one registry.
 pub(super) fn prefix(host: Option<&str>) -> Result<String, AdminError> {
-    let Some(host) = host else { return Ok(CACHED.to_owned()) };
+    let Some(host) = host else { return Ok(CACHED_PREFIX.to_owned()) };
     let host: Host = host.parse().map_err(|error| AdminError::BadRequest(format!("host={host}: {error}")))?;
     Ok(host.stored_prefix())
 }
 
 /// A repository by its upstream's name.
 pub(super) fn repository(repo: &RepoName) -> String {
-    UpstreamName::of_stored(repo).map_or_else(|| repo.to_string(), |name| name.to_string())
+    UpstreamName::from_stored(repo).map_or_else(|| repo.to_string(), |name| name.to_string())
 }
 
 /// An image by its upstream's name.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use http::Uri;
 use serde::Deserialize;
-use trow_api_spec::Image;
+use trow_api_spec::UpstreamImage;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Command, Digest, Reference, RepoName};
@@ -43,7 +43,11 @@ pub(in crate::server::admin) async fn purge(
     }
 }
 
-async fn purge_image(metadata: &Metadata, actor: &str, image: &Image) -> Result<PurgedDocument, AdminError> {
+async fn purge_image(
+    metadata: &Metadata,
+    actor: &str,
+    image: &UpstreamImage,
+) -> Result<PurgedDocument, AdminError> {
     let view = metadata.read(CONFIRM_FOR_CHANGE).await?;
     let repo = image.name.as_stored();
     let digest = match &image.reference {

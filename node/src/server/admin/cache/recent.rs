@@ -36,7 +36,7 @@ pub(super) fn page(
     n: usize,
 ) -> Result<(Vec<Cached>, Option<String>), StateError> {
     let mut first: Vec<Place> = Vec::new();
-    each_image(view, prefix, &mut |Cached { repo, digest, asked_for }| {
+    each_image(view, prefix, &mut |Cached { repo, digest, requested_at: asked_for }| {
         let place = Place(Reverse(asked_for), repo, digest);
         if after.is_none_or(|after| place > *after) {
             first.insert(first.partition_point(|earlier| *earlier < place), place);
@@ -47,7 +47,7 @@ pub(super) fn page(
     first.truncate(n);
     let last = first.last().filter(|_| has_more);
     let next = last.map(|Place(Reverse(time), repo, digest)| format!("{time},{}", cursor(repo, digest)));
-    let cached = |Place(Reverse(asked_for), repo, digest)| Cached { repo, digest, asked_for };
+    let cached = |Place(Reverse(asked_for), repo, digest)| Cached { repo, digest, requested_at: asked_for };
     Ok((first.into_iter().map(cached).collect(), next))
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use trow_api_spec::UpstreamName;
 use trow_raft_state::{StateError, View};
-use trow_raft_types::name::CACHED;
+use trow_raft_types::name::CACHED_PREFIX;
 
 use super::recent;
 use crate::audit::line::{now, timestamp};
@@ -38,8 +38,8 @@ pub(in crate::server::admin) async fn registries(
 
 fn images_by_host(view: &View) -> Result<BTreeMap<String, u64>, StateError> {
     let mut images = BTreeMap::new();
-    recent::each_image(view, CACHED, &mut |image| {
-        if let Some(name) = UpstreamName::of_stored(&image.repo) {
+    recent::each_image(view, CACHED_PREFIX, &mut |image| {
+        if let Some(name) = UpstreamName::from_stored(&image.repo) {
             *images.entry(name.host().to_string()).or_default() += 1;
         }
     })?;

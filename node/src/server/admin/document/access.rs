@@ -1,7 +1,7 @@
 //! The documents of `access…` and `robots…`. Times are RFC 3339.
 
 use serde::{Deserialize, Serialize};
-use trow_api_policy::access::explain::{Explanation, RightHolder};
+use trow_api_policy::access::explain::{Explanation, Grantee};
 
 /// The request `POST access/explain`. With neither `who` nor `token` it asks who may do something.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -34,7 +34,7 @@ pub struct AccessAnswer {
     /// Why the token is refused.
     pub refused: Option<String>,
     /// Everybody who may do something; null if a caller was named.
-    pub holders: Option<Vec<RightHolder>>,
+    pub holders: Option<Vec<Grantee>>,
     /// Whether no quorum confirmed this.
     pub stale: bool,
 }

@@ -160,7 +160,7 @@ impl From<Decision> for BeforeDocument {
             verdict: decision.verdict.as_str().to_owned(),
             mode: decision.mode.as_str().to_owned(),
             rule: decision.rule.to_string(),
-            uncertain: decision.lacks_fact(),
+            uncertain: decision.is_lookup_failure(),
             why: decision.why,
         }
     }
@@ -169,7 +169,7 @@ impl From<Decision> for BeforeDocument {
 impl DecisionDocument {
     /// The decision about `image`, as it was given.
     pub fn new(image: &str, decision: &Decision, unchecked: Vec<String>) -> Self {
-        let listed = decision.rule.listed();
+        let listed = decision.rule.rule_ref();
         // Facts that were not looked up are named as a condition.
         let why = match unchecked.as_slice() {
             [] => decision.why.clone(),
@@ -187,9 +187,9 @@ impl DecisionDocument {
             pattern: listed.map(|listed| listed.pattern.to_string()),
             denial: decision.denial,
             why: decision.why.clone(),
-            message: decision.sentence(None),
+            message: decision.message(None),
             unchecked,
-            uncertain: decision.lacks_fact(),
+            uncertain: decision.is_lookup_failure(),
             line: None,
             last_line: None,
             resolved: None,

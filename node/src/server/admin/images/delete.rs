@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 use trow_api_policy::access::AccessRules;
-use trow_api_policy::retention::running::refusal;
+use trow_api_policy::retention::running::in_use_message;
 use trow_api_spec::image;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::command::TagCondition;
@@ -101,7 +101,7 @@ pub(super) fn first_that_runs<'m>(
     view: &View,
     mut manifests: impl Iterator<Item = (&'m RepoName, &'m Digest)>,
 ) -> Result<Option<String>, StateError> {
-    manifests.find_map(|(repo, digest)| refusal(view, repo, digest).transpose()).transpose()
+    manifests.find_map(|(repo, digest)| in_use_message(view, repo, digest).transpose()).transpose()
 }
 
 /// The same, if the manifest, or an index that lists it, has one of the `immutable` tags.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use http::Method;
 use serde::Deserialize;
-use trow_api_oci::registry::recount::Recount;
+use trow_api_oci::registry::cached_count::CachedCount;
 
 use crate::blobs::removal::peers::{AskMembers, MemberFiles};
 use crate::reclaim::report::Report;
@@ -29,7 +29,7 @@ pub(super) struct RunQuery {
 pub(super) async fn status(
     steps: &Steps,
     settings: Settings,
-    untagged: &Recount<Untagged>,
+    untagged: &CachedCount<Untagged>,
     ask: &AskMembers,
 ) -> Result<GcDocument, AdminError> {
     let (report, began, time) =

@@ -77,7 +77,7 @@ pub(super) async fn restore(
 fn places(view: &View, repo: &RepoName, tag: &Tag) -> Result<Vec<PlaceDocument>, StateError> {
     let former = view.former_tag(repo, tag)?.into_iter();
     let former =
-        former.map(|one| (one.tag, if one.was_deleted { "deleted" } else { "moved" }, Some(one.ending)));
+        former.map(|one| (one.tag, if one.was_deleted { "deleted" } else { "moved" }, Some(one.change)));
     let mut places = BTreeMap::new();
     for (row, state, ending) in former.chain(view.tag(repo, tag)?.map(|row| (row, "current", None))) {
         let last = TagMove { digest: row.digest, revision: row.revision, at: row.at, by: row.by };

@@ -133,7 +133,7 @@ fn named(view: &View, image: &Target) -> Result<Purge, StateError> {
         Some(Reference::Tag(_)) => {}
     }
     let mut purge = Purge { blobs: image.links(view)?.into_iter().collect(), ..Purge::default() };
-    for (digest, row) in trow_api_spec::image::parts(view, repo, next)? {
+    for (digest, row) in trow_api_spec::image::with_descendants(view, repo, next)? {
         purge.blobs.extend(trow_api_spec::image::blobs(view, repo, &digest, &row)?);
         purge.manifests.insert((repo.clone(), digest));
     }
@@ -146,10 +146,12 @@ fn sharers(view: &View, purge: &Purge) -> Result<BTreeSet<(RepoName, Digest)>, S
     let (mut next, mut all): (Vec<_>, _) = (purge.manifests.iter().cloned().collect(), BTreeSet::new());
     // These have no links, and the same files.
     let cached = view.cached_repos(None, usize::MAX)?;
-    next.extend(trow_api_spec::image::users_of(view, &purge.blobs)?);
+    next.extend(trow_api_spec::image::manifests_referencing(view, &purge.blobs)?);
     for blob in &purge.blobs {
         for repo in &cached {
-            next.extend(view.lists(repo, blob)?.map(|manifest| (repo.clone(), manifest)));
+            next.extend(
+                view.first_manifest_referencing(repo, blob)?.map(|manifest| (repo.clone(), manifest)),
+            );
         }
     }
     if purge.blobs.is_empty() {

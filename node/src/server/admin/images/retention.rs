@@ -9,11 +9,11 @@ use serde::Deserialize;
 use trow_api_oci::registry::quota;
 use trow_api_policy::image_policy::LENGTH_MAX;
 use trow_api_policy::retention::plan::Clock;
-use trow_api_policy::retention::{self, Rules};
+use trow_api_policy::retention::{self, RetentionPolicy};
 use trow_api_spec::ImageName;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
-use trow_raft_types::{Command, Outcome, Reference, Refusal, RepoName};
+use trow_raft_types::{Command, Outcome, Reference, Rejection, RepoName};
 
 use super::Target;
 use crate::reclaim::steps::Steps;
@@ -54,9 +54,9 @@ pub(super) async fn get(metadata: &Metadata) -> Result<PolicyDocument, AdminErro
     Ok(PolicyDocument { revision, document, warnings: Vec::new(), stale })
 }
 
-async fn read(body: Body) -> Result<(Rules, String), AdminError> {
+async fn read(body: Body) -> Result<(RetentionPolicy, String), AdminError> {
     let text = request::text(body, "a retention policy", LENGTH_MAX).await?;
-    Ok((Rules::parse(&text).map_err(AdminError::Policy)?, text))
+    Ok((RetentionPolicy::parse(&text).map_err(AdminError::Policy)?, text))
 }
 
 pub(super) async fn set(
@@ -70,14 +70,14 @@ pub(super) async fn set(
     let applied = metadata
         .propose(actor, Command::SetRetention { base: query.revision, document: text.into() })
         .await?;
-    if let Outcome::Refused(Refusal::RevisionDiffers { current }) = applied.outcome {
+    if let Outcome::Rejected(Rejection::RevisionDiffers { current }) = applied.outcome {
         return Err(AdminError::Conflict(format!(
             "the retention policy was not set, because it has changed to revision {current}: see `trow retention \
              diff`"
         )));
     }
     let applied = accepted(applied)?;
-    tracing::info!(revision = applied.index, deletes = rules.deletes, "retention policy updated");
+    tracing::info!(revision = applied.index, deletes = rules.deletion_enabled, "retention policy updated");
     let warnings = [
         (!settings.knows_running, "images in use are not tracked, because retention.running is false"),
         (settings.interval.is_zero(), "nothing is deleted while gc.interval is 0"),
@@ -85,7 +85,7 @@ pub(super) async fn set(
     ];
     let warnings = warnings
         .iter()
-        .filter(|(holds, _)| *holds && rules.deletes)
+        .filter(|(holds, _)| *holds && rules.deletion_enabled)
         .map(|(_, text)| (*text).to_owned())
         .collect();
     let log_id = applied.index;
@@ -101,17 +101,17 @@ pub(super) async fn plan(
 ) -> Result<PlanDocument, AdminError> {
     let rules = Arc::new(match body {
         Some(body) => read(body).await?.0,
-        None => steps.read(Rules::in_state).await?,
+        None => steps.read(RetentionPolicy::load).await?,
     });
-    let deletes = rules.deletes && settings.may_delete && !settings.interval.is_zero();
+    let deletes = rules.deletion_enabled && settings.may_delete && !settings.interval.is_zero();
     let running = running_list(&steps.metadata.local(), settings)?;
     let mut plan = PlanDocument { running, deletes, due: Vec::new(), limits: Vec::new(), next: None };
     for limit in if query.after.is_none() { rules.limits.clone() } else { Vec::new() } {
-        let (repos, size) = (limit.repos.written(), limit.size);
+        let (repos, size) = (limit.repos.to_strings(), limit.size);
         plan.limits.push(LimitDocument {
             repos,
             size,
-            used: steps.read(move |view| quota::used(view, &limit)).await?,
+            used: steps.read(move |view| quota::used_bytes(view, &limit)).await?,
         });
     }
     let clock = Clock { now: SystemTime::now(), grace: settings.grace };
@@ -123,7 +123,7 @@ pub(super) async fn plan(
         plan.due.extend(due.into_iter().map(|due| DueDocument {
             image: Target::of(&repo, due.reference).to_string(),
             rule: format!("delete[{}]", due.rule),
-            in_ms: u64::try_from(due.left.as_millis()).unwrap_or(u64::MAX),
+            in_ms: u64::try_from(due.notice_remaining.as_millis()).unwrap_or(u64::MAX),
         }));
         if steps.is_time_up() {
             return Ok(PlanDocument { next: Some(repo), ..plan });
@@ -156,7 +156,7 @@ pub(super) async fn users(
 fn users_of(view: &View, image: &Target) -> Result<Option<Vec<UserDocument>>, StateError> {
     let (manifests, time, mut users) = (image.manifests(view)?, view.time()?, Vec::new());
     for manifest in &manifests {
-        for one in retention::running::users(view, &image.repo, manifest)? {
+        for one in retention::running::workloads(view, &image.repo, manifest)? {
             let gone_ms = one.gone_since.map(|since| time.saturating_sub(since));
             users.extend(one.users.into_iter().map(|user| UserDocument {
                 user,

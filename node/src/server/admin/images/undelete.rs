@@ -189,7 +189,7 @@ impl Restoration {
         for undoable in Page::all(|from| view.undoable(from)) {
             let Undoable { repo: other, reference, since } = undoable?;
             let subject = match &reference {
-                Reference::Tag(tag) => Subject::named_by(tag),
+                Reference::Tag(tag) => Subject::from_tag_name(tag),
                 Reference::Digest(digest) => {
                     if let Some(revoked) = attached.get_mut(&Subject::of(digest)) {
                         revoked.clear();

@@ -9,9 +9,9 @@ use std::time::Duration;
 use axum::body::Body;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::Instant;
-use trow_api_admission::{ExplainedImage, Explainer, Question, SEEN_MAX, SeenImage, SeenList};
-use trow_api_policy::access::{ClusterRight, Rights};
-use trow_api_policy::image_policy::{LENGTH_MAX, Labels, Lines, Policy};
+use trow_api_admission::{ExplainQuery, ExplainedImage, Explainer, SEEN_MAX, SeenImage, SeenList};
+use trow_api_policy::access::{ClusterPermission, Permissions};
+use trow_api_policy::image_policy::{LENGTH_MAX, Labels, Policy, SourceMap};
 
 use super::DEFAULT_NAMESPACE;
 use crate::audit::line::timestamp;
@@ -38,7 +38,7 @@ const BATCHES_AT_ONCE: usize = 4;
 /// A policy with its text.
 struct ReadPolicy {
     policy: Arc<Policy>,
-    lines: Lines,
+    lines: SourceMap,
     /// None if it is not set.
     revision: Option<u64>,
 }
@@ -47,7 +47,7 @@ impl ReadPolicy {
     async fn parse(text: String, revision: Option<u64>) -> Result<ReadPolicy, AdminError> {
         let read = move || {
             let policy = Arc::new(Policy::parse(&text).map_err(AdminError::Policy)?);
-            Ok(ReadPolicy { policy, lines: Lines::of(&text), revision })
+            Ok(ReadPolicy { policy, lines: SourceMap::new(&text), revision })
         };
         blocking(read).await
     }
@@ -63,17 +63,19 @@ struct Judge<'a> {
 /// Answers the request.
 pub(in crate::server::admin) async fn explain(
     admin: &Admin,
-    rights: &Rights,
+    rights: &Permissions,
     body: Body,
 ) -> Result<ExplainDocument, AdminError> {
-    let may_view = rights.decide_cluster(ClusterRight::View).is_some();
+    let may_view = rights.decide_cluster(ClusterPermission::View).is_some();
     let request = read_request(body, may_view).await?;
     let (view, stale) = read_or_stale(&admin.metadata).await;
     let set = match view.policy()? {
         Some(row) => {
             ReadPolicy::parse(String::from_utf8_lossy(&row.document).into(), Some(row.revision)).await?
         }
-        None => ReadPolicy { policy: Arc::new(Policy::allow_all()), lines: Lines::of(""), revision: None },
+        None => {
+            ReadPolicy { policy: Arc::new(Policy::allow_all()), lines: SourceMap::new(""), revision: None }
+        }
     };
     drop(view);
     let (explainer, mut answer) = (&admin.explainer, ExplainDocument::default());
@@ -88,11 +90,11 @@ pub(in crate::server::admin) async fn explain(
     };
     answer.adds_digests = judge.by.policy.mutate().tag_to_digest;
     let namespace = request.namespace.unwrap_or_else(|| DEFAULT_NAMESPACE.to_owned());
-    let question = Question {
+    let question = ExplainQuery {
         namespace: &namespace,
         labels: request.labels.as_ref(),
         images: &request.images,
-        only_for: Some(rights).filter(|_| !may_view),
+        permissions: Some(rights).filter(|_| !may_view),
         resolve: request.resolve,
         deadline: Instant::now() + FACTS,
     };
@@ -149,11 +151,11 @@ impl Judge<'_> {
     /// The decisions, and the labels that the namespace was taken to have.
     async fn decide(
         &self,
-        question: Question<'_>,
+        question: ExplainQuery<'_>,
     ) -> Result<(Vec<DecisionDocument>, Option<Labels>), AdminError> {
         let before = async {
             let Some(set) = &self.before else { return Ok(Vec::new()) };
-            let question = Question { resolve: false, ..question };
+            let question = ExplainQuery { resolve: false, ..question };
             self.explainer.decide(&set.policy, set.revision, question).await.map(|explained| explained.images)
         };
         // At once, so that both have the same time for their facts.
@@ -177,17 +179,17 @@ impl Judge<'_> {
     async fn decide_seen(
         &self,
         seen: BTreeMap<String, Vec<String>>,
-        question: Question<'_>,
+        question: ExplainQuery<'_>,
     ) -> Result<Vec<DecisionDocument>, AdminError> {
         let mut batches = Vec::new();
         for (namespace, images) in &seen {
-            batches.extend(images.chunks(BATCH).map(|images| Question { namespace, images, ..question }));
+            batches.extend(images.chunks(BATCH).map(|images| ExplainQuery { namespace, images, ..question }));
         }
         let each = (0..batches.len()).map(|at| self.decide_batch(batches[at]));
         stream::iter(each).buffered(BATCHES_AT_ONCE).try_concat().await
     }
 
-    async fn decide_batch(&self, question: Question<'_>) -> Result<Vec<DecisionDocument>, AdminError> {
+    async fn decide_batch(&self, question: ExplainQuery<'_>) -> Result<Vec<DecisionDocument>, AdminError> {
         // Most decisions need no facts, and would keep this thread from other requests until all are made.
         tokio::task::yield_now().await;
         let (mut decisions, _) = self.decide(question).await?;

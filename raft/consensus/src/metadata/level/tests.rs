@@ -7,7 +7,7 @@ use trow_raft_state::LevelRise;
 use trow_raft_types::command::{LEVEL, WAL_LEVEL};
 use trow_raft_types::{Command, Generation, Member, MemberState, NodeId, Outcome};
 
-use super::{Noted, begin_delay_anew};
+use super::{StoredWindow, restart_level_delay};
 use crate::metadata::{Metadata, ProposeError, Settings};
 
 const ME: NodeId = NodeId(1);
@@ -32,7 +32,7 @@ fn member(max_level: u32) -> Member {
 async fn start(dir: &Path, level_delay: Duration) -> Metadata {
     let begun = Instant::now();
     loop {
-        match Metadata::open(Settings { level_delay, ..Settings::alone(ME, dir) }).await {
+        match Metadata::open(Settings { level_delay, ..Settings::single_node(ME, dir) }).await {
             Ok(node) => return node,
             // Tasks of the one before it may hold the files for a moment.
             Err(error) => assert!(begun.elapsed() < Duration::from_secs(20), "open: {error}"),
@@ -67,7 +67,7 @@ async fn eventually<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
 async fn left(node: &Metadata) -> Duration {
     let rise = eventually("the rise is noted", || LevelRise::next(&node.local()).expect("readable")).await;
     assert_eq!(rise.level, LEVEL);
-    rise.left
+    rise.remaining
 }
 
 fn is_about(left: Duration, expected: Duration) -> bool {
@@ -113,7 +113,7 @@ async fn a_member_that_was_back_at_the_version_before_begins_the_delay_anew() {
     left(&node).await;
     pass(&node, 20 * HOUR).await;
     done(&node, Command::ChangeMember { member: member(LEVEL - 1) }).await;
-    let taken_back = || Noted::read(&node.local()).expect("readable").note.is_none().then_some(());
+    let taken_back = || StoredWindow::read(&node.local()).expect("readable").window.is_none().then_some(());
     eventually("the leader takes its note back", taken_back).await;
     stop(node).await;
     let node = start(dir.path(), 24 * HOUR).await;
@@ -122,7 +122,7 @@ async fn a_member_that_was_back_at_the_version_before_begins_the_delay_anew() {
     // Where a leader of the version before did not do that, the member does.
     pass(&node, 20 * HOUR).await;
     assert!(is_about(left(&node).await, 4 * HOUR));
-    assert!(begin_delay_anew(&node).await);
+    assert!(restart_level_delay(&node).await);
     assert!(is_about(left(&node).await, 24 * HOUR));
     stop(node).await;
 }
@@ -170,12 +170,13 @@ async fn the_write_ahead_file_is_used_only_when_the_state_on_disk_has_its_level(
     let wal = || std::fs::read(dir.path().join("log.wal")).expect("readable");
     left(&node).await;
     // The first checkpoint is made by the task that would begin to use the file.
-    eventually("a checkpoint", || (node.0.machine.saved().expect("readable") > 0).then_some(())).await;
+    eventually("a checkpoint", || (node.0.machine.checkpoint_index().expect("readable") > 0).then_some(()))
+        .await;
     assert!(wal().is_empty());
 
     pass(&node, HOUR + SLACK).await;
     eventually("the file is made", || (!wal().is_empty()).then_some(())).await;
-    assert!(node.0.machine.saved_view().level().expect("readable") >= WAL_LEVEL);
+    assert!(node.0.machine.checkpoint_view().level().expect("readable") >= WAL_LEVEL);
     node.0.log.flush().await.expect("flushed");
     node.propose("somebody", Command::Tick { elapsed: 1 }).await.expect("proposed");
     assert!(wal().windows(8).any(|bytes| bytes == b"somebody"));

@@ -16,16 +16,16 @@ use tokio::sync::{RwLock, RwLockReadGuard};
 use tonic::Status;
 use trow_raft_types::NodeId;
 
-use super::new_file::ReceivedFile;
-use super::refuse;
-use crate::machine::Machine;
-use crate::metadata::gate::Gate;
+use super::reject;
+use super::writer::ReceivedFile;
 use crate::metadata::raft_status::RaftStatus;
+use crate::metadata::validator::RequestValidator;
 use crate::meter::Direction;
 use crate::proto::raft as pb;
 use crate::snapshot::SnapshotData;
+use crate::state_machine::Machine;
 use crate::types::{LogId, SnapshotMeta, TypeConfig, Vote};
-use crate::{Raft, incoming, wire};
+use crate::{Raft, validation, wire};
 
 /// The vote of the leader whose snapshot is being installed, if any.
 #[derive(Default)]
@@ -55,7 +55,7 @@ pub(in crate::metadata) struct Installer {
     raft: Raft,
     machine: Machine,
     status: RaftStatus,
-    gate: Arc<Gate>,
+    validator: Arc<RequestValidator>,
 }
 
 impl Installer {
@@ -63,9 +63,9 @@ impl Installer {
         raft: Raft,
         machine: Machine,
         status: RaftStatus,
-        gate: Arc<Gate>,
+        gate: Arc<RequestValidator>,
     ) -> Installer {
-        Installer { installing: Installing::default(), raft, machine, status, gate }
+        Installer { installing: Installing::default(), raft, machine, status, validator: gate }
     }
 
     /// Installs the snapshot in `file`, which `peer` sent as leader with `vote`. Not cancel-safe.
@@ -77,17 +77,17 @@ impl Installer {
         file: ReceivedFile,
     ) -> Result<pb::SnapshotReply, Status> {
         if !self.status.accepts(&vote) {
-            return Ok(self.turned_down());
+            return Ok(self.stale_leader_reply());
         }
         self.check(peer, vote, &file, &meta).await?;
         // Taking the lock waits for the requests that Raft is still handling.
         *self.installing.0.write().await = Some(vote);
-        let reply = self.hand_over(peer, vote, meta, file).await;
+        let reply = self.submit_to_raft(peer, vote, meta, file).await;
         *self.installing.0.write().await = None;
         reply
     }
 
-    async fn hand_over(
+    async fn submit_to_raft(
         &self,
         peer: NodeId,
         vote: Vote,
@@ -100,20 +100,20 @@ impl Installer {
                 return Ok(pb::SnapshotReply { vote: Some(wire::vote_to(&later)), installed: false });
             }
         };
-        let beyond = incoming::snapshot_beyond(committed, meta.last_log_id);
-        beyond.map_err(|error| self.gate.forged(peer, &error))?;
+        let beyond = validation::check_snapshot_position(committed, meta.last_log_id);
+        beyond.map_err(|error| self.validator.reject_invalid(peer, &error))?;
         tracing::info!(snapshot = %meta, "installing snapshot");
-        let before = self.machine.installs();
+        let before = self.machine.install_count();
         let snapshot = Snapshot { meta, snapshot: SnapshotData::File(file.path.clone()) };
         let reply = self.raft.install_full_snapshot(vote, snapshot).await;
         // If Raft replied, it either moved the file into place or rejected the snapshot, because it has a later
         // leader or the snapshot is stale. A rejected file is deleted on drop. Without a reply, Raft may still
         // need the file.
-        file.taken = reply.is_err();
+        file.keep = reply.is_err();
         let reply = reply.map_err(|error| Status::internal(error.to_string()))?;
-        let installed = self.machine.installs() > before;
+        let installed = self.machine.install_count() > before;
         if installed {
-            self.machine.meter().snapshot(Direction::In);
+            self.machine.meter().record_snapshot(Direction::In);
         }
         Ok(pb::SnapshotReply { vote: Some(wire::vote_to(&reply.vote)), installed })
     }
@@ -127,11 +127,11 @@ impl Installer {
         meta: &SnapshotMeta,
     ) -> Result<(), Status> {
         let (machine, path, claimed) = (self.machine.clone(), file.path.clone(), meta.clone());
-        let checked = tokio::task::spawn_blocking(move || machine.check(&path, &claimed)).await;
+        let checked = tokio::task::spawn_blocking(move || machine.check_snapshot(&path, &claimed)).await;
         let last = meta.last_log_id.map_or(0, |id| id.index);
         checked
-            .map_err(|error| refuse::panicked(peer, &error))?
-            .map_err(|error| refuse::rows(&self.gate, peer, vote, last, error))
+            .map_err(|error| reject::panicked(peer, &error))?
+            .map_err(|error| reject::import_failed(&self.validator, peer, vote, last, error))
     }
 
     /// Makes Raft accept the leader's vote, and returns the last committed entry at that point. The inner error
@@ -149,7 +149,7 @@ impl Installer {
     }
 
     /// Returns the response to a stale leader.
-    pub(super) fn turned_down(&self) -> pb::SnapshotReply {
+    pub(super) fn stale_leader_reply(&self) -> pb::SnapshotReply {
         pb::SnapshotReply { vote: Some(wire::vote_to(&self.status.vote())), installed: false }
     }
 }

@@ -9,20 +9,20 @@ use crate::proto::raft as pb;
 use crate::proto::raft::snapshot_part::Part;
 
 /// A transfer fails if it neither completes nor delivers [`MIN_PROGRESS`] bytes within this time.
-pub(super) const IDLE: Duration = Duration::from_secs(60);
-const PROGRESS: usize = 1 << 20;
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+const MIN_PROGRESS: usize = 1 << 20;
 
 /// A stream of snapshot parts that fails if the transfer stalls.
-pub(super) struct Parts {
+pub(super) struct PartStream {
     stream: Streaming<pb::SnapshotPart>,
     deadline: Instant,
     /// The number of bytes received since the deadline was set.
     progress: usize,
 }
 
-impl Parts {
-    pub(super) fn new(stream: Streaming<pb::SnapshotPart>) -> Parts {
-        Parts { stream, deadline: Instant::now() + IDLE, progress: 0 }
+impl PartStream {
+    pub(super) fn new(stream: Streaming<pb::SnapshotPart>) -> PartStream {
+        PartStream { stream, deadline: Instant::now() + IDLE_TIMEOUT, progress: 0 }
     }
 
     pub(super) async fn next(&mut self) -> Result<Option<Part>, Status> {
@@ -32,9 +32,9 @@ impl Parts {
         let part = part?.and_then(|part| part.part);
         if let Some(Part::Data(data)) = &part {
             self.progress += data.len();
-            if self.progress >= PROGRESS {
+            if self.progress >= MIN_PROGRESS {
                 self.progress = 0;
-                self.deadline = Instant::now() + IDLE;
+                self.deadline = Instant::now() + IDLE_TIMEOUT;
             }
         }
         Ok(part)

@@ -15,33 +15,33 @@ use tonic::{Status, Streaming};
 use trow_raft_state::FORMAT;
 use trow_raft_types::NodeId;
 
+use super::arbiter::TransferArbiter;
 use super::install::Installer;
-use super::new_file::{NewFile, NewFileError, ReceivedFile};
-use super::parts::{IDLE, Parts};
-use super::refuse;
-use super::turn::Turns;
+use super::parts::{IDLE_TIMEOUT, PartStream};
+use super::reject;
+use super::writer::{ReceivedFile, SnapshotWriteError, SnapshotWriter};
 use crate::fork::{self, Fork};
-use crate::machine::Machine;
-use crate::metadata::complaints::About;
-use crate::metadata::gate::Gate;
+use crate::metadata::log_limiter::LogTopic;
 use crate::metadata::quorum::QuorumWatch;
 use crate::metadata::raft_status::RaftStatus;
+use crate::metadata::validator::RequestValidator;
 use crate::meter::Direction;
 use crate::proto::raft as pb;
 use crate::proto::raft::snapshot_part::Part;
+use crate::state_machine::Machine;
 use crate::types::Vote;
-use crate::{incoming, wire};
+use crate::{validation, wire};
 
 /// The number of bytes received between free space checks.
-const CHECK_ROOM: u64 = 8 << 20;
+const SPACE_CHECK_BYTES: u64 = 8 << 20;
 
 pub(in crate::metadata) struct SnapshotReceiver {
     machine: Machine,
     status: RaftStatus,
     quorum: Arc<QuorumWatch>,
-    gate: Arc<Gate>,
+    validator: Arc<RequestValidator>,
     installer: Arc<Installer>,
-    turns: Turns,
+    arbiter: TransferArbiter,
 }
 
 struct Transfer {
@@ -51,9 +51,9 @@ struct Transfer {
     size: u64,
     /// The index of the last entry in the snapshot.
     last: u64,
-    parts: Parts,
+    parts: PartStream,
     /// Completes when another transfer supersedes this one.
-    replaced: Pin<Box<dyn Future<Output = ()> + Send>>,
+    superseded: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
 impl SnapshotReceiver {
@@ -61,10 +61,17 @@ impl SnapshotReceiver {
         machine: Machine,
         status: RaftStatus,
         quorum: Arc<QuorumWatch>,
-        gate: Arc<Gate>,
+        gate: Arc<RequestValidator>,
         installer: Arc<Installer>,
     ) -> SnapshotReceiver {
-        SnapshotReceiver { machine, status, quorum, gate, installer, turns: Turns::default() }
+        SnapshotReceiver {
+            machine,
+            status,
+            quorum,
+            validator: gate,
+            installer,
+            arbiter: TransferArbiter::default(),
+        }
     }
 
     /// Receives a snapshot from `peer` and installs it.
@@ -73,46 +80,48 @@ impl SnapshotReceiver {
         peer: NodeId,
         parts: Streaming<pb::SnapshotPart>,
     ) -> Result<pb::SnapshotReply, Status> {
-        let mut parts = Parts::new(parts);
+        let mut parts = PartStream::new(parts);
         let Some(Part::Header(mut header)) = parts.next().await? else {
             return Err(Status::invalid_argument("a snapshot must start with a header"));
         };
         let starts = std::mem::take(&mut header.term_starts).into_iter().map(wire::log_id_from);
         let (format, size) = (header.format, header.size);
-        let (vote, meta) = incoming::snapshot(header).map_err(|error| self.gate.forged(peer, &error))?;
-        self.gate.vote(peer, &vote)?;
+        let (vote, meta) =
+            validation::snapshot(header).map_err(|error| self.validator.reject_invalid(peer, &error))?;
+        self.validator.check_vote(peer, &vote)?;
         let Some(committed) = self.status.committed_under(&vote) else {
-            return Ok(self.installer.turned_down());
+            return Ok(self.installer.stale_leader_reply());
         };
         if let Some(fork) = committed.and_then(|committed| Fork::find(committed, starts)) {
-            self.machine.terms().note_fork(fork);
+            self.machine.terms().record_fork(fork);
         }
         if self.machine.terms().fork().is_some() {
             return Err(Status::failed_precondition(fork::REJECTED));
         }
-        let beyond = incoming::snapshot_beyond(self.status.last_committed(), meta.last_log_id);
-        beyond.map_err(|error| self.gate.forged(peer, &error))?;
+        let beyond = validation::check_snapshot_position(self.status.last_committed(), meta.last_log_id);
+        beyond.map_err(|error| self.validator.reject_invalid(peer, &error))?;
         let last = meta.last_log_id.map_or(0, |id| id.index);
         if format != FORMAT {
-            return Err(refuse::format(&self.gate, peer, vote, last, format));
+            return Err(reject::unsupported_format(&self.validator, peer, vote, last, format));
         }
         // This node may not follow a new leader yet, but will by the time that leader retries.
         let begun = self
-            .turns
-            .begin((peer, vote), self.status.followed())
+            .arbiter
+            .begin((peer, vote), self.status.leader_and_vote())
             .ok_or_else(|| Status::aborted("a snapshot is already being received from the current leader"))?;
-        if let Some(before) = begun.replaces
-            && let Some(left_out) = self.gate.complaints.due(peer, About::Turn)
+        if let Some(before) = begun.supersedes
+            && let Some(left_out) = self.validator.log_limiter.allow(peer, LogTopic::SnapshotSuperseded)
         {
             tracing::info!(%peer, %before, left_out, "incoming snapshot superseded");
         }
-        let replaced = Box::pin(begun.replaced());
+        let replaced = Box::pin(begun.superseded());
         // The previous transfer aborts immediately, unless its snapshot is already being installed.
         let since = Instant::now();
-        let turn = tokio::time::timeout(IDLE, self.turns.wait()).await;
+        let turn = tokio::time::timeout(IDLE_TIMEOUT, self.arbiter.wait()).await;
         let turn = turn.map_err(|_| Status::unavailable("another snapshot is being installed"))?;
         parts.extend(since.elapsed());
-        let file = self.receive_file(Transfer { peer, vote, size, last, parts, replaced }).await?;
+        let file =
+            self.receive_file(Transfer { peer, vote, size, last, parts, superseded: replaced }).await?;
         // Spawn a task, because the installation must not be cancelled if the sender disconnects.
         let installer = self.installer.clone();
         let installing = tokio::spawn(async move {
@@ -120,19 +129,21 @@ impl SnapshotReceiver {
             drop((begun, turn));
             reply
         });
-        installing.await.map_err(|error| refuse::panicked(peer, &error))?
+        installing.await.map_err(|error| reject::panicked(peer, &error))?
     }
 
     /// Writes the rows to a new, durable state file.
     async fn receive_file(&self, mut transfer: Transfer) -> Result<ReceivedFile, Status> {
         let (peer, vote, last) = (transfer.peer, transfer.vote, transfer.last);
         let began = Instant::now();
-        let mut file = NewFile::begin(&self.machine, transfer.size);
+        let mut file = SnapshotWriter::begin(&self.machine, transfer.size);
         let received = self.receive_rows(&mut transfer, &mut file).await;
         let file = file.finish(received).await.map_err(|error| match error {
-            NewFileError::Transfer(status) => status,
-            NewFileError::Rows(error) => refuse::rows(&self.gate, peer, vote, last, error),
-            NewFileError::Panic(error) => refuse::panicked(peer, &error),
+            SnapshotWriteError::Transfer(status) => status,
+            SnapshotWriteError::Rows(error) => {
+                reject::import_failed(&self.validator, peer, vote, last, error)
+            }
+            SnapshotWriteError::Panic(error) => reject::panicked(peer, &error),
         })?;
         let ms = began.elapsed().as_millis() as u64;
         tracing::info!(from = %peer, bytes = transfer.size, ms, "received snapshot");
@@ -140,13 +151,13 @@ impl SnapshotReceiver {
     }
 
     /// Passes the rows to `file` until the trailing digest confirms that all have arrived.
-    async fn receive_rows(&self, transfer: &mut Transfer, file: &mut NewFile) -> Result<(), Status> {
+    async fn receive_rows(&self, transfer: &mut Transfer, file: &mut SnapshotWriter) -> Result<(), Status> {
         let mut checked = None;
         loop {
-            if checked.is_none_or(|at| file.received() - at >= CHECK_ROOM) {
+            if checked.is_none_or(|at| file.received() - at >= SPACE_CHECK_BYTES) {
                 checked = Some(file.received());
-                if !self.machine.has_room(file.missing()) {
-                    return Err(refuse::size(&self.gate, transfer.peer, file.missing()));
+                if !self.machine.has_free_space(file.remaining()) {
+                    return Err(reject::no_space(&self.validator, transfer.peer, file.remaining()));
                 }
             }
             match transfer.next().await? {
@@ -154,13 +165,13 @@ impl SnapshotReceiver {
                     if !self.status.accepts(&transfer.vote) {
                         return Err(Status::aborted("the leader has changed"));
                     }
-                    if self.status.followed() == Some((transfer.peer, transfer.vote)) {
-                        self.quorum.leader_spoke();
+                    if self.status.leader_and_vote() == Some((transfer.peer, transfer.vote)) {
+                        self.quorum.record_leader_contact();
                     }
-                    if !file.count(&data) {
+                    if !file.record(&data) {
                         return Err(Status::invalid_argument("the snapshot exceeds its declared size"));
                     }
-                    self.machine.meter().snapshot_bytes(Direction::In, data.len());
+                    self.machine.meter().record_snapshot_bytes(Direction::In, data.len());
                     let since = Instant::now();
                     if !file.write(data).await {
                         return Ok(());
@@ -183,7 +194,7 @@ impl Transfer {
     async fn next(&mut self) -> Result<Option<Part>, Status> {
         tokio::select! {
             biased;
-            () = &mut self.replaced => Err(Status::aborted("superseded by another snapshot")),
+            () = &mut self.superseded => Err(Status::aborted("superseded by another snapshot")),
             part = self.parts.next() => part,
         }
     }

@@ -8,13 +8,13 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use trow_raft_types::NodeId;
 
-use super::parts::IDLE;
+use super::parts::IDLE_TIMEOUT;
 use crate::export::LINGER;
-use crate::machine::Machine;
 use crate::metadata::tasks::Tasks;
 use crate::proto::raft as pb;
+use crate::state_machine::Machine;
 
-type Parts = mpsc::Sender<Result<pb::SnapshotPart, Status>>;
+type PartSender = mpsc::Sender<Result<pb::SnapshotPart, Status>>;
 
 /// Streams a snapshot that includes the entry `at_least` to `peer`.
 pub(in crate::metadata) fn stream(
@@ -33,9 +33,9 @@ pub(in crate::metadata) fn stream(
     ReceiverStream::new(stream)
 }
 
-async fn send(machine: &Machine, peer: NodeId, at_least: u64, parts: &Parts) -> Result<(), Status> {
+async fn send(machine: &Machine, peer: NodeId, at_least: u64, parts: &PartSender) -> Result<(), Status> {
     let failed = |error: std::io::Error| Status::unavailable(error.to_string());
-    if machine.saved().map_err(failed)? < at_least {
+    if machine.checkpoint_index().map_err(failed)? < at_least {
         machine.checkpoint().await;
     }
     let export = machine.export(at_least).map_err(failed)?;
@@ -43,7 +43,7 @@ async fn send(machine: &Machine, peer: NodeId, at_least: u64, parts: &Parts) -> 
     let export = export.ok_or_else(|| Status::unavailable("the peer has not applied that index yet"))?;
     let rows = export.written().await.map_err(|why: Arc<str>| Status::unavailable(&*why))?;
     tracing::info!(to = %peer, index = export.index(), bytes = rows.len, "peer requested a snapshot to repair its metadata");
-    let sent = export.send((&rows, None, Vec::new()), (parts, Ok), IDLE).await;
+    let sent = export.send((&rows, None, Vec::new()), (parts, Ok), IDLE_TIMEOUT).await;
     // Retain the log while the receiver imports the snapshot and starts.
     export.linger(if sent.is_ok() { LINGER } else { Duration::ZERO });
     sent.map_err(failed)

@@ -1,7 +1,7 @@
 //! When the feature level rises after an upgrade.
 
 use super::*;
-use crate::level_rise::Note;
+use crate::level_rise::RollbackWindow;
 
 const DELAY: u64 = 24 * 3_600_000;
 
@@ -19,11 +19,11 @@ impl World {
     }
 
     /// What the leader does about the level, done: the note is in the state.
-    fn noted(&mut self) -> Option<Note> {
+    fn noted(&mut self) -> Option<RollbackWindow> {
         let command = self.next()?.command?;
         let Command::PutSealed { ciphertext, .. } = &command else { panic!("{command:?}") };
-        self.noted.note = Note::decode(ciphertext).filter(|note| note.level > self.level);
-        self.noted.note.clone()
+        self.noted.window = RollbackWindow::decode(ciphertext).filter(|note| note.level > self.level);
+        self.noted.window.clone()
     }
 
     fn rises(&self) -> bool {
@@ -85,10 +85,10 @@ fn another_setting_of_the_next_leader_counts_from_the_same_moment() {
 fn an_administrator_ends_the_wait() {
     let mut world = upgrading([4, 4, 4]);
     let note = world.noted().unwrap();
-    world.noted.note = Some(Note { delay: 0, ..note });
+    world.noted.window = Some(RollbackWindow { delay: 0, ..note });
     assert!(world.rises());
     // Unless it was about another version, or about other members.
-    world.noted.note = Some(Note { delay: 0, level: 5, ..world.noted.note.clone().unwrap() });
+    world.noted.window = Some(RollbackWindow { delay: 0, level: 5, ..world.noted.window.clone().unwrap() });
     assert_eq!(world.noted().unwrap().delay, DELAY);
 }
 

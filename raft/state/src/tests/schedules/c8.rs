@@ -1,6 +1,6 @@
 //! C8: no new blob depends on a member that leaves, and it leaves only when no blob depends on it.
 
-use trow_raft_types::{Command, Digest, MemberState, Outcome, Planted, Refusal};
+use trow_raft_types::{Command, Digest, MemberState, Outcome, Planted, Rejection};
 
 use super::super::bench::{Bench, commit, held_by, node};
 use super::Disks;
@@ -134,10 +134,10 @@ fn below_its_level_a_member_that_leaves_counts_as_before() {
     drain(&mut bench, 3);
     assert_eq!(bench.view().write_quorum().unwrap(), 2);
     let thin = bench.run(commit("r", x, held_by(&[1])));
-    assert_eq!(thin, Outcome::Refused(Refusal::StaleEvidence { needed: 2 }));
+    assert_eq!(thin, Outcome::Rejected(Rejection::StaleEvidence { needed: 2 }));
     bench.done(commit("r", x, held_by(&[2, 3])));
     let unknown = bench.run(Command::EndDrain { node: node(2) });
-    assert_eq!(unknown, Outcome::Refused(Refusal::LevelUnsupported));
+    assert_eq!(unknown, Outcome::Rejected(Rejection::LevelUnsupported));
     bench.done(Command::RemoveMember { node: node(2) });
     assert_eq!(bench.view().counted().unwrap(), [node(1), node(3)].into());
 }
@@ -153,5 +153,5 @@ fn where_nobody_stays_those_that_leave_count() {
     assert_eq!(bench.view().counted().unwrap(), [node(1), node(2)].into());
     bench.done(commit("r", x, held_by(&[1, 2])));
     let stays = bench.run(Command::EndDrain { node: node(1) });
-    assert_eq!(stays, Outcome::Refused(Refusal::StaleBase), "it is an owner");
+    assert_eq!(stays, Outcome::Rejected(Rejection::StaleBase), "it is an owner");
 }

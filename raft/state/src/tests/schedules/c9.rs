@@ -4,8 +4,8 @@ use trow_raft_types::{Command, Digest, Generation, MemberState, NodeId, Outcome,
 
 use super::super::bench::{Bench, commit, held_by, member, node};
 use super::Disks;
-use crate::placement::newcomer::Newcomer;
 use crate::placement::plan;
+use crate::placement::readiness::NewMember;
 #[cfg(debug_assertions)]
 use trow_raft_types::Variant;
 
@@ -88,8 +88,8 @@ impl World {
         let view = self.bench.view();
         let (members, partitions) = (view.members().unwrap(), view.partitions().unwrap());
         let newcomer =
-            Newcomer { id, members: &members, partitions: &partitions, rf: 3, planted: self.planted };
-        newcomer.waits(|_, _| false).is_none()
+            NewMember { id, members: &members, partitions: &partitions, rf: 3, planted: self.planted };
+        newcomer.waiting_for(|_, _| false).is_none()
     }
 
     /// The disk of `old` is lost, and `new` joins in its place. The newcomer copies first; the others get

@@ -1,7 +1,7 @@
 //! H10: a retry never brings back what a later command replaced.
 
-use trow_raft_types::limits::OUTCOMES;
-use trow_raft_types::{Applied, Command, Outcome, Planted, Refusal};
+use trow_raft_types::limits::OUTCOMES_PER_PROPOSER;
+use trow_raft_types::{Applied, Command, Outcome, Planted, Rejection};
 
 use super::super::bench::{Bench, manifest, node, put, repo, tag};
 #[cfg(debug_assertions)]
@@ -27,23 +27,23 @@ fn schedule(planted: Planted) -> Result<(), String> {
 
     // The lowest number of the window is still remembered. After one more it is not.
     let tick = || Command::Tick { elapsed: 1 };
-    bench.run_as(two, 5, 100 + OUTCOMES - 1, tick());
+    bench.run_as(two, 5, 100 + OUTCOMES_PER_PROPOSER - 1, tick());
     if bench.run_as(two, 5, 100, put("r", &first, &["t"])) != original {
         return Err("an outcome inside the window was forgotten".into());
     }
-    bench.run_as(two, 5, 100 + OUTCOMES, tick());
-    let stale = |applied: &Applied| applied.outcome == Outcome::Refused(Refusal::StaleSequence);
+    bench.run_as(two, 5, 100 + OUTCOMES_PER_PROPOSER, tick());
+    let stale = |applied: &Applied| applied.outcome == Outcome::Rejected(Rejection::StaleSequence);
     if !stale(&bench.run_as(two, 5, 100, put("r", &first, &["t"]))) {
         return Err("a number below the window is not refused".into());
     }
     // Within the window numbers may come in any order, as retries do.
-    if bench.run_as(two, 5, 101 + OUTCOMES / 2, tick()).outcome != Outcome::Done {
+    if bench.run_as(two, 5, 101 + OUTCOMES_PER_PROPOSER / 2, tick()).outcome != Outcome::Done {
         return Err("a number inside the window is refused".into());
     }
 
     // The proposer is restarted. What its old process had under way must not be applied.
     bench.run_as(two, 6, 1, tick());
-    if !stale(&bench.run_as(two, 5, 103 + OUTCOMES, put("r", &first, &["t"]))) {
+    if !stale(&bench.run_as(two, 5, 103 + OUTCOMES_PER_PROPOSER, put("r", &first, &["t"]))) {
         return Err("a command of an earlier start is not refused".into());
     }
     if points_to(&bench) != Some(second.digest) {

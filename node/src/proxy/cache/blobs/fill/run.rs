@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use trow_api_oci::ByteStream;
-use trow_api_oci::proxy::PullError;
+use trow_api_oci::upstreams::PullError;
 use trow_raft_types::NodeId;
 
 use super::Fill;

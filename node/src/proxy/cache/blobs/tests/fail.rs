@@ -1,6 +1,6 @@
 //! Upstreams that break off and lie, names that have nothing, and nodes that die.
 
-use trow_api_oci::proxy::PullError;
+use trow_api_oci::upstreams::PullError;
 
 use super::cluster::*;
 use crate::blobs::tests::harness::{content, read, soon};

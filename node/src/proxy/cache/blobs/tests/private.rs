@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trow_api_oci::proxy::PullError;
+use trow_api_oci::upstreams::PullError;
 use trow_api_spec::UpstreamName;
 use trow_raft_types::Digest;
 

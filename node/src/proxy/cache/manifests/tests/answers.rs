@@ -1,6 +1,6 @@
 //! Manifests that are not as pushed ones must be.
 
-use trow_api_oci::proxy::PullError;
+use trow_api_oci::upstreams::PullError;
 
 use super::fake::{IMAGE, Mood, image, index};
 use super::world::{World, name};

@@ -1,6 +1,6 @@
 //! Tags that the upstream deletes, and upstreams that nobody asks.
 
-use trow_api_oci::proxy::PullError;
+use trow_api_oci::upstreams::PullError;
 
 use super::fake::image;
 use super::world::{World, until};

@@ -1,12 +1,12 @@
 //! Tags and referrers, relayed and from what is cached.
 
 use serde_json::{Value, json};
-use trow_api_oci::proxy::{PullError, Relayed};
+use trow_api_oci::upstreams::{PullError, UpstreamList};
 
 use super::fake::{Fake, Made, Mood, image, index, referrer};
 use super::world::{World, name, soon, until};
 
-fn json_of(relayed: &Relayed) -> Value {
+fn json_of(relayed: &UpstreamList) -> Value {
     serde_json::from_slice(&relayed.json).unwrap()
 }
 
@@ -77,7 +77,7 @@ async fn many_who_ask_at_once_on_all_nodes_cost_one_request_for_each_list() {
     assert_eq!((json_of(&again), world.upstream.asked().len()), (wanted, 3));
 }
 
-fn shown(relayed: &Relayed) -> Vec<String> {
+fn shown(relayed: &UpstreamList) -> Vec<String> {
     let list = json_of(relayed)["manifests"].as_array().unwrap().clone();
     list.iter().map(|one| one["digest"].as_str().unwrap().to_owned()).collect()
 }

@@ -1,6 +1,6 @@
 //! What many ask for at once is asked for once.
 
-use trow_api_oci::proxy::PullError;
+use trow_api_oci::upstreams::PullError;
 use trow_raft_types::Command;
 
 use super::fake::{Mood, blob, image, index};

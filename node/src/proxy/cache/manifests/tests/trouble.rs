@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use trow_api_oci::proxy::{PullError, Pulled};
+use trow_api_oci::upstreams::{PullError, PulledManifest};
 use trow_raft_types::{Digest, NodeId};
 
 use super::fake::{Mood, blob, image};
@@ -103,7 +103,7 @@ async fn an_upstream_that_is_not_there_at_all_is_unavailable() {
 
 /// What both are answered: the status that it becomes, the digest, and whether it is marked.
 async fn alike(world: &World, node: u64, reference: &str) -> Result<(Digest, bool), String> {
-    let told = |answer: Result<Pulled, PullError>| match answer {
+    let told = |answer: Result<PulledManifest, PullError>| match answer {
         Ok(pulled) => Ok((pulled.digest, pulled.stale.is_some())),
         Err(error @ (PullError::NotFound | PullError::Offline)) => Err(error.to_string()),
         Err(PullError::Unavailable { .. }) => Err("unavailable".to_owned()),

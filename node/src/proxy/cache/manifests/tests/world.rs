@@ -12,7 +12,7 @@ use futures::FutureExt as _;
 use http::{Request, Response};
 use tokio::sync::{oneshot, watch};
 use tower::ServiceExt as _;
-use trow_api_oci::proxy::{PullError, Pulled};
+use trow_api_oci::upstreams::{PullError, PulledManifest};
 use trow_api_spec::UpstreamName;
 use trow_raft_consensus::{PeerId, ProposeError};
 use trow_raft_state::{ApplyEntry, State, View};
@@ -20,7 +20,7 @@ use trow_raft_types::command::LEVEL;
 use trow_raft_types::limits::CACHED_MAX;
 use trow_raft_types::{
     Applied, ClusterId, Command, Digest, Envelope, Member, MemberState, NodeId, Outcome, Planted, Reference,
-    Refusal, RepoName,
+    Rejection, RepoName,
 };
 
 use super::super::{Manifests, Parts};
@@ -116,8 +116,11 @@ fn agreed_state(ledger: &Arc<Ledger>) -> AgreedState {
             let full = proposed.full.load(Ordering::SeqCst) && matches!(command, Command::PutCached { .. });
             let applied = match quorum {
                 true if full => {
-                    let refusal = Refusal::TooMany { limit: CACHED_MAX };
-                    Ok(Applied { index: *proposed.index.lock().unwrap(), outcome: Outcome::Refused(refusal) })
+                    let refusal = Rejection::TooMany { limit: CACHED_MAX };
+                    Ok(Applied {
+                        index: *proposed.index.lock().unwrap(),
+                        outcome: Outcome::Rejected(refusal),
+                    })
                 }
                 true => Ok(proposed.propose(command)),
                 false => Err(ProposeError::NoLeader),
@@ -375,11 +378,11 @@ impl World {
         (fetcher.0, fetcher.0 % 3 + 1)
     }
 
-    pub async fn get(&self, node: u64, repo: &str, reference: &str) -> Result<Pulled, PullError> {
+    pub async fn get(&self, node: u64, repo: &str, reference: &str) -> Result<PulledManifest, PullError> {
         soon(self.node(node).manifest(&name(repo), &named(reference), false)).await
     }
 
-    pub async fn head(&self, node: u64, repo: &str, reference: &str) -> Result<Pulled, PullError> {
+    pub async fn head(&self, node: u64, repo: &str, reference: &str) -> Result<PulledManifest, PullError> {
         soon(self.node(node).manifest(&name(repo), &named(reference), true)).await
     }
 

@@ -7,7 +7,7 @@ use trow_raft_consensus::ProposeError;
 use trow_raft_state::StateError;
 use trow_raft_types::command::{NewManifest, SYSTEM, TagCondition};
 use trow_raft_types::limits::{CACHED_MAX, CACHED_TAGS_MAX};
-use trow_raft_types::{Command, Digest, Outcome, Refusal, RepoName, Tag};
+use trow_raft_types::{Command, Digest, Outcome, Rejection, RepoName, Tag};
 
 use super::NewRecord;
 use crate::blobs::AgreedState;
@@ -54,7 +54,7 @@ impl Proposer {
                     self.meter.recorded(Recorded::Stored);
                     Attempt::Done(applied.index)
                 }
-                Outcome::Refused(refusal) => self.refused(repo, record, &refusal),
+                Outcome::Rejected(refusal) => self.refused(repo, record, &refusal),
             },
             Err(error @ ProposeError::TooLarge(_)) => {
                 self.meter.recorded(Recorded::Failed);
@@ -66,16 +66,16 @@ impl Proposer {
         }
     }
 
-    fn refused(&self, repo: &RepoName, record: &NewRecord, refusal: &Refusal) -> Attempt {
+    fn refused(&self, repo: &RepoName, record: &NewRecord, refusal: &Rejection) -> Attempt {
         match refusal {
-            Refusal::ConditionFailed { .. } => {
+            Rejection::ConditionFailed { .. } => {
                 self.meter.recorded(Recorded::Dropped);
                 Attempt::Moved
             }
             // The manifest was just purged. The next attempt sends its bytes again.
-            Refusal::NotFound => Attempt::Later,
+            Rejection::NotFound => Attempt::Later,
             // The leader makes room and logs that (`proxy/expiry.rs`).
-            Refusal::TooMany { .. } => {
+            Rejection::TooMany { .. } => {
                 self.meter.recorded(Recorded::Failed);
                 debug!(%repo, digest = %record.digest, %refusal, "cache metadata limit reached, keeping manifest in memory only");
                 Attempt::Never
@@ -120,7 +120,7 @@ impl Proposer {
         if record.tag.is_some() && state.tag_count(&repo, &digest)? >= CACHED_TAGS_MAX {
             return Ok(None);
         }
-        if state.asked_for(&repo, &digest)?.is_some()
+        if state.requested_at(&repo, &digest)?.is_some()
             && let Some((tag, seen)) = record.tag.clone()
         {
             // The state has the manifest's bytes already, and the entry has the tag alone.

@@ -1,0 +1,175 @@
+//! Evaluates each image of a review against the image policy.
+//!
+//! An image is evaluated under its resolved name, and an alias cannot bypass a deny rule. An image pushed to
+//! this registry must meet the requirements of the rules for all its names. Facts are looked up concurrently,
+//! with a shared deadline.
+
+use std::collections::BTreeSet;
+
+use futures::{StreamExt, stream};
+use tokio::time::Instant;
+use trow_api_policy::image_policy::{
+    DecidedBy, Decision, EffectivePolicy, Facts, Policy, RequiredFacts, Scope, Verdict,
+};
+use trow_api_spec::{ImageName, Repository};
+use trow_raft_state::StateError;
+
+use crate::current_policy::ActivePolicy;
+use crate::facts::FactSources;
+use crate::image_names::{ImageNameResolver, ResolvedImage};
+use crate::images::PodImage;
+use crate::signature::Purpose;
+
+/// Maximum number of images per review whose facts are looked up concurrently.
+pub(super) const IMAGE_CONCURRENCY: usize = 8;
+
+/// Evaluates images against a policy.
+pub(super) struct ImageEvaluator {
+    pub(super) names: ImageNameResolver,
+    pub(super) sources: FactSources,
+}
+
+/// The context shared by all images of a review.
+#[derive(Clone, Copy)]
+pub(super) struct ReviewContext<'a> {
+    pub(super) active: &'a ActivePolicy,
+    /// The parts of the policy that apply to the namespace.
+    pub(super) scope: &'a Scope<'a>,
+    /// Additional hostnames of this registry that are not in the configuration.
+    pub(super) other_hosts: &'a [String],
+    pub(super) purpose: Purpose,
+    pub(super) deadline: Instant,
+}
+
+impl ImageEvaluator {
+    /// Evaluates all images and returns the decisions in the same order.
+    pub(super) async fn decide(&self, context: ReviewContext<'_>, images: &[PodImage]) -> Vec<Decision> {
+        // The futures are created lazily. Iterate by index, because the compiler rejects a closure over the
+        // references here.
+        let decisions = (0..images.len()).map(|at| self.decide_one(context, &images[at].image));
+        stream::iter(decisions).buffered(IMAGE_CONCURRENCY).collect().await
+    }
+
+    /// Evaluates the image reference `text`.
+    pub(super) async fn decide_one(&self, context: ReviewContext<'_>, text: &str) -> Decision {
+        let mut decision = self.decide_by(context.scope.primary, context, text).await;
+        for possible in &context.scope.others {
+            let other = self.decide_by(*possible, context, text).await;
+            decision = context.scope.stricter(decision, other);
+        }
+        decision
+    }
+
+    async fn decide_by(
+        &self,
+        policy: EffectivePolicy<'_>,
+        context: ReviewContext<'_>,
+        text: &str,
+    ) -> Decision {
+        let ReviewContext { active: in_force, other_hosts, purpose, deadline, .. } = context;
+        let (written, image) = match self.names.parse(text, other_hosts) {
+            Ok(resolved) => resolved,
+            Err(invalid) => return policy.decide_invalid_reference(&invalid),
+        };
+        let (decision, required) = decide_by_names(policy, &image);
+        // All names refer to the same image, so names with equal requirements can share their facts.
+        let mut found: Option<(&RequiredFacts, Facts)> = None;
+        for (name, needs) in &required {
+            let facts = match found.take().filter(|(of, _)| *of == needs) {
+                Some((_, facts)) => facts,
+                None => self.sources.find(purpose, &image, in_force, needs, deadline).await,
+            };
+            let decision = policy.decide(name, &facts);
+            if decision.verdict == Verdict::Deny {
+                return with_written_name(decision, &written);
+            }
+            found = Some((needs, facts));
+        }
+        with_written_name(decision, &written)
+    }
+
+    /// Returns whether the image could be allowed, based on its names alone. If not, no lookup is needed.
+    pub(super) fn may_run(&self, context: ReviewContext<'_>, image: &ResolvedImage) -> bool {
+        context.scope.possible().any(|policy| {
+            let (decision, _) = decide_by_names(policy, image);
+            // A missing digest does not count as a denial, because the mutation adds it.
+            decision.verdict == Verdict::Allow || matches!(decision.rule, DecidedBy::RequireDigest(_))
+        })
+    }
+
+    /// Returns this registry's hostnames that are not in the configuration: the members' client addresses and the
+    /// policy's mirror.
+    pub(super) fn other_hosts(&self, policy: &Policy) -> Result<Vec<String>, StateError> {
+        let mirror = policy.mutate().mirror.iter().map(ToString::to_string);
+        let members = self.sources.metadata.local().members()?;
+        let addresses = members.into_iter().map(|member| member.client).filter(|at| !at.is_empty());
+        Ok(mirror.chain(addresses).collect())
+    }
+}
+
+/// Evaluates an image based on its names alone. Also returns the facts to look up for each name.
+///
+/// - A rule that denies any of the names denies the image. A local name of an upstream image, which the Pod
+///   does not use, counts only if the rule names that upstream.
+/// - An image pushed to this registry must meet the requirements for all its names. An alias that no rule
+///   allows does not cause a denial.
+pub(super) fn decide_by_names<'i>(
+    policy: EffectivePolicy<'_>,
+    image: &'i ResolvedImage,
+) -> (Decision, Vec<(&'i ImageName, RequiredFacts)>) {
+    let mut required = Vec::new();
+    let mut without_digest = None;
+    for name in &image.aliases {
+        let (decision, needs) = policy.decide_by_name(name);
+        match decision.rule {
+            DecidedBy::Deny(_) => return (decision, Vec::new()),
+            _ if !matches!(image.repository, Some(Repository::Local(_))) => {}
+            // The rule for the canonical name may exempt the image from a general `requireDigest`. It cannot exempt the
+            // image from the requirements of an alias's rule, and checking those needs a digest.
+            DecidedBy::RequireDigest(_) if policy.rule_has_requirements(name) => {
+                without_digest.get_or_insert(decision);
+            }
+            _ if !needs.is_empty() => required.push((name, needs)),
+            _ => {}
+        }
+    }
+    for local in &image.local_names {
+        let denied = policy.denial_of_local_name(&local.name);
+        let denied = denied.filter(|decision| {
+            decision.rule.rule_ref().is_some_and(|listed| local.is_targeted_by(&listed.pattern))
+        });
+        if let Some(decision) = denied {
+            return (decision, Vec::new());
+        }
+    }
+    let (decision, needs) = policy.decide_by_name(&image.name);
+    match (decision.verdict, without_digest) {
+        (Verdict::Deny, _) => return (decision, Vec::new()),
+        (Verdict::Allow, Some(without_digest)) => return (without_digest, Vec::new()),
+        (Verdict::Allow, None) => {}
+    }
+    if !needs.is_empty() {
+        required.insert(0, (&image.name, needs));
+    }
+    (decision, required)
+}
+
+/// Describes the facts that [`decide_by_names`] requires in human-readable form, without duplicates.
+pub(super) fn describe_requirements(required: &[(&ImageName, RequiredFacts)]) -> Vec<String> {
+    let mut words: Vec<String> = required.iter().flat_map(|(_, needs)| needs.descriptions()).collect();
+    let mut told = BTreeSet::new();
+    words.retain(|word| told.insert(word.clone()));
+    words
+}
+
+/// Appends the name as written to a denial, if the image was evaluated under a different name.
+pub(super) fn with_written_name(decision: Decision, written: &ImageName) -> Decision {
+    let written = written.to_string();
+    if decision.verdict == Verdict::Allow || decision.image == written {
+        return decision;
+    }
+    Decision { why: format!("{} (written {written})", decision.why), ..decision }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,163 @@
+//! The trait through which the API reads content from upstream registries.
+//!
+//! A node implements it using its cache, its peers and the upstreams. The API authorizes the caller, and checks
+//! [`Upstreams::requires_auth`] first. An implementation:
+//!
+//! - never buffers a whole blob in memory;
+//! - aborts a stream before its end if the data does not match the digest;
+//! - serves a blob from a repository only if a manifest in that repository lists it, or the upstream has it in
+//!   that repository.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use trow_api_spec::UpstreamName;
+use trow_raft_types::{Digest, Evidence, Reference};
+
+use crate::http::body::ByteStream;
+
+/// Provides the content of upstream registries, from the cluster's cache where possible.
+#[async_trait]
+pub trait Upstreams: Send + Sync + 'static {
+    /// Returns whether the repository is fetched with credentials. If so, only authenticated callers may read it.
+    fn requires_auth(&self, name: &UpstreamName) -> bool;
+
+    /// Returns a manifest. With `head`, the body is omitted and the other fields match what a GET would return at
+    /// that moment. The first such call costs at most one HEAD request to the upstream.
+    async fn manifest(
+        &self,
+        name: &UpstreamName,
+        reference: &Reference,
+        head: bool,
+    ) -> Result<PulledManifest, PullError>;
+
+    /// Returns the size of a blob in bytes, without fetching the blob.
+    async fn blob_size(&self, name: &UpstreamName, digest: &Digest) -> Result<u64, PullError>;
+
+    /// Streams a blob as it arrives. `range` receives the blob's size and returns the byte range to read.
+    async fn blob(
+        &self,
+        name: &UpstreamName,
+        digest: &Digest,
+        range: &(dyn for<'s> Fn(u64) -> Option<Range<u64>> + Send + Sync),
+    ) -> Result<PulledBlob, PullError>;
+
+    /// Returns the upstream's tag list, or the cached tags if the upstream is unavailable.
+    async fn tags(
+        &self,
+        name: &UpstreamName,
+        n: Option<usize>,
+        last: Option<&str>,
+    ) -> Result<UpstreamList, PullError>;
+
+    /// Returns the upstream's referrers of `subject`, or the cached referrers if the upstream is unavailable.
+    async fn referrers(
+        &self,
+        name: &UpstreamName,
+        subject: &Digest,
+        artifact_type: Option<&str>,
+    ) -> Result<UpstreamList, PullError>;
+
+    /// Returns the next page of referrers. `last` is the [`UpstreamList::next`] of the previous page. There is no
+    /// next page if all referrers fit in one response.
+    async fn referrers_from(
+        &self,
+        _name: &UpstreamName,
+        _subject: &Digest,
+        _artifact_type: Option<&str>,
+        _last: &str,
+    ) -> Result<UpstreamList, PullError> {
+        Err(PullError::NotFound)
+    }
+
+    /// Stores a cached blob durably on a write quorum, if a manifest in `name` lists it. Returns its size and the
+    /// members' evidence for a `CommitBlob`. Returns `None` if the blob is not cached or too few members can store
+    /// it, in which case the client must upload it.
+    async fn make_durable(&self, name: &UpstreamName, digest: &Digest) -> Option<(u64, Vec<Evidence>)>;
+
+    /// Records the start of a response that serves `bytes` bytes from the repository. `stale` is
+    /// [`PulledManifest::stale`].
+    fn record_served(&self, _name: &UpstreamName, _bytes: u64, _stale: Option<&str>) {}
+}
+
+/// A manifest pulled from an upstream registry.
+#[derive(Clone, Debug)]
+pub struct PulledManifest {
+    /// The digest of the manifest body.
+    pub digest: Digest,
+    /// The media type that the upstream sent.
+    pub media_type: String,
+    /// The size in bytes.
+    pub size: u64,
+    /// The manifest body, unless it was omitted.
+    pub bytes: Option<Bytes>,
+    /// The index of the log entry that recorded the manifest, or the applied index at the time of the lookup.
+    pub index: u64,
+    /// The reason why the response may be stale, as `upstream <host>: <why>`.
+    pub stale: Option<String>,
+}
+
+/// A streamed range of an upstream blob.
+pub struct PulledBlob {
+    /// The size of the whole blob, in bytes.
+    pub size: u64,
+    /// The byte range that `body` contains.
+    pub range: Range<u64>,
+    /// The data. The stream ends with an error instead of completing with corrupt data.
+    pub body: ByteStream,
+}
+
+/// A JSON list, either from the upstream or built by this node from cached content.
+#[derive(Clone, Debug)]
+pub struct UpstreamList {
+    /// The list, validated as JSON of the expected shape. It is at most a few MiB.
+    pub json: Bytes,
+    /// The `last` parameter for the next page, if there is one.
+    pub next: Option<String>,
+    /// Whether the upstream applied the filter.
+    pub filtered: bool,
+    /// The reason why the list may be stale or incomplete, as `upstream <host>: <why>`.
+    pub stale: Option<String>,
+}
+
+/// An error from pulling upstream content.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum PullError {
+    /// The upstream does not have the content.
+    #[error("not found in the upstream registry")]
+    NotFound,
+    /// The content is not cached, and upstream requests are disabled by `upstream.offline = true`.
+    #[error("not cached, and upstream requests are disabled: upstream.offline = true")]
+    Offline,
+    /// The configuration does not allow this repository.
+    #[error("{0}")]
+    Denied(String),
+    /// Authentication is required: another node fetches the repository with credentials that this node does not
+    /// know about yet.
+    #[error(
+        "authentication required for this private upstream registry: log in with a username and password"
+    )]
+    LoginNeeded,
+    /// The range lies outside the blob.
+    #[error("the range is outside the blob of {size} bytes")]
+    Range {
+        /// The size of the blob, in bytes.
+        size: u64,
+    },
+    /// The upstream is currently unavailable, and the content is not cached.
+    #[error("{why}")]
+    Unavailable {
+        /// A message for the client that names the upstream and the cause.
+        why: String,
+        /// The delay before retrying.
+        retry: Duration,
+    },
+    /// The upstream sent something other than what was requested, or redirected to a forbidden address.
+    #[error("{0}")]
+    Bad(String),
+    /// An internal error occurred. The node's log has the cause.
+    #[error("internal error")]
+    Failed,
+}

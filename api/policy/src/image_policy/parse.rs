@@ -1,0 +1,249 @@
+//! Parses the sections and fields of an image policy.
+//!
+//! Interactions between rules are checked in `lint`.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use trow_api_spec::Host;
+
+use super::decision::{Mode, RuleRef, Verdict};
+use super::namespace::PolicySettings;
+use super::pattern::{Glob, ImagePattern, is_tag_byte};
+use super::rules::{Requirements, Rule};
+use super::selector::Selector;
+use crate::signature::PublicKey;
+use crate::yaml::reader::{FieldValue, Fields, Invalid, Reader};
+use crate::yaml::{Node, Position, Value};
+
+/// The valid fields of each section. A test compares them with the published schema.
+pub(super) const TOP: &[&str] = &[
+    "version",
+    "mode",
+    "default",
+    "forbidTags",
+    "requireDigest",
+    "allow",
+    "deny",
+    "keys",
+    "namespaces",
+    "mutate",
+];
+pub(super) const OVERRIDE: &[&str] =
+    &["match", "mode", "default", "forbidTags", "requireDigest", "allow", "deny"];
+pub(super) const ALLOW: &[&str] = &["image", "requireDigest", "require", "signedBy"];
+pub(super) const DENY: &[&str] = &["image"];
+pub(super) const MUTATE: &[&str] = &["tagToDigest", "mirror"];
+pub(super) const REQUIRE: &[&str] = &["exists", "replicated", "resolves"];
+
+/// The maximum number of keys, and the maximum length of a key name.
+const KEYS_MAX: usize = 100;
+const KEY_NAME_MAX: usize = 64;
+
+/// The maximum number of overrides that select by label. All of them are evaluated while a namespace's labels
+/// are unknown.
+const LABELLED_MAX: usize = 100;
+
+/// A policy as written, before overrides are merged with the top-level settings.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Document {
+    pub(super) top: PolicySettings,
+    pub(super) overrides: Vec<Override>,
+    pub(super) keys: Vec<(String, PublicKey)>,
+    pub(super) mutate: Mutate,
+}
+
+/// Settings that apply to selected namespaces.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Override {
+    pub(super) selector: Selector,
+    pub(super) settings: PolicySettings,
+}
+
+/// The settings for rewriting image references on admission.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Mutate {
+    /// Whether to resolve a tag and add its digest to the reference.
+    pub tag_to_digest: bool,
+    /// The host through which upstream images are pulled.
+    pub mirror: Option<Host>,
+}
+
+/// A reference to a key in `signedBy`: its field path, position and key name.
+type Signer = (String, Position, String);
+
+/// Parses a policy.
+///
+/// # Errors
+/// Returns all validation errors.
+pub(super) fn document(root: &Node) -> Result<Document, Vec<Invalid>> {
+    let mut reader = Reader::default();
+    let document = sections(&mut reader, root).unwrap_or_default();
+    reader.finish(document)
+}
+
+fn sections(reader: &mut Reader, root: &Node) -> Option<Document> {
+    let fields = reader.fields(&FieldValue::new("", root), TOP)?;
+    version(reader, &fields);
+    let keys = keys(reader, &fields);
+    let mut signers = Vec::new();
+    let top = settings(reader, &fields, &mut signers);
+    let overrides =
+        reader.items(fields.get("namespaces"), |reader, place| namespaces(reader, &place, &mut signers));
+    if let Some(place) = fields.get("namespaces")
+        && overrides.iter().filter(|over| !over.selector.labels.is_empty()).count() > LABELLED_MAX
+    {
+        let why = format!("at most {LABELLED_MAX} entries may select by label");
+        reader.error(&place.field, place.node.at, why);
+    }
+    let mutate = mutate(reader, &fields);
+    let known: HashSet<&str> = keys.iter().map(|(name, _)| name.as_str()).collect();
+    for (field, at, name) in signers {
+        if !known.contains(name.as_str()) {
+            reader.error(&field, at, format!("key {name:?} is not defined in `keys`"));
+        }
+    }
+    let keys = keys.into_iter().filter_map(|(name, key)| Some((name, key?))).collect();
+    Some(Document { top, overrides, keys, mutate })
+}
+
+fn version(reader: &mut Reader, top: &Fields<'_>) {
+    match top.get("version") {
+        Some(FieldValue { node: Node { value: Value::Number(1.0), .. }, .. }) => {}
+        Some(place) => reader.error(&place.field, place.node.at, "the only supported version is 1"),
+        None => reader.error("version", top.at, "is missing: add `version: 1`"),
+    }
+}
+
+fn settings(reader: &mut Reader, fields: &Fields<'_>, signers: &mut Vec<Signer>) -> PolicySettings {
+    let modes = [Mode::Enforce, Mode::Warn, Mode::Audit].map(|mode| (mode.as_str(), mode));
+    let verdicts = [Verdict::Allow, Verdict::Deny].map(|verdict| (verdict.as_str(), verdict));
+    PolicySettings {
+        mode: reader.one_of(fields.get("mode"), &modes),
+        default: reader.one_of(fields.get("default"), &verdicts),
+        forbid_tags: fields.get("forbidTags").map(|tags| reader.items(Some(tags), tag)),
+        require_digest: reader.flag(fields.get("requireDigest")),
+        allow: rules(reader, fields, "allow", Verdict::Allow, signers),
+        deny: rules(reader, fields, "deny", Verdict::Deny, signers),
+    }
+}
+
+fn tag(reader: &mut Reader, place: FieldValue<'_>) -> Option<Glob> {
+    let text = reader.text(&place)?;
+    let glob = Glob::new(text, is_tag_byte);
+    if glob.is_none() {
+        reader.error(&place.field, place.node.at, "must be a tag pattern, with * as the wildcard");
+    }
+    glob
+}
+
+fn rules(
+    reader: &mut Reader,
+    fields: &Fields<'_>,
+    list: &str,
+    verdict: Verdict,
+    signers: &mut Vec<Signer>,
+) -> Option<Vec<Rule>> {
+    let place = fields.get(list)?;
+    let name: Arc<str> = place.field.as_str().into();
+    let mut rules = reader.items(Some(place), |reader, place| Some(rule(reader, &place, verdict, signers)));
+    // An invalid rule keeps its position, so that later rules have the right index.
+    for (index, rule) in rules.iter_mut().enumerate() {
+        if let Some(rule) = rule {
+            rule.rule_ref.list = name.clone();
+            rule.rule_ref.index = index;
+        }
+    }
+    Some(rules.into_iter().flatten().collect())
+}
+
+fn rule(
+    reader: &mut Reader,
+    place: &FieldValue<'_>,
+    verdict: Verdict,
+    signers: &mut Vec<Signer>,
+) -> Option<Rule> {
+    let known = if verdict == Verdict::Allow { ALLOW } else { DENY };
+    let fields = reader.fields(place, known)?;
+    let signed_by = reader.not_empty(&fields, "signedBy", "is empty: list a key or omit the field");
+    let required = Requirements {
+        digest: reader.flag(fields.get("requireDigest")),
+        signed_by: reader.items(signed_by, |reader, place| {
+            let name = reader.text(&place)?.to_owned();
+            signers.push((place.field, place.node.at, name.clone()));
+            Some(name)
+        }),
+        ..required(reader, &fields)
+    };
+    let Some(image) = fields.get("image") else {
+        reader.error(&fields.path_of("image"), place.node.at, "is missing: specify an image pattern");
+        return None;
+    };
+    let pattern: ImagePattern = match reader.text(&image)?.parse() {
+        Ok(pattern) => pattern,
+        Err(why) => {
+            reader.error(&image.field, image.node.at, why);
+            return None;
+        }
+    };
+    let listed = RuleRef { list: "".into(), index: 0, pattern: pattern.text().clone() };
+    Some(Rule { pattern, verdict, rule_ref: listed, requirements: required })
+}
+
+fn required(reader: &mut Reader, fields: &Fields<'_>) -> Requirements {
+    let words: Vec<(&str, usize)> = REQUIRE.iter().copied().zip(0..).collect();
+    let why = format!("is empty: list any of {}, or omit the field", REQUIRE.join(", "));
+    let require = reader.not_empty(fields, "require", &why);
+    let words = reader.items(require, |reader, place| reader.one_of(Some(place), &words));
+    let [exists, replicated, resolves] = [0, 1, 2].map(|word| words.contains(&word));
+    Requirements { exists, replicated, resolves, ..Requirements::default() }
+}
+
+/// Parses the named keys. An invalid key keeps its name, so that `signedBy` can still refer to it.
+fn keys(reader: &mut Reader, top: &Fields<'_>) -> Vec<(String, Option<PublicKey>)> {
+    let Some(place) = top.get("keys") else { return Vec::new() };
+    if let Value::Mapping(all) = &place.node.value
+        && all.len() > KEYS_MAX
+    {
+        reader.error(&place.field, place.node.at, format!("at most {KEYS_MAX} keys are supported"));
+        return all.iter().map(|field| (field.key.clone(), None)).collect();
+    }
+    let Some(fields) = reader.fields(&place, &[]) else { return Vec::new() };
+    let keys = fields.entries.iter().map(|field| {
+        let is_name =
+            field.key.bytes().all(is_tag_byte) && !field.key.is_empty() && field.key.len() <= KEY_NAME_MAX;
+        let place = FieldValue { field: fields.path_of(&field.key), node: &field.node };
+        if !is_name {
+            let why = format!("a key name must have 1 to {KEY_NAME_MAX} letters, digits, '.', '_' or '-'");
+            reader.error(&place.field, field.at, why);
+        }
+        let key = reader
+            .text(&place)
+            .map(PublicKey::from_pem)
+            .and_then(|key| key.map_err(|why| reader.error(&place.field, field.node.at, why)).ok());
+        (field.key.clone(), key)
+    });
+    keys.collect()
+}
+
+fn namespaces(reader: &mut Reader, place: &FieldValue<'_>, signers: &mut Vec<Signer>) -> Option<Override> {
+    let fields = reader.fields(place, OVERRIDE)?;
+    let settings = settings(reader, &fields, signers);
+    let Some(place) = fields.get("match") else {
+        let why = "is missing: list namespaces, such as [dev-*]";
+        reader.error(&fields.path_of("match"), place.node.at, why);
+        return None;
+    };
+    Some(Override { selector: Selector::parse(reader, place), settings })
+}
+
+fn mutate(reader: &mut Reader, top: &Fields<'_>) -> Mutate {
+    let fields = top.get("mutate").and_then(|place| reader.fields(&place, MUTATE));
+    let Some(fields) = fields else { return Mutate::default() };
+    let tag_to_digest = reader.flag(fields.get("tagToDigest")).unwrap_or(false);
+    let mirror = fields.get("mirror").and_then(|place| {
+        let text = reader.text(&place).filter(|text| !text.is_empty())?;
+        text.parse().map_err(|why| reader.error(&place.field, place.node.at, why)).ok()
+    });
+    Mutate { tag_to_digest, mirror }
+}

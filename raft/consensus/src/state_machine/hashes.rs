@@ -1,0 +1,42 @@
+//! Retains the state hashes after recent batches, so that nodes can compare them at a common index while
+//! writes continue.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use trow_raft_state::check::stored_hash;
+
+use super::Machine;
+
+/// Every node ends a batch at each multiple of this index, so nodes have indexes in common under any load.
+pub(super) const HASH_INTERVAL: u64 = 512;
+const MAX_HASHES: usize = 8 * HASH_INTERVAL as usize;
+
+/// Pairs of log index and state hash, oldest first.
+#[derive(Default)]
+pub(super) struct RecentHashes(Mutex<VecDeque<(u64, u64)>>);
+
+impl RecentHashes {
+    pub(super) fn lock(&self) -> MutexGuard<'_, VecDeque<(u64, u64)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Machine {
+    /// Records the current state hash. Must be called after each batch.
+    pub(super) fn record_hash(&self) {
+        let now = stored_hash(&self.view());
+        let mut hashes = self.0.hashes.lock();
+        if hashes.len() == MAX_HASHES {
+            hashes.pop_front();
+        }
+        hashes.extend(now);
+    }
+
+    /// Returns the known state hashes by log index, from `from` onwards.
+    pub(crate) fn hashes(&self, from: u64) -> BTreeMap<u64, u64> {
+        let now = stored_hash(&self.view());
+        let earlier = self.0.hashes.lock().clone();
+        earlier.into_iter().chain(now).filter(|(index, _)| *index >= from).collect()
+    }
+}
