@@ -1,13 +1,9 @@
-//! The log on standard error: what goes into it, in which form, and how it gets there.
+//! Sets up logging to standard error: the filter, the format and the writer.
 
-mod json;
 mod queue;
-mod text;
 
-use std::fmt::Write as _;
 use std::io::IsTerminal as _;
 use std::sync::{Arc, OnceLock};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use tracing::Subscriber;
 use tracing_subscriber::layer::SubscriberExt as _;
@@ -60,16 +56,9 @@ where
 {
     let lines = fmt::layer().with_writer(queue).log_internal_errors(false);
     match format {
-        LogFormat::Text if std::io::stderr().is_terminal() => lines.with_ansi(true).boxed(),
-        LogFormat::Text => lines.with_ansi(false).fmt_fields(text::Text).event_format(text::Text).boxed(),
-        LogFormat::Json => lines.fmt_fields(json::Json).event_format(json::Json).boxed(),
+        LogFormat::Text => lines.with_ansi(std::io::stderr().is_terminal()).boxed(),
+        LogFormat::Json => lines.json().flatten_event(true).boxed(),
     }
-}
-
-/// Appends the present time, as `tracing-subscriber` writes it.
-fn push_time(line: &mut String) -> std::fmt::Result {
-    // humantime panics at times before 1970.
-    write!(line, "{}", humantime::format_rfc3339_micros(SystemTime::now().max(UNIX_EPOCH)))
 }
 
 /// Completes the filter of `--log`: a level without a target is for Trow alone, and its dependencies log only warnings.

@@ -1,8 +1,10 @@
-//! Lines on their way to standard error, which a thread of its own writes.
+//! A bounded queue of log lines, which a dedicated thread writes to standard error.
 //!
-//! Nobody waits for the line of a request: those are gathered and written together. For any other line its author waits,
-//! since the process may end next, but not for long. So a log that nobody reads holds up no request. What finds no room
-//! meanwhile is counted.
+//! Access log lines are batched and never waited for. For other lines, the caller waits briefly, because the process
+//! may exit next. A blocked reader therefore delays no request. Lines that do not fit are dropped and counted.
+//!
+//! `tracing-appender` cannot replace this. It loses queued lines on `process::exit`, including the error that explains
+//! the exit, and under load it drops errors as readily as access log lines.
 
 use std::io::{self, Write};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
