@@ -15,7 +15,6 @@ pub mod filter;
 pub mod line;
 mod meter;
 pub mod nodes;
-mod pull_line;
 pub mod pull_tally;
 pub mod query;
 mod queued_pull;

@@ -48,16 +48,6 @@ pub fn human_duration(ms: u64) -> String {
     }
 }
 
-/// Appends `text` as a string of JSON. For lines that every request makes, whose texts hardly ever need escaping.
-pub fn push_json(to: &mut String, text: &str) {
-    // Without an early end the compiler looks at many bytes at once.
-    if text.bytes().fold(false, |found, byte| found | (byte < 0x20) | (byte == b'"') | (byte == b'\\')) {
-        to.push_str(&serde_json::Value::from(text).to_string());
-    } else {
-        to.extend(["\"", text, "\""]);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

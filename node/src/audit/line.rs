@@ -118,7 +118,7 @@ pub struct Data<'a> {
 
 impl Data<'_> {
     /// The repository with the tag, or else the digest.
-    pub(super) fn image_name(&self) -> Option<String> {
+    fn image_name(&self) -> Option<String> {
         match (&*self.repository, &*self.tag, &*self.digest) {
             ("", ..) => None,
             (repository, "", "") => Some(repository.to_owned()),
@@ -198,15 +198,8 @@ pub fn millis(time: SystemTime) -> u64 {
 
 /// Milliseconds since 1970, as a line has them.
 pub fn timestamp(millis: u64) -> String {
-    let mut text = String::with_capacity(24);
-    push_timestamp(&mut text, millis);
-    text
-}
-
-pub(super) fn push_timestamp(text: &mut String, millis: u64) {
-    use std::fmt::Write as _;
     let time = UNIX_EPOCH + Duration::from_millis(millis.min(TIME_MAX));
-    let _ = write!(text, "{}", humantime::format_rfc3339_millis(time));
+    humantime::format_rfc3339_millis(time).to_string()
 }
 
 /// At most `max` bytes of a client's text.

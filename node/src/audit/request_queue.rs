@@ -11,7 +11,7 @@ use trow_raft_types::ClusterId;
 
 use super::line::{self, Data, Line, cut, kind};
 use super::repeats::Repeats;
-use super::{lock, pull_line, queued_pull};
+use super::{lock, queued_pull};
 
 /// The longest texts of clients, in bytes.
 pub(super) const NAME_MAX: usize = 512;
@@ -120,7 +120,9 @@ impl RequestQueue {
         while !queued.is_empty() {
             if let Some(([cluster, id, time], request, event)) = queued_pull::take(&mut queued) {
                 let data = Data { request: request.into(), ..describe(&event, &self.node).1 };
-                text.extend_from_slice(pull_line::write(ClusterId(cluster), id, time, &data).as_bytes());
+                Line::new(ClusterId(cluster), format!("{id:016x}"), kind::PULLED, time, data)
+                    .about_image()
+                    .write(text);
             } else {
                 let end = memchr::memchr(b'\n', queued).map_or(queued.len(), |at| at + 1);
                 text.extend_from_slice(&queued[..end]);
