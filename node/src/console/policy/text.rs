@@ -2,10 +2,11 @@
 
 use maud::{Markup, html};
 use serde_json::Value;
+use similar::ChangeTag;
 
 use crate::console::Visit;
 use crate::console::markup::{self, State};
-use crate::diff::{self, Change};
+use crate::diff;
 use crate::server::admin::document::policy::{ExplainDocument, PolicyDocument};
 
 /// How many lines are shown around a change.
@@ -56,17 +57,17 @@ pub(super) fn difference(old: &str, new: &str) -> Markup {
     let lines = diff::compare(old, new);
     let is_shown = |at: usize| {
         let near = &lines[at.saturating_sub(CONTEXT)..lines.len().min(at + CONTEXT + 1)];
-        near.iter().any(|(change, _)| *change != Change::Same)
+        near.iter().any(|(change, _)| *change != ChangeTag::Equal)
     };
     html! {
         h2 { "Diff" }
-        @if lines.iter().all(|(change, _)| *change == Change::Same) {
+        @if lines.iter().all(|(change, _)| *change == ChangeTag::Equal) {
             p { "No changes." }
         } @else {
             pre.diff tabindex="0" role="region" aria-label="Policy diff" {
                 @for (at, (change, line)) in lines.iter().enumerate() {
                     @if is_shown(at) {
-                        span.add[*change == Change::Added].del[*change == Change::Removed] { (line) "\n" }
+                        span.add[*change == ChangeTag::Insert].del[*change == ChangeTag::Delete] { (line) "\n" }
                     } @else if at > 0 && is_shown(at - 1) {
                         span.soft { "…\n" }
                     }
