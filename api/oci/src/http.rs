@@ -1,5 +1,5 @@
-//! HTTP handling shared by all endpoints: parsers for paths, queries and headers, errors, common response
-//! headers, the access log and metrics.
+//! HTTP handling shared by all endpoints: parsers for queries and headers, common response headers, the access log
+//! and metrics.
 
 pub(crate) mod access_log;
 pub mod body;

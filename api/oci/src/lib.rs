@@ -4,7 +4,7 @@
 //! [`proxy`] for the pull-through cache.
 //!
 //! This crate neither touches files nor contacts other nodes. It reaches blobs through [`Blobs`], upstream registries
-//! through [`proxy::Upstreams`], and metadata through [`trow_raft_consensus::Metadata`].
+//! through [`upstreams::Upstreams`], and metadata through [`trow_raft_consensus::Metadata`].
 
 pub mod audit;
 pub mod auth;

@@ -1,9 +1,9 @@
-//! The pull-through cache API, which lets clients read the repositories of upstream registries.
+//! Endpoints of the pull-through cache, which lets clients read the repositories of upstream registries.
 //!
-//! This module defines the names of upstream registries, repositories and images, and their endpoints. The node
-//! fetches and caches their content behind the [`Upstreams`] trait. Upstream repositories are read-only.
+//! The node fetches and caches their content behind the [`Upstreams`](crate::upstreams::Upstreams) trait. Upstream
+//! repositories are read-only.
 //!
-//! A name is only a lookup key: the node maps it to an address, and never connects to the name itself.
+//! An upstream's name is only a lookup key: the node maps it to an address, and never connects to it directly.
 
 pub mod fake;
 

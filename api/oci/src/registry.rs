@@ -1,7 +1,8 @@
 //! Endpoints for this registry's own content: manifests, blobs, uploads, tags and referrers.
 //!
 //! `endpoints` routes requests. `metadata_reader` reads the cluster's metadata and `propose` changes it.
-//! Blob data goes through the trait in [`storage`].
+//! Blob data goes through the trait in [`storage`]. [`quota`] limits pushes, and [`pulls`] records pull times for
+//! retention.
 
 mod attachments;
 pub(crate) mod blob;

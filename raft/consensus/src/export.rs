@@ -58,7 +58,7 @@ pub(super) struct SharedExport {
 }
 
 impl SharedExport {
-    /// See [`Machine::prepare_compaction`](super::machine::Machine::prepare_compaction).
+    /// See [`Machine::prepare_compaction`](crate::state_machine::Machine::prepare_compaction).
     pub(super) fn prepare_compaction(&self, index: u64, may_wait: bool) -> u64 {
         let made = self.exports.lock().unwrap_or_else(PoisonError::into_inner);
         let sent = made.last().and_then(Weak::upgrade).filter(|export| may_wait && export.needs_log());
@@ -87,7 +87,7 @@ impl SharedExport {
         Ok(Some(export))
     }
 
-    /// See [`Machine::drop_exports_before`](super::machine::Machine::drop_exports_before).
+    /// See [`Machine::drop_exports_before`](crate::state_machine::Machine::drop_exports_before).
     pub(super) fn drop_before(&self, index: u64) -> io::Result<()> {
         let made = self.exports.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let all = made.iter().filter_map(Weak::upgrade);

@@ -168,7 +168,7 @@ impl LogStore {
         self.memory.log_state().last_log_id
     }
 
-    /// Enables the WAL for small appends. Versions below [`WAL_LEVEL`](crate::command::WAL_LEVEL) would miss
+    /// Enables the WAL for small appends. Versions below [`WAL_LEVEL`](trow_raft_types::command::WAL_LEVEL) would miss
     /// those appends after a crash, so the caller must ensure that they refuse to open this directory.
     pub(crate) fn use_wal(&self) {
         // Sending fails only if the log is closed.

@@ -20,7 +20,7 @@ pub(super) const HEADER_LEN: usize = 9;
 /// The approximate number of bytes between calls to `go_on`.
 const PROGRESS_INTERVAL: u64 = 1 << 20;
 
-/// The digest and size of a file written by [`State::export`].
+/// The digest and size of a file written by [`State::export`](crate::State::export).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Exported {
     /// SHA-256 of the file.

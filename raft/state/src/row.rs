@@ -115,7 +115,7 @@ pub struct TagRow {
     pub at: u64,
     /// The actor that moved the tag.
     pub by: String,
-    /// Previous targets, newest first, limited to [`crate::limits::TAG_HISTORY`].
+    /// Previous targets, newest first, limited to [`trow_raft_types::limits::TAG_HISTORY`].
     pub history: Vec<TagMove>,
     /// The last move's position in push order, or `None` if it occurred below feature level 10.
     pub order: Option<PushOrder>,

@@ -164,7 +164,7 @@ pub(super) trait Rows {
         Ok(members)
     }
 
-    /// Returns the members that count towards W at the current feature level. See [`counted`].
+    /// Returns the members that count towards W at the current feature level. See [`write_quorum_members`].
     fn counted(&self) -> Result<BTreeSet<NodeId>, StateError> {
         Ok(write_quorum_members(&self.members()?, self.number(Table::Meta, meta::LEVEL)? as u32))
     }

@@ -165,7 +165,7 @@ impl State {
         self.save()?.applied()
     }
 
-    /// Invalidates all [`Stamp`]s of this store. Must be called before another store replaces it.
+    /// Invalidates all [`Stamp`](crate::Stamp)s of this store. Must be called before another store replaces it.
     pub fn retire(&self) {
         self.versions.retire();
     }

@@ -26,7 +26,7 @@ pub const STEP: usize = 64;
 /// Maximum number of pins in the cluster.
 pub const PINS_MAX: u64 = 10_000;
 /// Maximum total size of cached manifests and their tags in the metadata store, in bytes, as counted by
-/// [`crate::state::View::cached_weight`]. Any user with pull permission can add to them, and every node stores
+/// `View::cached_weight`. Any user with pull permission can add to them, and every node stores
 /// all of them. An image needs a few KiB, so the limit allows more images than a cluster runs.
 pub const CACHED_MAX: u64 = if cfg!(test) { 1 << 20 } else { 1 << 30 };
 /// Maximum number of tags of one cached manifest. They are all removed with it in one step.

@@ -10,7 +10,7 @@ pub(crate) const PAGE_MAX: usize = 10_000;
 
 /// The page of a list that a client requests.
 pub struct Page<'a> {
-    /// The maximum number of entries, capped at [`PAGE_MAX`].
+    /// The maximum number of entries, capped at `PAGE_MAX`.
     pub limit: usize,
     /// The page begins after this entry, which need not exist.
     pub after: Option<&'a str>,

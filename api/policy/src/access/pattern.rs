@@ -1,4 +1,4 @@
-//! Repository patterns. They extend [`crate::proxy::pattern`] with the placeholders `<user>` and
+//! Repository patterns. They extend [`trow_api_spec::pattern`] with the placeholders `<user>` and
 //! `<namespace>`, each of which matches one segment.
 
 use std::str::FromStr;

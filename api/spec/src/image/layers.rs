@@ -68,7 +68,7 @@ pub fn manifests_referencing(
     Ok(users)
 }
 
-/// Returns whether `blob` is a foreign layer of the manifest that [`View::lists`] returns. Such a manifest does
+/// Returns whether `blob` is a foreign layer of the manifest that [`View::first_manifest_referencing`] returns. Such a manifest does
 /// not prove that its registry has the blob.
 ///
 /// # Errors

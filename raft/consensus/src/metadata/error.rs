@@ -104,7 +104,7 @@ pub enum ProposeError {
     /// The command may or may not take effect. Proposing it again may apply it twice.
     #[error("the outcome is unknown: {0}")]
     Unknown(String),
-    /// The encoded command, whose size in bytes is given, exceeds [`ENTRY_MAX`](crate::limits::ENTRY_MAX).
+    /// The encoded command, whose size in bytes is given, exceeds [`ENTRY_MAX`](trow_raft_types::limits::ENTRY_MAX).
     #[error("the entry would have {0} bytes")]
     TooLarge(usize),
     /// Too many proposals are in flight. The command had no effect and can be retried.

@@ -1,7 +1,6 @@
-//! The feature level: a command is proposed only if every member can apply it.
+//! Feature gating: a command is proposed only if every member can apply it.
 //!
-//! The controller raises the level, and each node's row says which one its program
-//! supports.
+//! Each member's record states the highest level that it supports, and the controller raises the cluster's level.
 
 use trow_raft_state::LevelRise;
 use trow_raft_state::level_rise::StoredWindow;
@@ -40,7 +39,7 @@ pub(super) async fn restart_level_delay(metadata: &Metadata) -> bool {
 }
 
 /// Proposes the next level's command once per term and level, and logs the result. Used only in tests. See
-/// [`max_level`](crate::command::max_level).
+/// [`max_level`](trow_raft_types::command::max_level).
 pub(super) async fn probe(metadata: Metadata) {
     let mut tried = None;
     loop {

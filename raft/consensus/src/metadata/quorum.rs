@@ -27,7 +27,7 @@ pub struct Leadership {
     /// The current term.
     pub term: u64,
     /// Whether there appears to be a quorum: this node is the leader with a fresh lease, or has heard from the
-    /// leader within the lease.
+    /// leader within twice the lease.
     pub quorum: bool,
     /// When `quorum` last changed, by this node's clock.
     pub since: SystemTime,

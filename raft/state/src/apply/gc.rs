@@ -10,7 +10,7 @@ use crate::writer::Writer;
 /// Applies `Reclaim`: removes links and blobs that are still unreferenced and were last requested before
 /// cluster time `before`. Each is rechecked, because a push may have occurred since the leader built the list.
 ///
-/// Only rows are removed. Each node deletes the files later, when it finds them missing from the metadata.
+/// Only rows are removed. Each node deletes the files later, with this entry as its evidence (C2).
 pub(super) fn reclaim(
     writer: &mut Writer<'_>,
     cx: &Context<'_>,
