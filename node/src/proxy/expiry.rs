@@ -17,9 +17,9 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use trow_raft_consensus::{Metadata, ProposeError, Unconfirmed};
+use trow_raft_state::limits::CACHED_MAX;
 use trow_raft_state::{Cached, StateError, View};
 use trow_raft_types::command::SYSTEM;
-use trow_raft_types::limits::CACHED_MAX;
 use trow_raft_types::name::CACHED_PREFIX;
 use trow_raft_types::{Command, Digest, RepoName};
 

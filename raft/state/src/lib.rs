@@ -25,6 +25,7 @@ mod incoming;
 pub mod journal;
 mod key;
 pub mod level_rise;
+pub mod limits;
 pub mod lineage;
 mod overlay;
 mod pending;

@@ -25,14 +25,6 @@ pub const TAG_HISTORY: usize = 10;
 pub const STEP: usize = 64;
 /// Maximum number of pins in the cluster.
 pub const PINS_MAX: u64 = 10_000;
-/// Maximum total size of cached manifests and their tags in the metadata store, in bytes, as counted by
-/// `View::cached_weight`. Any user with pull permission can add to them, and every node stores
-/// all of them. An image needs a few KiB, so the limit allows more images than a cluster runs.
-pub const CACHED_MAX: u64 = if cfg!(test) { 1 << 20 } else { 1 << 30 };
-/// Maximum number of tags of one cached manifest. They are all removed with it in one step.
-pub const CACHED_TAGS_MAX: u64 = if cfg!(test) { 20 } else { 1000 };
-/// Number of removed tags after which a `ReclaimCached` stops and leaves the rest to the next one.
-pub const RECLAIMED_TAGS_MAX: u64 = 10 * CACHED_TAGS_MAX;
 /// Largest policy document, in bytes.
 pub const POLICY_MAX: usize = 1 << 20;
 /// Maximum number of stored signature verification results.
@@ -52,8 +44,6 @@ pub const SEALED_MAX: usize = 64 << 10;
 pub const BACKUP_HOLD: u64 = 10 * 60 * 1000;
 /// Maximum number of concurrent backups.
 pub const BACKUPS_MAX: u64 = 64;
-/// Maximum number of robot accounts in the cluster.
-pub const ROBOTS_MAX: u64 = if cfg!(test) { 5 } else { 10_000 };
 /// Maximum number of event sinks.
 pub const EVENT_SINKS_MAX: usize = 256;
 /// Maximum number of voters. Additional members are learners, which also store all metadata.

@@ -1,10 +1,11 @@
 //! Commands for robot accounts, token revocation and the delivery progress of event sinks.
 
-use trow_raft_types::limits::{EVENT_SINKS_MAX, ROBOTS_MAX};
+use trow_raft_types::limits::EVENT_SINKS_MAX;
 use trow_raft_types::{Rejection, Robot};
 
 use super::{Context, Effect};
 use crate::key::{Table, meta};
+use crate::limits::ROBOTS_MAX;
 use crate::row::RobotRow;
 use crate::rows::Rows;
 use crate::writer::Writer;

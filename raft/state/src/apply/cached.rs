@@ -6,11 +6,11 @@
 //! still matches the upstream registry.
 
 use trow_raft_types::command::NewManifest;
-use trow_raft_types::limits::{CACHED_MAX, CACHED_TAGS_MAX, RECLAIMED_TAGS_MAX};
 use trow_raft_types::{Digest, Rejection, RepoName, Tag};
 
 use super::{Context, Effect, manifests, pins, tags};
 use crate::key::{self, Table, meta};
+use crate::limits::{CACHED_MAX, CACHED_TAGS_MAX, RECLAIMED_TAGS_MAX};
 use crate::rows::Rows;
 use crate::writer::Writer;
 use crate::{StateError, row};

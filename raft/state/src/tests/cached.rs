@@ -1,10 +1,11 @@
 //! Cached manifests of upstream registries, and pins.
 
 use trow_raft_types::command::NewManifest;
-use trow_raft_types::limits::{CACHED_MAX, CACHED_TAGS_MAX, PINS_MAX, RECLAIMED_TAGS_MAX};
+use trow_raft_types::limits::PINS_MAX;
 use trow_raft_types::{Command, Digest, Outcome, Planted, Reference, Rejection, RepoName};
 
 use super::bench::{Bench, commit, held_by, manifest, put, repo, tag};
+use crate::limits::{CACHED_MAX, CACHED_TAGS_MAX, RECLAIMED_TAGS_MAX};
 use crate::row::{ManifestRow, TAG_WEIGHT};
 use crate::{Import, State, View};
 

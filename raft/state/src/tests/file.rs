@@ -192,7 +192,11 @@ fn a_view_is_read_after_its_state_was_replaced() {
 
 #[test]
 fn rows_are_served_from_memory_only_if_the_configured_cache_holds_them() {
-    let bench = filled();
+    let mut bench = filled();
+    // An open table always keeps its root page in memory, so the tags must fill several pages.
+    for n in 0..300 {
+        bench.done(put("r", &manifest("m", &[], &[]), &[&format!("more{n}")]));
+    }
     bench.state.checkpoint().unwrap();
     for (cache_size, is_cached) in [(0, false), (8 << 20, true)] {
         let dir = tempfile::tempdir().unwrap();

@@ -100,7 +100,7 @@ impl View {
     }
 
     /// Returns the estimated size in bytes of all cached manifests and their tags, which is at most
-    /// [`trow_raft_types::limits::CACHED_MAX`].
+    /// [`crate::limits::CACHED_MAX`].
     pub fn cached_bytes(&self) -> Result<u64, StateError> {
         self.rows.number(Table::Meta, meta::CACHED_BYTES)
     }

@@ -15,9 +15,9 @@ use tower::ServiceExt as _;
 use trow_api_oci::upstreams::{PullError, PulledManifest};
 use trow_api_spec::UpstreamName;
 use trow_raft_consensus::{PeerId, ProposeError};
+use trow_raft_state::limits::CACHED_MAX;
 use trow_raft_state::{ApplyEntry, State, View};
 use trow_raft_types::command::LEVEL;
-use trow_raft_types::limits::CACHED_MAX;
 use trow_raft_types::{
     Applied, ClusterId, Command, Digest, Envelope, Member, MemberState, NodeId, Outcome, Planted, Reference,
     Rejection, RepoName,

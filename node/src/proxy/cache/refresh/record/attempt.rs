@@ -5,8 +5,8 @@
 use tracing::{debug, warn};
 use trow_raft_consensus::ProposeError;
 use trow_raft_state::StateError;
+use trow_raft_state::limits::{CACHED_MAX, CACHED_TAGS_MAX};
 use trow_raft_types::command::{NewManifest, SYSTEM, TagCondition};
-use trow_raft_types::limits::{CACHED_MAX, CACHED_TAGS_MAX};
 use trow_raft_types::{Command, Digest, Outcome, Rejection, RepoName, Tag};
 
 use super::NewRecord;
