@@ -11,8 +11,6 @@ mod change_lines;
 mod change_page;
 mod change_queue;
 mod files;
-pub mod filter;
-pub mod line;
 mod meter;
 pub mod nodes;
 pub mod pull_tally;
@@ -33,6 +31,7 @@ use std::time::Duration;
 
 use prometheus_client::registry::Registry;
 use tokio::sync::Notify;
+use trow_api_admin::clock;
 use trow_api_oci::audit::{AuditSink, RequestEvent, RequestKind};
 use trow_raft_state::journal::{Batch, Journal};
 use trow_raft_types::ClusterId;
@@ -40,9 +39,10 @@ use trow_raft_types::ClusterId;
 use crate::blobs::store::blocking;
 use change_files::ChangeFiles;
 pub use change_page::{ChangePage, Missing};
+use trow_api_admin::audit::line::Line;
+
 use change_queue::ChangeQueue;
 use files::Files;
-use line::Line;
 use meter::Meter;
 use pull_tally::PullTally;
 use request_files::RequestFiles;
@@ -117,7 +117,7 @@ impl Audit {
         loop {
             let _ = tokio::time::timeout(WRITE_EVERY, self.filling.notified()).await;
             let audit = self.clone();
-            blocking(move || audit.tend(line::now())).await;
+            blocking(move || audit.tend(clock::now())).await;
         }
     }
 
@@ -189,7 +189,7 @@ impl AuditSink for Audit {
             return;
         }
         let event = RequestEvent { client_ip: event.client_ip.filter(|_| self.settings.addresses), ..*event };
-        if self.request_queue.record(self.cluster(), &event, line::now()) {
+        if self.request_queue.record(self.cluster(), &event, clock::now()) {
             self.filling.notify_one();
         }
     }

@@ -18,7 +18,7 @@ use trow_raft_types::ClusterId;
 use crate::image_layout::{BlobList, Layout, LayoutError, LayoutWriter};
 pub use contents::{Contents, LostBlobs};
 pub use description::{Description, FORMAT};
-pub use prune::{ClusterHistory, Pruned, Pruning};
+pub use prune::{Pruned, Pruning};
 
 /// The directory of the descriptions.
 const DESCRIPTIONS: &str = "trow-backups";

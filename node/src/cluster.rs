@@ -9,4 +9,3 @@ pub mod peers;
 pub mod previous;
 pub mod replacement;
 pub mod sealed;
-pub mod zones;

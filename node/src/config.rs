@@ -8,7 +8,6 @@ mod address;
 mod aliases;
 mod audit;
 mod check;
-mod pod_name;
 pub mod read_again;
 mod reader;
 mod tree;
@@ -25,7 +24,6 @@ use std::path::PathBuf;
 
 use trow_api_spec::Prefixes;
 
-pub use pod_name::ordinal;
 pub use reader::{FlagValue, Problem};
 pub use tree::{Config, host_name};
 pub use webhooks::Webhooks;

@@ -64,8 +64,9 @@ pub use spread::watch_spread;
 pub use webhooks::{WebhookConfigurations, WebhookSources};
 pub use workloads::WorkloadWatch;
 
+use trow_api_admin::types::status::StatefulSetDocument;
+
 use crate::config::{self, Config};
-use crate::server::admin::document::StatefulSetDocument;
 
 /// How often the StatefulSet is looked at, and how soon again if that fails.
 const LOOK: Duration = Duration::from_secs(3);

@@ -12,13 +12,13 @@ use futures::future::join_all;
 use http::Request;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use trow_api_admin::clock::now;
 use trow_api_admission::{SeenImages, SeenList};
 use trow_api_spec::UpstreamName;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
 use trow_raft_types::NodeId;
 
-use crate::audit::line::now;
 use crate::blobs::ClusterBlobs;
 use crate::blobs::peers::PeerBlobs;
 use crate::blobs::peers::answer::only_peers;

@@ -6,27 +6,12 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use serde::{Deserialize, Serialize};
+use trow_api_admin::types::node::{LOG_DIVERGED, LOG_INCOMPLETE, NodeProblem};
 use trow_raft_consensus::Metadata;
 use trow_raft_consensus::metadata::LogProblem;
 use trow_raft_types::NodeId;
 
-/// The kind of problem of a node that abstains from elections.
-pub const LOG_INCOMPLETE: &str = "log_incomplete";
-/// The kind of problem of a node that has committed entries which the leader lacks.
-pub const LOG_DIVERGED: &str = "log_diverged";
 const LOG_MANUAL: &str = "docs/operations/corrupt-log.md";
-
-/// One condition, as the status shows it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeProblem {
-    /// A stable name for programs and metric labels, such as `second_cluster`.
-    pub kind: String,
-    /// What is wrong. The status puts the node's name before it.
-    pub text: String,
-    /// What to do about it.
-    pub remedy: String,
-}
 
 /// The current problems of this node, at most one of each kind. Clones share them.
 #[derive(Clone, Default)]

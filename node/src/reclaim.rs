@@ -19,9 +19,10 @@ use trow_raft_consensus::Metadata;
 use trow_raft_types::command::RECLAIM_LEVEL;
 
 pub use meter::Meter;
+use trow_api_admin::types::gc::Reclaimed;
+
 use running::ListWorkloads;
 use steps::{ReclaimError, Steps};
-use unused::Reclaimed;
 
 /// How often a node looks whether it is its turn.
 const LOOK: Duration = Duration::from_millis(500);

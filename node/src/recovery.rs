@@ -24,7 +24,7 @@ use trow_raft_types::ClusterId;
 use crate::blobs::store::blocking;
 use crate::cluster::replacement::{self, Replacement, Role};
 pub use links::Links;
-pub use missing::Missing;
+pub use trow_api_admin::types::recovery::Missing;
 
 /// Why nothing was changed.
 #[derive(Clone, Debug, thiserror::Error, Serialize, Deserialize)]

@@ -18,13 +18,14 @@ use std::time::Duration;
 
 use prometheus_client::registry::Registry;
 use tokio::time::{Instant, timeout};
+use trow_api_admin::types::node::PeerScrub;
+use trow_api_admin::types::scrub::{Pass, Passes};
 
 use crate::blobs::AgreedState;
 use crate::blobs::store::Store;
-use crate::cluster::peers::PeerScrub;
 use crate::problems::Problems;
 use blobs::BlobScrub;
-use pass::{Pass, Passes, now_ms};
+use pass::now_ms;
 use record::Record;
 use state::StateScrub;
 
@@ -93,12 +94,12 @@ impl Scrub {
             }
             let due_in = || match self.record.get().last {
                 _ if interval.is_zero() => Duration::MAX,
-                Some(last) => last.next_in(interval, now_ms()),
+                Some(last) => pass::next_in(&last, interval, now_ms()),
                 None => first.saturating_duration_since(Instant::now()),
             };
             let asked = self.record.until(|passes| passes.running.is_some());
             if timeout(due_in().clamp(LOOK.0, LOOK.1), asked).await.is_err() && due_in().is_zero() {
-                self.record.change(|passes| passes.begin(false));
+                self.record.change(|passes| pass::begin(passes, false));
             }
         }
     }
@@ -111,13 +112,13 @@ impl Scrub {
             let report = self.state.check(max_age).await;
             let corrupt_log = self.state.check_log().await;
             let found = |pass: &mut Pass| (pass.state, pass.corrupt_log) = (Some(report), corrupt_log);
-            self.record.change(|passes| passes.note(number, found));
+            self.record.change(|passes| pass::note(passes, number, found));
         }
         tokio::select! {
             () = self.blobs.check_all(number) => {}
             () = self.record.until(|passes| passes.number() != number) => return,
         }
-        self.record.change(|passes| passes.end(number));
+        self.record.change(|passes| pass::end(passes, number));
         self.record.save().await;
     }
 
@@ -125,7 +126,7 @@ impl Scrub {
     pub async fn begin(&self) -> Passes {
         let mut begun = Passes::default();
         self.record.change(|passes| {
-            passes.begin(true);
+            pass::begin(passes, true);
             begun = passes.clone();
         });
         self.record.save().await;

@@ -21,6 +21,7 @@ mod tests;
 use std::fmt;
 use std::str::FromStr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use caller::{Caller, OidcCaller, ROBOT_PREFIX, RobotCaller, is_valid_name};
@@ -35,7 +36,7 @@ use pattern::RepoPattern;
 use principal::Principal;
 
 /// An action on a repository.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Verb {
     /// Read content, tag lists and referrers.

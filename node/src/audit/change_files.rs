@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 
+use trow_api_admin::audit::line::Line;
+use trow_api_admin::clock;
 use trow_raft_disk::atomic_file;
 use trow_raft_types::ClusterId;
 
@@ -15,7 +17,6 @@ use super::change_lines;
 use super::change_page::{Entries, Missing, Source};
 use super::change_queue::Queued;
 use super::files::{Files, Part, count_lines};
-use super::line::{self, Line};
 
 const NOT_APPLIED: &str =
     "the node received these entries in a snapshot, or applied them before it had an audit log";
@@ -107,7 +108,7 @@ impl ChangeFiles {
         }
         let mut gap = Vec::new();
         let why = self.loss.clone().unwrap_or_else(|| NOT_APPLIED.to_owned());
-        Line::gap_in_log(cluster, (written, applied), line::now(), &why).write(&mut gap);
+        Line::gap_in_log(cluster, (written, applied), clock::now(), &why).write(&mut gap);
         let is_written = self.append(cluster, &gap, applied);
         if is_written {
             self.files.print(cluster, &gap);
@@ -118,7 +119,7 @@ impl ChangeFiles {
 
     /// Adds `lines`, with which the files reach `through`. Returns whether that was done.
     fn append(&mut self, cluster: ClusterId, lines: &[u8], through: u64) -> bool {
-        let appended = self.begin_if_due(cluster, line::now()).and_then(|()| self.files.append(lines));
+        let appended = self.begin_if_due(cluster, clock::now()).and_then(|()| self.files.append(lines));
         let reach = self.reach.entry(cluster).or_default();
         reach.applied = reach.applied.max(through);
         match &appended {
@@ -183,13 +184,13 @@ impl ChangeFiles {
         if after >= applied {
             return Ok(Source::End);
         } else if after >= written {
-            return missing(applied, line::now(), self.loss.as_deref().unwrap_or(NOT_APPLIED));
+            return missing(applied, clock::now(), self.loss.as_deref().unwrap_or(NOT_APPLIED));
         }
         let (before, later) = parts.split_at(parts.partition_point(|(begins, _)| *begins <= after));
         let (part, next) = (before.last().map(|(_, part)| *part), later.first());
         let through = next.map_or(written, |(begins, _)| *begins);
         let ended = next.map(|(_, next)| *next).or(self.files.parts.first().filter(|_| part.is_none()));
-        let time = ended.map_or_else(line::now, |next| next.began);
+        let time = ended.map_or_else(clock::now, |next| next.began);
         match part {
             None => missing(through, time, DROPPED),
             Some(_) if ended.is_some_and(|next| next.began_before(since)) => Ok(Source::TooOld { through }),

@@ -1,10 +1,11 @@
 //! The lines of a log entry. They depend on its record alone, so that all nodes write the same.
 
+use trow_api_admin::audit::line::{Data, Line, kind};
+use trow_api_admin::text::cut;
 use trow_api_policy::access::ROBOT_PREFIX;
 use trow_raft_state::journal::{Change, Image, ImageAction, MemberAction, PolicyKind, Record, RobotAction};
 use trow_raft_types::{ClusterId, Reference, RepoName};
 
-use super::line::{Data, Line, cut, kind};
 use super::request_queue::NAME_MAX;
 
 /// The `action` of a member that is gone.

@@ -4,11 +4,11 @@ use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Take};
 
 use serde::{Deserialize, Serialize};
+use trow_api_admin::audit::filter::Filter;
+use trow_api_admin::audit::line::{Line, kind};
 
 use super::change_lines::REMOVED;
 use super::files::read_between;
-use super::filter::Filter;
-use super::line::{Line, kind};
 
 /// A page ends once so many bytes were read for it. That limits its size, and the time that a node takes to answer.
 pub(super) const PAGE: u64 = 512 << 10;

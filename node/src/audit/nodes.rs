@@ -11,11 +11,11 @@ use axum::{Json, Router, middleware};
 use futures::future::BoxFuture;
 use http::{Request, StatusCode, header};
 use serde::{Deserialize, Serialize};
+use trow_api_admin::audit::filter::Filter;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
 use trow_raft_types::{ClusterId, NodeId};
 
-use super::filter::Filter;
 use super::pull_tally::TalliedPulls;
 use super::request_files::{Cursor, RequestPage};
 use super::{Audit, ChangePage, Missing};

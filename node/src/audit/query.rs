@@ -6,13 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use futures::future::join_all;
+use trow_api_admin::audit::filter::Filter;
+use trow_api_admin::audit::line::{Line, kind};
+use trow_api_admin::clock;
 use trow_raft_state::StateError;
 use trow_raft_types::{ClusterId, NodeId};
 
 use super::ChangePage;
 use super::change_page::is_removal;
-use super::filter::Filter;
-use super::line::{self, Line, kind};
 use super::nodes::{NoAnswer, Question, Roster, TrailAnswer, Trails};
 use super::request_files::Cursor;
 
@@ -181,7 +182,7 @@ impl Query {
                 let why = format!(
                     "{name} {why}: its request records are missing, as are changes that only it recorded"
                 );
-                gaps.push((*node, Line::gap(self.roster.cluster, name, line::now(), why).to_json()));
+                gaps.push((*node, Line::gap(self.roster.cluster, name, clock::now(), why).to_json()));
             }
         }
         for (_, gap) in gaps.iter().filter(|(node, _)| !self.told.contains(node)) {

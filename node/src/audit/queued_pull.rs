@@ -5,9 +5,9 @@
 
 use std::net::IpAddr;
 
+use trow_api_admin::text::cut;
 use trow_api_oci::audit::{RequestEvent, RequestKind};
 
-use super::line::cut;
 use super::request_queue::NAME_MAX;
 
 /// The cluster, the line's id and its time.

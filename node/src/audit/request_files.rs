@@ -4,13 +4,14 @@ use std::fs::{self, File};
 use std::io::{self, BufRead as _};
 
 use serde::{Deserialize, Serialize};
+use trow_api_admin::audit::filter::Filter;
+use trow_api_admin::audit::line::{Line, kind};
+use trow_api_admin::clock;
 use trow_raft_disk::atomic_file;
 use trow_raft_types::ClusterId;
 
 use super::change_page::PAGE;
 use super::files::{Files, Part, count_lines, read_between};
-use super::filter::Filter;
-use super::line::{self, Line, kind};
 
 /// How often lines are made durable, in milliseconds.
 const SYNC_EVERY: u64 = 1000;
@@ -87,14 +88,14 @@ impl RequestFiles {
     /// The gaps that could not be written yet.
     pub(super) fn gaps<'a>(&'a self, cluster: ClusterId, node: &'a str) -> impl Iterator<Item = Line<'a>> {
         self.losses.iter().map(move |(why, count)| {
-            let mut gap = Line::gap(cluster, node, line::now(), why.clone());
+            let mut gap = Line::gap(cluster, node, clock::now(), why.clone());
             gap.data.count = Some(*count).filter(|count| *count > 0);
             gap
         })
     }
 
     fn append(&mut self, lines: &[u8]) -> io::Result<()> {
-        self.begin_if_due(line::now())?;
+        self.begin_if_due(clock::now())?;
         if !self.is_marked {
             atomic_file::write(&self.files.dir, RUNNING, &[])?;
             self.is_marked = true;
@@ -174,7 +175,7 @@ impl RequestFiles {
                 None => {
                     let next = Cursor { file: part.number.saturating_add(1), offset: 0 };
                     let time =
-                        parts.iter().find(|it| it.number == next.file).map_or_else(line::now, |it| it.began);
+                        parts.iter().find(|it| it.number == next.file).map_or_else(clock::now, |it| it.began);
                     Source::Dropped { next, time, why: "a file of request records was deleted" }
                 }
             },
@@ -217,7 +218,7 @@ impl Source {
         };
         let mut reader = read_between(&file, from.offset, len)?;
         let (mut page, mut text) = (RequestPage { lines: Vec::new(), next: from }, Vec::new());
-        let (mut is_damaged, mut time) = (false, line::now());
+        let (mut is_damaged, mut time) = (false, clock::now());
         let wants_pulls = filter.wants(kind::PULLED);
         while page.next.offset < len && page.next.offset - from.offset < PAGE {
             text.clear();
@@ -243,8 +244,9 @@ impl Source {
 
 #[cfg(test)]
 mod tests {
+    use trow_api_admin::audit::line::Data;
+
     use super::*;
-    use crate::audit::line::Data;
 
     #[test]
     fn a_pull_is_told_by_its_type_alone() {

@@ -4,12 +4,14 @@ use std::borrow::Cow;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use trow_api_admin::audit::line::{Data, Line, kind};
+use trow_api_admin::clock;
+use trow_api_admin::text::cut;
 use trow_api_oci::audit::{DeniedObject, RequestEvent, RequestKind};
 use trow_api_oci::http::request_id;
 use trow_api_policy::image_policy::Mode;
 use trow_raft_types::ClusterId;
 
-use super::line::{self, Data, Line, cut, kind};
 use super::repeats::Repeats;
 use super::{lock, queued_pull};
 
@@ -80,7 +82,7 @@ impl RequestQueue {
         for (refusal, count) in ended {
             let Some(Line { kind, subject, data, .. }) = Line::parse(refusal.as_bytes()) else { continue };
             let data = Data { count: Some(count), ..data };
-            self.push(&Line { kind, subject, ..Line::new(cluster, self.id(), "", line::now(), data) });
+            self.push(&Line { kind, subject, ..Line::new(cluster, self.id(), "", clock::now(), data) });
         }
     }
 

@@ -6,10 +6,11 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use trow_api_admin::audit::line::Line;
+use trow_api_admin::clock;
 use trow_raft_types::ClusterId;
 
 use super::files::count_lines;
-use super::line::{self, Line};
 
 /// The most bytes that wait for the reader.
 const QUEUE_MAX: usize = 16 << 20;
@@ -70,7 +71,7 @@ fn run(queue: mpsc::Receiver<Job>, counts: &Counts, node: &str) {
                 counts.queued_bytes.fetch_sub(lines.len(), Relaxed);
                 if let count @ 1.. = counts.dropped_lines.swap(0, Relaxed) {
                     let why = "records were dropped from standard output because the reader was too slow";
-                    let mut gap = Line::gap(cluster, node, line::now(), why.to_owned());
+                    let mut gap = Line::gap(cluster, node, clock::now(), why.to_owned());
                     gap.data.count = Some(count);
                     gap.write(&mut lines);
                 }

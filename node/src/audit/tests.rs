@@ -7,10 +7,11 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 use tempfile::TempDir;
+use trow_api_admin::audit::filter::Filter;
+use trow_api_admin::clock;
 use trow_raft_state::journal::{Change, Image, ImageAction, Record};
 use trow_raft_types::{Digest, NodeId, Origin};
 
-use super::filter::Filter;
 use super::nodes::{NoAnswer, Roster, Trails};
 use super::query::Query;
 use super::*;
@@ -54,7 +55,7 @@ impl Node {
     }
 
     fn write(&self) {
-        self.audit.tend(line::now());
+        self.audit.tend(clock::now());
     }
 
     fn files(&self, kind: &str) -> Vec<PathBuf> {
@@ -76,7 +77,7 @@ pub(crate) fn pushed(index: u64, tags: &[&str]) -> Record {
     let tags = tags.iter().map(|tag| tag.parse().ok()).chain(tags.is_empty().then_some(None));
     Record {
         index,
-        now: line::now(),
+        now: clock::now(),
         actor: "alice".to_owned(),
         node: None,
         origin: Origin::new("7c9e", "10.1.2.3", "docker/29.4.0", "trow.example.com"),

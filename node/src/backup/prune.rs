@@ -14,29 +14,15 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use trow_api_admin::types::backup::ClusterHistory;
 use trow_raft_disk::atomic_file;
-use trow_raft_types::{BackupId, ClusterId, Digest};
+use trow_raft_types::{ClusterId, Digest};
 
 use super::{Backups, Contents, DESCRIPTIONS, Description};
 use crate::image_layout::{LayoutError, LayoutWriter, read_json};
 
 /// Beside the descriptions. Without it, every grace period starts again.
 const PENDING: &str = "pending-deletion.json";
-
-/// Which earlier states a cluster continues, and its clock.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ClusterHistory {
-    /// The cluster.
-    pub cluster_id: ClusterId,
-    /// The clusters that it has replaced, each with the last log entry that it took over.
-    pub replaced: Vec<(ClusterId, u64)>,
-    /// The backup that it was restored from.
-    pub restored_from: Option<BackupId>,
-    /// The cluster's own time, which no wall clock affects.
-    pub time_ms: u64,
-    /// `gc.grace`.
-    pub grace_ms: u64,
-}
 
 /// What to prune by.
 pub struct Pruning {

@@ -41,12 +41,12 @@ use crate::blobs::other_nodes::OtherNodes;
 use crate::blobs::simulation::clock::{Instant, sleep, sleep_until, timeout_at};
 use crate::blobs::store::{Store, StoreError, blocking};
 use crate::problems::Problems;
-use crate::text::with_causes;
 pub use error::RemovalError;
 pub use fence::Fence;
 pub use purged::Forget;
 use report::{Progress, Task};
 use search::{Search, Searched};
+use trow_api_admin::text::with_causes;
 use unlink::Unlinker;
 use worklist::{Portion, Worklist};
 

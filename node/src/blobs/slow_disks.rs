@@ -14,16 +14,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use trow_api_admin::types::node::PeerSpeed;
 use trow_raft_types::NodeId;
-
-use crate::cluster::peers::PeerSpeed;
 pub use watch::DiskWatch;
 
 /// How often disks are judged, and how often those look who wait for one.
 pub(super) const LOOK: Duration = Duration::from_millis(100);
-/// A slow disk that takes so long for one write has stalled.
-const STALLED: Duration = Duration::from_secs(5);
-
 /// What the members say of their disks, this node included. Clones share it.
 #[derive(Clone, Default)]
 pub struct SlowDisks(Arc<ArcSwap<BTreeMap<NodeId, PeerSpeed>>>);
@@ -59,12 +55,5 @@ impl SlowDisks {
 
     pub(super) fn set(&self, all: BTreeMap<NodeId, PeerSpeed>) {
         self.0.store(Arc::new(all));
-    }
-}
-
-impl PeerSpeed {
-    /// Whether the disk is so slow that the node is of no use to clients.
-    pub fn has_stalled(self) -> bool {
-        self.slow && Duration::from_micros(self.write_us) >= STALLED
     }
 }

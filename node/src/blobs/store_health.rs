@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use trow_api_admin::text::with_causes;
+
 use super::store::{Store, blocking};
 use crate::problems::Problems;
-use crate::text::with_causes;
 
 const STORE_FAILED: &str = "store_failed";
 const POLL: Duration = Duration::from_secs(5);

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
+use trow_api_admin::text::human_duration;
+use trow_api_admin::types::access::{AccessAnswer, AccessQuestion, LogIdDocument};
 use trow_api_policy::access::{AccessPolicy, AccessRules, AnonymousLimits, Verb, explain};
 
 use super::client::block_on;
@@ -15,8 +17,6 @@ use super::common::Common;
 use super::document::{Document, errors, file};
 use super::failure::Failure;
 use super::output::{Output, note};
-use crate::server::admin::document::access::{AccessAnswer, AccessQuestion, LogIdDocument};
-use crate::text::human_duration;
 
 const ACCESS: Document = Document {
     route: "access",

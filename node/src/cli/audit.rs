@@ -3,14 +3,13 @@
 use std::borrow::Cow;
 
 use clap::Args;
+use trow_api_admin::audit::filter::{RepoFilter, any_types as types, since};
+use trow_api_admin::audit::line::{Data, Line, PREFIX};
 
 use super::client::block_on;
 use super::common::Common;
 use super::failure::Failure;
 use super::output::{Output, note, print};
-use crate::audit::filter::RepoFilter;
-use crate::audit::line::{Data, Line, PREFIX};
-use crate::server::admin::audit::{since, types};
 
 /// `trow audit`.
 #[derive(Debug, Args)]
@@ -112,10 +111,10 @@ fn harmless(text: &str) -> Cow<'_, str> {
 
 #[cfg(test)]
 mod tests {
+    use trow_api_admin::audit::line::kind;
     use trow_raft_types::ClusterId;
 
     use super::*;
-    use crate::audit::line::kind;
 
     #[test]
     fn a_clients_text_cannot_steer_the_terminal_or_forge_a_row() {

@@ -15,6 +15,8 @@ use reqwest::Method;
 use serde::Serialize;
 use serde::de::IgnoredAny;
 use tokio::signal::unix::{SignalKind, signal};
+use trow_api_admin::text::{counted, human_bytes};
+use trow_api_admin::types::backup::BackupDocument;
 use trow_raft_types::{ClusterId, Digest};
 
 use super::client::registry::with_retries;
@@ -26,8 +28,6 @@ use super::transfer::report::Amount;
 use super::transfer::{in_background, with_outcome};
 use crate::backup::{Backups, Description, Pruned, Pruning};
 use crate::image_layout::LayoutWriter;
-use crate::server::admin::backup::BackupDocument;
-use crate::text::{counted, human_bytes};
 use copy::{Copied, Copier};
 use hold::{lasts, renew};
 

@@ -32,11 +32,11 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use indicatif::{ProgressBar, ProgressStyle};
+use trow_api_admin::text::{counted, human_bytes};
 use trow_raft_types::RepoName;
 
 use super::failure::Failure;
 use super::output::{Output, note, print_json, print_line};
-use crate::text::{counted, human_bytes};
 use case::Case;
 use error::BenchError;
 use fill::Fill;

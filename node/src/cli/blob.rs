@@ -2,12 +2,12 @@
 
 use clap::Subcommand;
 use reqwest::Method;
+use trow_api_admin::text::human_bytes;
+use trow_api_admin::types::status::BlobDocument;
 
 use super::client::{Server, block_on};
 use super::failure::Failure;
 use super::output::{Output, print_json, print_line};
-use crate::server::admin::document::BlobDocument;
-use crate::text::human_bytes;
 
 /// `trow blob`.
 #[derive(Debug, Subcommand)]

@@ -2,14 +2,14 @@
 
 use clap::{Args, Subcommand};
 use reqwest::{Method, Url};
+use trow_api_admin::text::{counted, human_bytes, human_duration};
+use trow_api_admin::types::cache::{CacheDocument, CachedDocument, PinDocument, PurgedDocument};
 use trow_api_spec::{Host, UpstreamImage};
 
 use super::client::{Client, Server, block_on};
 use super::failure::Failure;
 use super::output::{Output, print_json, print_line};
 use super::table::Table;
-use crate::server::admin::document::cache::{CacheDocument, CachedDocument, PinDocument, PurgedDocument};
-use crate::text::{counted, human_bytes, human_duration};
 
 /// How many characters of a digest the table shows.
 const DIGEST_SHOWN: usize = 19;
@@ -209,8 +209,9 @@ fn nodes(image: &CachedDocument) -> String {
 
 #[cfg(test)]
 mod tests {
+    use trow_api_admin::types::cache::HeldDocument;
+
     use super::*;
-    use crate::server::admin::document::cache::HeldDocument;
 
     #[test]
     fn a_list_shows_who_has_how_much_and_what_is_pinned() {

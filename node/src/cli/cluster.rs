@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use reqwest::Method;
+use trow_api_admin::types::status::{StatusDocument, UpgradeDocument};
 
 use super::client::{Client, ClientError, Server, block_on};
 use super::failure::Failure;
 use super::output::{Output, note, print, print_json, print_line};
 use super::status::{level, report};
-use crate::server::admin::document::{StatusDocument, UpgradeDocument};
 use wait::Condition;
 
 /// `trow cluster`.

@@ -4,15 +4,15 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use reqwest::Method;
+use trow_api_admin::text::counted;
+use trow_api_admin::types::images::{ChangedDocument, PurgeDocument};
+use trow_api_admin::types::target::Target;
 use trow_raft_types::Digest;
 
 use super::common::Common;
 use super::failure::Failure;
 use super::output::note;
 use super::spinner::spinner;
-use crate::server::admin::document::images::{ChangedDocument, PurgeDocument};
-use crate::server::admin::images::Target;
-use crate::text::counted;
 
 /// How often it is asked who still has purged files.
 const POLL: Duration = Duration::from_millis(250);

@@ -6,13 +6,13 @@ pub(super) mod file;
 use std::path::Path;
 
 use reqwest::Method;
+use trow_api_admin::diff;
+use trow_api_admin::types::policy::{PolicyDocument, PolicySetDocument};
 
 use super::client::{ClientError, block_on};
 use super::common::Common;
 use super::failure::Failure;
 use super::output::{Output, note, print, print_json, print_line};
-use crate::diff;
-use crate::server::admin::document::policy::{PolicyDocument, PolicySetDocument};
 use file::REVISION;
 
 /// One of the documents.

@@ -6,20 +6,15 @@ use clap::Subcommand;
 use indicatif::ProgressBar;
 use reqwest::Method;
 use serde::Serialize;
+use trow_api_admin::text::{counted, human_bytes, human_duration};
+use trow_api_admin::types::gc::{DeletedFiles, GcDocument, MemberFiles, Reclaimed, Report, Untagged};
+use trow_api_admin::types::status::StatusDocument;
 
 use super::client::Client;
 use super::common::Common;
 use super::failure::Failure;
 use super::output::note;
 use super::table::Table;
-use crate::blobs::removal::peers::MemberFiles;
-use crate::blobs::removal::report::DeletedFiles;
-use crate::reclaim::report::Report;
-use crate::reclaim::untagged::Untagged;
-use crate::reclaim::unused::Reclaimed;
-use crate::server::admin::document::StatusDocument;
-use crate::server::admin::document::images::GcDocument;
-use crate::text::{counted, human_bytes, human_duration};
 
 const RULE: &str = "  version: 1
   mode: delete

@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 use clap::Subcommand;
 use reqwest::Method;
 use serde::Serialize;
+use trow_api_admin::health::HEAL_LOST;
+use trow_api_admin::text::{counted, human_bytes};
+use trow_api_admin::types::recovery::{LostBlob, LostDocument};
 use trow_raft_types::Digest;
 
 use super::client::block_on;
@@ -16,9 +19,6 @@ use super::output::note;
 use super::table::Table;
 use super::transfer::{concurrently, in_background, progress};
 use crate::image_layout::{Blob, Layout, LayoutError};
-use crate::server::admin::lost::{LostBlob, LostDocument};
-use crate::server::admin::verdict::HEAL_LOST;
-use crate::text::{counted, human_bytes};
 
 const REPAIR_HELP: &str = "\
 Examples:

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use reqwest::Method;
 use tokio::time::{Instant, sleep};
+use trow_api_admin::types::status::{MemberDocument, StatusDocument};
 use trow_raft_types::ClusterId;
 use trow_raft_types::limits::VOTERS_MAX;
 
 use super::client::Client;
 use super::failure::Failure;
 use super::spinner::spinner;
-use crate::server::admin::document::{MemberDocument, StatusDocument};
 
 /// Each node is sent the whole state.
 const LIMIT: Duration = Duration::from_secs(600);

@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use reqwest::Method;
+use trow_api_admin::text::counted;
+use trow_api_admin::types::policy::{DEFAULT_NAMESPACE, DecisionDocument, ExplainDocument, ExplainRequest};
 use trow_api_policy::image_policy::{self as language, Invalid, Label, Labels, Policy as Rules};
 
 use super::client::{Client, block_on};
@@ -17,9 +19,6 @@ use super::document::{Document, errors, file};
 use super::failure::Failure;
 use super::output::{Output, note, print, print_json, print_line};
 use super::table::Table;
-use crate::server::admin::document::policy::{DecisionDocument, ExplainDocument, ExplainRequest};
-use crate::server::admin::policy::DEFAULT_NAMESPACE;
-use crate::text::counted;
 use offline::OfflineFlags;
 
 const POLICY: Document = Document {

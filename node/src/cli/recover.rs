@@ -2,6 +2,8 @@
 
 use clap::Args;
 use reqwest::Method;
+use trow_api_admin::text::{counted, human_bytes};
+use trow_api_admin::types::recovery::{RecoveryDocument, RecoveryRequest};
 
 use super::client::{Client, block_on};
 use super::common::Common;
@@ -10,8 +12,6 @@ use super::new_cluster;
 use super::output::note;
 use super::spinner::spinner;
 use super::transfer::with_outcome;
-use crate::recovery::survivors::{RecoveryDocument, RecoveryRequest};
-use crate::text::{counted, human_bytes};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -11,6 +11,9 @@ use serde::Serialize;
 use serde::de::IgnoredAny;
 use tokio::time::{Instant, sleep};
 use tokio_util::io::ReaderStream;
+use trow_api_admin::text::counted;
+use trow_api_admin::types::backup::RestoreDocument;
+use trow_api_admin::types::status::StatusDocument;
 use trow_raft_types::name::STAGING_REPO;
 use trow_raft_types::{ClusterId, Digest, RepoName};
 
@@ -24,9 +27,6 @@ use super::spinner::spinner;
 use super::transfer::{concurrently, in_background, progress, with_outcome};
 use crate::backup::{Backup, Backups, Contents, Description, LostBlobs};
 use crate::image_layout::{Blob, Layout, LayoutError};
-use crate::recovery::restore::RestoreDocument;
-use crate::server::admin::document::StatusDocument;
-use crate::text::counted;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use reqwest::Method;
+use trow_api_admin::text::{human_bytes, human_duration};
+use trow_api_admin::types::images::{PlanDocument, RunningList, UsersDocument};
 use trow_api_policy::retention::RetentionPolicy;
 
 use super::client::block_on;
@@ -12,8 +14,6 @@ use super::document::{Document, errors, file};
 use super::failure::Failure;
 use super::spinner::spinner;
 use super::table::Table;
-use crate::server::admin::document::images::{PlanDocument, RunningList, UsersDocument};
-use crate::text::{human_bytes, human_duration};
 
 const RULES: Document = Document {
     route: "retention",

@@ -2,15 +2,13 @@
 
 use clap::Subcommand;
 use reqwest::Method;
+use trow_api_admin::types::access::{LogIdDocument, RobotRequest, RobotSecretDocument, RobotsDocument};
 use trow_api_policy::access::{ROBOT_PREFIX, is_valid_name};
 
 use super::common::Common;
 use super::failure::Failure;
 use super::output::{Output, note};
 use super::table::Table;
-use crate::server::admin::document::access::{
-    LogIdDocument, RobotRequest, RobotSecretDocument, RobotsDocument,
-};
 
 /// `trow robot`.
 #[derive(Debug, Subcommand)]

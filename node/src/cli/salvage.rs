@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::Args;
+use trow_api_admin::text::counted;
 use trow_raft_consensus::metadata::SavedMetadata;
 
 use super::client::block_on;
@@ -12,7 +13,6 @@ use super::output::{Output, note, print_json, print_line};
 use crate::cluster::previous::{Comparison, Summary};
 use crate::image_layout::{Layout, LayoutWriter};
 use crate::recovery::salvage::{self, Salvaged};
-use crate::text::counted;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use http::Method;
 use indicatif::{ProgressBar, ProgressStyle};
+use trow_api_admin::types::scrub::{MemberPasses, ScrubDocument};
 
 use super::client::{Client, Server, block_on};
 use super::failure::Failure;
 use super::output::{Output, print_json, print_line};
-use crate::scrub::peers::{MemberPasses, ScrubDocument};
 use report::{MemberReport, Report};
 
 const HELP: &str = "\

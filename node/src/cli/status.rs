@@ -7,11 +7,12 @@ mod scrub;
 #[cfg(test)]
 mod tests;
 
+use trow_api_admin::health::Verdict;
+use trow_api_admin::text::{human_bytes, human_duration};
+use trow_api_admin::types::status::{LevelRiseDocument, MissingDocument, StatusDocument};
+use trow_api_admin::zones::SharedZones;
+
 use super::table::Table;
-use crate::cluster::zones::SharedZones;
-use crate::server::admin::document::{LevelRiseDocument, MissingDocument, StatusDocument};
-use crate::server::admin::verdict::Verdict;
-use crate::text::{human_bytes, human_duration};
 
 /// The verdict in one line.
 pub(super) fn summary(status: &StatusDocument) -> String {

@@ -2,13 +2,13 @@
 
 use clap::Subcommand;
 use reqwest::Method;
+use trow_api_admin::types::images::PlaceDocument;
+use trow_api_admin::types::target::Target;
 use trow_raft_types::Digest;
 
 use super::common::Common;
 use super::failure::Failure;
 use super::table::Table;
-use crate::server::admin::document::images::PlaceDocument;
-use crate::server::admin::images::Target;
 
 /// `trow tag`.
 #[derive(Debug, Subcommand)]

@@ -6,14 +6,15 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
+use trow_api_admin::text::{counted, human_bytes};
+use trow_api_admin::types::platform::Platform;
+use trow_api_admin::types::warm::{Event, Request};
+use trow_api_spec::UpstreamImage;
 
 use super::client::{Server, block_on};
 use super::failure::Failure;
 use super::output::{Output, print_json, print_line};
 use super::table::Table;
-use crate::proxy::warm::event::{Event, Request};
-use crate::proxy::warm::{Platform, UpstreamImage};
-use crate::text::{counted, human_bytes};
 
 const EXAMPLES: &str = "\
 Examples:

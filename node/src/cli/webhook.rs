@@ -2,11 +2,11 @@
 
 use clap::Subcommand;
 use reqwest::Method;
+use trow_api_admin::types::status::WebhookCaDocument;
 
 use super::client::{Server, block_on};
 use super::failure::Failure;
 use super::output::{Output, print, print_json};
-use crate::server::admin::document::WebhookCaDocument;
 
 /// `trow webhook`.
 #[derive(Debug, Subcommand)]

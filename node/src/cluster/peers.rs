@@ -42,6 +42,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
+use trow_api_admin::types::node::PeerSpeed;
 use trow_raft_consensus::metadata::Direct;
 use trow_raft_consensus::{Connect, ConnectError, SinceContact};
 use trow_raft_types::{ClusterId, Member, NodeId};
@@ -52,10 +53,7 @@ pub use http::PeerHttp;
 use local::LocalNode;
 pub use request_context::annotate;
 pub use sightings::Sighting;
-pub use status::{
-    PeerAudit, PeerCounts, PeerDisk, PeerHealth, PeerInodes, PeerScrub, PeerSpeed, PeerStatus, PeerUploads,
-    StatusFn,
-};
+pub use status::{PeerAudit, PeerCounts, PeerDisk, PeerHealth, PeerStatus, PeerUploads, StatusFn};
 pub use tls::TlsError;
 pub use traffic::{Direction, Kind, Traffic};
 

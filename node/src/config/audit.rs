@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use trow_api_admin::audit::filter::{self, RepoFilter};
+use trow_api_admin::audit::line::kind;
 use trow_raft_types::limits::EVENT_SINKS_MAX;
 
 use super::reader::{Reader, shown};
 use super::value::ByteSize;
 use crate::audit::AuditSettings;
-use crate::audit::filter::{self, RepoFilter};
-use crate::audit::line::kind;
 use crate::events::receiver::{ReceiverSettings, read_secret};
 use crate::tls::trusted_certificates;
 

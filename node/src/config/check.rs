@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
+use trow_api_admin::pod_name::ordinal;
 use trow_raft_types::limits::VOTERS_MAX;
 
 use super::address::{is_host, is_host_port};
 use super::reader::Reader;
 use super::tree::{Auth, Config};
-use super::{Webhooks, ordinal, upstream};
+use super::{Webhooks, upstream};
 use crate::server::{users, webhook_tls};
 use crate::tls::certificate;
 

@@ -6,11 +6,11 @@ mod filter;
 use http::StatusCode;
 use maud::{Markup, html};
 use serde::Deserialize as _;
+use trow_api_admin::audit::line::{Line, kind};
+use trow_api_admin::types::audit::{CountsDocument, EventsDocument, GapDocument};
 
 use super::markup::{self, State};
 use super::{Failure, Page, Reply, Visit, route};
-use crate::audit::line::{Line, kind};
-use crate::server::admin::document::audit::{CountsDocument, EventsDocument, GapDocument};
 use filter::Filter;
 
 const TITLE: &str = "Audit log";

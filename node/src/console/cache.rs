@@ -5,9 +5,9 @@ mod images;
 mod registries;
 
 use maud::html;
+use trow_api_admin::types::cache::{CacheDocument, RegistriesDocument};
 
 use super::{Failure, Page, Reply, Visit, markup, route};
-use crate::server::admin::document::cache::{CacheDocument, RegistriesDocument};
 
 const TITLE: &str = "Cache";
 

@@ -8,14 +8,14 @@ pub(super) mod picture;
 
 use http::StatusCode;
 use maud::{Markup, html};
+use trow_api_admin::health::NOT_BORN;
+use trow_api_admin::text::human_duration;
+use trow_api_admin::types::cluster::{PlacementDocument, VerdictDocument};
+use trow_api_admin::types::status::StatusDocument;
 use trow_api_policy::access::ClusterPermission;
 use trow_raft_types::member::write_quorum;
 
 use super::{Failure, Page, Reply, Visit, markup};
-use crate::server::admin::document::StatusDocument;
-use crate::server::admin::document::cluster::{PlacementDocument, VerdictDocument};
-use crate::server::admin::verdict::NOT_BORN;
-use crate::text::human_duration;
 
 /// All open pages of a node share one status.
 const STATUS: &str = "status?shared=true";

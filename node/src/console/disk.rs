@@ -4,11 +4,11 @@ use bytes::Bytes;
 use http::Method;
 use maud::{Markup, html};
 use serde::de::IgnoredAny;
+use trow_api_admin::text::{human_bytes, human_duration};
+use trow_api_admin::types::usage::{NodeUsageDocument, RepoUsageDocument, UsageDocument};
 use trow_api_policy::access::ClusterPermission;
 
 use super::{Failure, Page, Reply, Visit, markup};
-use crate::server::admin::document::usage::{NodeUsageDocument, RepoUsageDocument, UsageDocument};
-use crate::text::{human_bytes, human_duration};
 
 const TITLE: &str = "Storage";
 

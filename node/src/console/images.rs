@@ -10,11 +10,11 @@ mod save;
 mod search;
 
 use maud::{Markup, html};
+use trow_api_admin::types::browse::NamedDocument;
+use trow_api_admin::types::target::Target;
 use trow_raft_types::{Reference, RepoName};
 
 use super::{Failure, Page, Reply, Visit, markup};
-use crate::server::admin::document::browse::NamedDocument;
-use crate::server::admin::images::Target;
 
 /// An image as its page is named.
 #[derive(Clone)]

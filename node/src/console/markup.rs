@@ -4,10 +4,10 @@ use std::time::SystemTime;
 
 use maud::{Markup, Render, html};
 use time::OffsetDateTime;
+use trow_api_admin::clock::millis;
+use trow_api_admin::text::{human_bytes, listed};
 
 use super::Visit;
-use crate::audit::line::millis;
-use crate::text::{human_bytes, listed};
 
 /// How something is. It is shown as a shape and a word; colour comes third.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,15 +13,14 @@ use http::Method;
 use maud::{Markup, html};
 use serde_json::Value;
 use tokio::time::timeout;
+use trow_api_admin::types::audit::EventsDocument;
+use trow_api_admin::types::policy::{DEFAULT_NAMESPACE, ExplainDocument, ExplainRequest, PolicyDocument};
 use trow_api_policy::access::ClusterPermission;
 use trow_api_policy::image_policy::Policy;
 
 use super::markup::{self, State};
 use super::{ApiError, Failure, Page, Reply, Visit, route};
 use crate::blobs::store::blocking;
-use crate::server::admin::document::audit::EventsDocument;
-use crate::server::admin::document::policy::{ExplainDocument, ExplainRequest, PolicyDocument};
-use crate::server::admin::policy::DEFAULT_NAMESPACE;
 use denied::Denials;
 
 const TITLE: &str = "Policy";

@@ -8,14 +8,14 @@ use futures::{StreamExt as _, stream};
 use http::header;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use tracing::Instrument as _;
+use trow_api_admin::clock::millis;
+use trow_api_admin::types::cluster::PlacementDocument;
 use trow_api_policy::access::ClusterPermission;
 use trow_raft_types::Member;
 
 use super::cluster::picture;
 use super::page::{Footer, Kind};
 use super::{Page, Section, Visit, assets, markup};
-use crate::audit::line::millis;
-use crate::server::admin::document::cluster::PlacementDocument;
 
 /// The reply with the whole page. What is there is sent at once, and its last part when that is.
 pub(super) async fn around(visit: &Visit, page: Page) -> Response {

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
+use trow_api_admin::audit::filter::Filter;
+use trow_api_admin::audit::line::{Line, kind};
+use trow_api_admin::clock;
 use trow_raft_types::{ClusterId, NodeId};
 
 use super::meter::ReceiverMeter;
 use super::receiver::{Failed, Receiver};
-use crate::audit::filter::Filter;
-use crate::audit::line::{self, Line, kind};
 use crate::audit::nodes::{NoAnswer, Roster, Trails};
 use crate::audit::{Audit, ChangePage};
 
@@ -111,7 +112,7 @@ impl Delivery<'_> {
             || found.silent.iter().any(|(_, why)| *why != NoAnswer::TooOld);
         let waited = progress.lacking_since.get_or_insert_with(Instant::now).elapsed();
         if may_come && !begins_cluster && waited < self.patience {
-            self.meter.waiting.set((line::now() / 1000).saturating_sub(waited.as_secs()) as i64);
+            self.meter.waiting.set((clock::now() / 1000).saturating_sub(waited.as_secs()) as i64);
             return;
         }
         self.meter.waiting.set(0);
@@ -119,7 +120,7 @@ impl Delivery<'_> {
         let why = format!("no node has audit records for these entries ({why})");
         self.note_gap(roster, cluster, (after, through), &why);
         if filter.wants(kind::GAP) {
-            let gap = Line::gap_in_log(cluster, (after, through), line::now(), &why);
+            let gap = Line::gap_in_log(cluster, (after, through), clock::now(), &why);
             self.send(roster, &gap.to_json(), &gap, progress).await;
         }
         self.position.last_event.store(through, Relaxed);
@@ -145,7 +146,7 @@ impl Delivery<'_> {
                 break;
             };
             self.meter.failures.inc();
-            if line::now().saturating_sub(time) >= GIVE_UP {
+            if clock::now().saturating_sub(time) >= GIVE_UP {
                 let before = index.saturating_sub(1);
                 progress.given_up = Some((progress.given_up.map_or(before, |(after, _)| after), index));
                 let why = format!("event {} was dropped after 24 h of retries ({why})", line.id);
@@ -165,7 +166,7 @@ impl Delivery<'_> {
         let wants_gaps = self.receiver.settings.types.iter().any(|wanted| wanted == kind::GAP);
         if let Some(entries) = progress.given_up.filter(|_| wants_gaps) {
             let gap =
-                Line::gap_in_log(cluster, entries, line::now(), "events were dropped after 24 h of retries");
+                Line::gap_in_log(cluster, entries, clock::now(), "events were dropped after 24 h of retries");
             self.receiver.post(&gap.to_json()).await?;
         }
         progress.given_up = None;
@@ -178,7 +179,8 @@ impl Delivery<'_> {
         self.meter.gaps.inc();
         tracing::warn!(receiver, first, last = through, cause = why, "event sink may have missed events");
         let node = roster.members.first().map_or("", |(_, name)| name);
-        let mut gap = Line::gap(cluster, node, line::now(), format!("not delivered to an event sink: {why}"));
+        let mut gap =
+            Line::gap(cluster, node, clock::now(), format!("not delivered to an event sink: {why}"));
         gap.subject = format!("events.{receiver}").into();
         (gap.data.first_log_id, gap.data.log_id) = (Some(first), Some(through));
         self.audit.note(&gap);

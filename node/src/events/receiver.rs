@@ -16,10 +16,10 @@ use sha2::Sha256;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 use tokio::sync::Mutex;
+use trow_api_admin::audit::filter::RepoFilter;
+use trow_api_admin::text::with_causes;
 
-use crate::audit::filter::RepoFilter;
 use crate::blobs::store::blocking;
-use crate::text::with_causes;
 use crate::tls::{server_certificate, trusted_certificates};
 use crate::watch;
 

@@ -11,10 +11,11 @@ use http::request::Parts;
 use http::{HeaderMap, StatusCode, header};
 use serde_json::Value;
 use tokio::sync::{mpsc, watch};
+use trow_api_admin::audit::line::kind;
+use trow_api_admin::clock;
 use trow_raft_state::journal::Record;
 
 use super::*;
-use crate::audit::line::{self, kind};
 use crate::audit::tests::{Node, lines, pushed, trails};
 
 const BOUND: Duration = Duration::from_secs(30);
@@ -103,7 +104,7 @@ async fn an_event_that_fails_for_a_day_becomes_a_gap_for_the_receiver_and_in_the
     node.apply(
         0,
         2,
-        vec![Record { now: line::now() - 24 * 3_600_000, ..pushed(1, &["a"]) }, pushed(2, &["b"])],
+        vec![Record { now: clock::now() - 24 * 3_600_000, ..pushed(1, &["a"]) }, pushed(2, &["b"])],
     );
     let meter = deliver(hook.settings(None), &[Some(&node)], 2).await;
     assert_eq!([meter.sent.get(), meter.failures.get(), meter.gaps.get()], [1, 1, 1]);

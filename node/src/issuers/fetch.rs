@@ -11,12 +11,12 @@ use http::StatusCode;
 use http::header::ACCEPT;
 use reqwest::{Client, Url, redirect};
 use serde::Deserialize;
+use trow_api_admin::text::with_causes;
 
 use super::key_set::KeySet;
 use super::now;
 use super::source::{self, Published, Source};
 use crate::blobs::store::blocking;
-use crate::text::with_causes;
 use crate::tls::server_certificate;
 
 const DISCOVERY: &str = "/.well-known/openid-configuration";

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
+use trow_api_admin::text::human_duration;
 
 use super::fetch::Fetcher;
 use super::files::KeyFiles;
@@ -15,7 +16,6 @@ use super::source::{KEYS_LIFE, Published, Source};
 use super::token::{Flaw, Token};
 use super::{lock, now};
 use crate::blobs::store::blocking;
-use crate::text::human_duration;
 
 const HOUR: Duration = Duration::from_secs(3600);
 /// Between two fetches that tokens cause, and the longest pause after a failure.

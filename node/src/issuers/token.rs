@@ -6,10 +6,10 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use serde_json::{Map, Value};
+use trow_api_admin::text::human_duration;
 use trow_api_policy::access::oidc::OidcProvider;
 
 use super::key_set::Algorithm;
-use crate::text::human_duration;
 
 /// Tokens of GitHub and Kubernetes have 1 to 2 KiB; one with 200 groups of Entra ID has about 11.
 const LENGTH_MAX: usize = 16 << 10;

@@ -6,6 +6,7 @@
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
+use trow_api_admin::pod_name::ordinal;
 use trow_raft_consensus::{Metadata, SinceContact};
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{Command, Member, MemberState, NodeId};
@@ -13,7 +14,6 @@ use trow_raft_types::{Command, Member, MemberState, NodeId};
 use super::scale::Scale;
 use super::trouble::Trouble;
 use super::{Kubernetes, leads};
-use crate::config::ordinal;
 use crate::server::admin::members::nobody_takes_over;
 
 /// How often the leader looks.

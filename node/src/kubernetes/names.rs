@@ -1,6 +1,6 @@
 //! The names of this node's objects, which all follow from that of its StatefulSet.
 
-use crate::config::ordinal;
+use trow_api_admin::pod_name::ordinal;
 
 /// Where this node is in Kubernetes.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
+use trow_api_admin::zones::SharedZones;
 use trow_raft_consensus::Metadata;
 
 use super::{Kubernetes, events, leads};
-use crate::cluster::zones::SharedZones;
 
 /// How often the leader looks.
 const LOOK: Duration = Duration::from_secs(10);

@@ -2,7 +2,6 @@
 //!
 //! An image that fails does not stop the others. The work ends when the client goes away.
 
-pub mod event;
 mod platform;
 #[cfg(test)]
 mod tests;
@@ -17,13 +16,13 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 use trow_api_oci::upstreams::{PullError, PulledManifest, Upstreams};
-pub use trow_api_spec::UpstreamImage;
+use trow_api_spec::UpstreamImage;
 use trow_api_spec::UpstreamName;
 use trow_api_spec::manifest::parse::parse;
 use trow_raft_types::{Digest, Reference};
 
-pub use event::Event;
-pub use platform::{Platform, Platforms};
+pub use platform::Platforms;
+pub use trow_api_admin::types::warm::Event;
 
 /// How many images are pulled at once.
 const IMAGES: usize = 4;

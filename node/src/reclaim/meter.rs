@@ -9,9 +9,9 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use tokio::time::{Instant, sleep};
+use trow_api_admin::types::gc::Report;
 use trow_raft_consensus::Metadata;
 
-use super::report::Report;
 use super::{LOOK, Settings};
 use crate::blobs::store::blocking;
 
@@ -74,7 +74,11 @@ impl Meter {
             } else if next <= began {
                 let view = metadata.local();
                 // A state that cannot be read ends the process elsewhere.
-                self.show(&blocking(move || Report::of(&view, settings)).await.unwrap_or_default());
+                self.show(
+                    &blocking(move || crate::reclaim::report::compute(&view, settings))
+                        .await
+                        .unwrap_or_default(),
+                );
                 next = Instant::now() + every.max(began.elapsed() * REST);
             }
         }

@@ -2,23 +2,13 @@
 
 use std::collections::{HashMap, HashSet};
 
-use serde::{Deserialize, Serialize};
+use trow_api_admin::types::gc::Untagged;
 use trow_api_spec::image;
 use trow_api_spec::image::contents::RepositoryContents;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::Digest;
 
-use super::report::Amount;
-
-/// The manifests to which no tag leads, and the blobs that only they have.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub struct Untagged {
-    /// How many manifests.
-    pub manifests: u64,
-    /// Their blobs.
-    #[serde(flatten)]
-    pub held: Amount,
-}
+use super::report::add_blob;
 
 /// Reads all manifests. Blocks.
 pub fn count(view: &View) -> Result<Untagged, StateError> {
@@ -52,7 +42,7 @@ pub fn count(view: &View) -> Result<Untagged, StateError> {
             used_in += usize::from(view.in_use(&repo, &blob)?);
         }
         if used_in <= repos {
-            untagged.held.add(view, &blob)?;
+            add_blob(&mut untagged.held, view, &blob)?;
         }
     }
     Ok(untagged)

@@ -2,23 +2,12 @@
 //!
 //! Each of the three is indexed by age, so a run reads little more than what goes.
 
-use serde::{Deserialize, Serialize};
+use trow_api_admin::types::gc::Reclaimed;
 use trow_raft_state::{Position, StateError, View};
 use trow_raft_types::{Command, Digest};
 
 use super::steps::{ReclaimError, Steps};
 use super::{Meter, Settings, migration};
-
-/// What a run reclaimed.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub struct Reclaimed {
-    /// How many blobs.
-    pub blobs: u64,
-    /// Their bytes, each counted once.
-    pub bytes: u64,
-    /// False if its time was up before the end.
-    pub done: bool,
-}
 
 /// Adds what became unused at a lower feature level to the index, unless that was done.
 pub(super) async fn index(steps: &Steps) -> Result<(), ReclaimError> {

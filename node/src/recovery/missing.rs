@@ -3,26 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use trow_api_admin::types::recovery::Missing;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, NodeId, PartitionId};
 
 use super::RecoveryError;
 use crate::blobs::peers::PeerBlobs;
 use crate::blobs::store::{Store, blocking};
-
-/// What cannot be pulled after a recovery, until it is pushed again or a lost node comes back with it.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Missing {
-    /// How many blobs.
-    pub blobs: u64,
-    /// Their bytes.
-    pub bytes: u64,
-    /// All images that have them.
-    pub images: BTreeSet<String>,
-    /// Whether there are more such images. Only versions before feature level 10 cut the list.
-    pub more_images: bool,
-}
 
 /// Returns the blobs of `view` that neither this node's store nor the `others` have, and a summary of those in use.
 pub(super) async fn find(

@@ -11,12 +11,12 @@ use axum::body::Body;
 use bytes::{Buf as _, Bytes};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
-use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
+use trow_api_admin::types::backup::RestoreDocument;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::View;
 use trow_raft_types::command::{BACKUP_LEVEL, RestoreStep, SYSTEM};
-use trow_raft_types::{BackupId, ClusterId, Command, Outcome, Rejection};
+use trow_raft_types::{BackupId, Command, Outcome, Rejection};
 
 use super::Founder;
 use super::RecoveryError::{self, Refused, Unavailable};
@@ -26,23 +26,6 @@ const CONFIRM: Duration = Duration::from_secs(5);
 
 /// Lets nodes without data found a cluster where the record of an earlier one keeps them from it.
 pub type AllowFounding = Arc<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
-
-/// How far the restore of a backup is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "state", rename_all = "snake_case")]
-pub enum RestoreDocument {
-    /// The nodes have not founded a cluster yet.
-    NoCluster,
-    /// It may begin.
-    Possible,
-    /// The blobs may be pushed.
-    Begun,
-    /// It is over.
-    Done {
-        /// The cluster that has the backup.
-        cluster_id: ClusterId,
-    },
-}
 
 /// Restores through this node. Cheap to clone.
 #[derive(Clone)]

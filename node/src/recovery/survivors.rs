@@ -15,8 +15,9 @@ use futures::future::try_join_all;
 use http::{Request, header};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
+use trow_api_admin::types::recovery::{RecoveryDocument, RecoveryRequest};
 use trow_raft_consensus::metadata::{Losses, RecoveryDraft};
-use trow_raft_types::{ClusterId, Digest, NodeId};
+use trow_raft_types::{Digest, NodeId};
 
 use super::RecoveryError::{self, Refused, Unavailable};
 use super::roll_call::{Report, RollCall, Survivor};
@@ -28,46 +29,6 @@ use crate::cluster::peers::HelloAnswer;
 
 /// How long a running node may take to send its report.
 const ANSWER: Duration = Duration::from_secs(10);
-
-/// `POST recovery`.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct RecoveryRequest {
-    /// Names or ids of the members that are gone for good.
-    #[serde(default)]
-    pub lost: Vec<String>,
-    /// Only say what would be done. The silent members need not be named then.
-    #[serde(default)]
-    pub dry_run: bool,
-}
-
-/// What a recovery did, or would do.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct RecoveryDocument {
-    /// The members that answer, by name.
-    pub survivors: Vec<String>,
-    /// The others.
-    pub lost: Vec<String>,
-    /// The survivor whose state is taken.
-    pub source: String,
-    /// It has every acknowledged change up to this log entry. Later ones may be missing.
-    pub log_id: u64,
-    /// Since when it knows of no quorum, in RFC 3339. That is its own start, if it was started since.
-    pub no_quorum_since: String,
-    /// What no survivor has. Null only if the source runs a version before feature level 10 and this is not a dry run.
-    pub missing: Option<Missing>,
-    /// The survivors that were skipped as the source because their state is corrupt.
-    #[serde(default)]
-    pub corrupt: Vec<String>,
-    /// The survivors whose logs were corrupt, and may have lost changes that they had acknowledged.
-    #[serde(default)]
-    pub incomplete_logs: Vec<String>,
-    /// What the operator still has to do after the recovery.
-    #[serde(default)]
-    pub pending: Vec<String>,
-    /// The new cluster; null in a dry run.
-    pub cluster_id: Option<ClusterId>,
-}
 
 /// Recovers, or asks another survivor to. Cheap to clone.
 #[derive(Clone)]

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use tokio::task::JoinSet;
+use trow_api_admin::clock;
 use trow_api_admission::{Explainer, Namespaces, SeenImages};
 use trow_api_oci::ManifestCache;
 use trow_raft_types::Planted;
@@ -11,7 +12,6 @@ use trow_raft_types::Planted;
 use super::cluster::Cluster;
 use super::disk::OnDisk;
 use super::{settings, wiring};
-use crate::audit::line;
 use crate::blobs::peers::PeerBlobs;
 use crate::blobs::removal::{Removal, unrecovered};
 use crate::blobs::repair::Repair;
@@ -121,7 +121,7 @@ pub(super) fn build(
         blobs: blobs.clone(),
         tally: registries.tally().clone(),
         seen: SeenImages::default(),
-        started: line::now(),
+        started: clock::now(),
     };
     let cache = Cache::new(cache::Parts {
         me: me.id,

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use trow_api_admin::text::human_bytes;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::Planted;
 
@@ -15,7 +16,6 @@ use crate::cluster::identity::Identity;
 use crate::config::Config;
 use crate::kubernetes::{ClusterSecret, Kubernetes, provide_cluster_dir};
 use crate::run::data_dir::DataDir;
-use crate::text::human_bytes;
 
 /// The log alone takes up to 256 MiB, and its reserve 64.
 const DISK_MIN: u64 = 512 << 20;

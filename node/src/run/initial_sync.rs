@@ -10,6 +10,7 @@
 
 use std::time::{Duration, Instant};
 
+use trow_api_admin::text::{counted, human_bytes};
 use trow_raft_consensus::SinceContact;
 use trow_raft_state::StateError;
 use trow_raft_state::placement::readiness::{self, WaitingFor};
@@ -22,7 +23,6 @@ use crate::blobs::repair::{self, AskHeldUp};
 use crate::blobs::store::{Store, blocking};
 use crate::cluster::bootstrap::Newcomer;
 use crate::config::Config;
-use crate::text::{counted, human_bytes};
 
 /// How often progress is checked.
 const POLL: Duration = Duration::from_millis(200);

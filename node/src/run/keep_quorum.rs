@@ -6,13 +6,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use trow_api_admin::types::node::{LOG_DIVERGED, LOG_INCOMPLETE};
 use trow_raft_types::NodeId;
 
 use super::cluster::Cluster;
 use super::end::Signals;
 use crate::cluster::peers::{PeerStatus, poll};
 use crate::kubernetes::{Kubernetes, is_replaced, warn};
-use crate::problems::{LOG_DIVERGED, LOG_INCOMPLETE, member_name};
+use crate::problems::member_name;
 use crate::server::ops::STOPPING;
 
 const STOP_DELAYED: &str = "stop_delayed";
@@ -100,9 +101,10 @@ fn awaited(
 
 #[cfg(test)]
 mod tests {
+    use trow_api_admin::types::node::NodeProblem;
+
     use super::*;
     use crate::cluster::peers::PeerHealth;
-    use crate::problems::NodeProblem;
 
     /// What the voter `me` waits for, given the state of each voter from 1 on.
     fn awaited_by(me: u64, states: &[&str]) -> Vec<u64> {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use trow_api_admin::text::counted;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
 use trow_raft_types::command::SYSTEM;
@@ -12,7 +13,6 @@ use super::cluster::Cluster;
 use super::end::Signals;
 use crate::kubernetes::{Kubernetes, do_all_stop, tell};
 use crate::server::admin::members::nobody_takes_over;
-use crate::text::counted;
 
 /// How often progress is checked, and how often it is told.
 const LOOK: Duration = Duration::from_millis(500);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use trow_api_admin::types::node::PeerInodes;
 use trow_api_oci::ManifestCache;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::command::max_level;
@@ -20,7 +21,7 @@ use crate::blobs::replica_counts::{ReplicaCounter, ReplicaCounts};
 use crate::blobs::slow_disks::SlowDisks;
 use crate::blobs::store::{Store, blocking};
 use crate::cluster::peers::{
-    PeerAudit, PeerCounts, PeerDisk, PeerHealth, PeerInodes, PeerStatus, PeerUploads, Peers, StatusFn, poll,
+    PeerAudit, PeerCounts, PeerDisk, PeerHealth, PeerStatus, PeerUploads, Peers, StatusFn, poll,
 };
 use crate::cluster::previous;
 use crate::proxy::cache::Cache;

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use trow_api_admin::text::with_causes;
+use trow_api_admin::types::scrub::{Damage, Outcome, Pass, Passes};
 use trow_raft_state::StateError;
 use trow_raft_types::{Digest, PartitionId};
 
-use super::pass::{Damage, Outcome, Pass, Passes};
 use super::record::Record;
 use crate::blobs::AgreedState;
 use crate::blobs::repair::{Limit, vanished};
 use crate::blobs::store::{Store, StoreError, blocking};
-use crate::text::with_causes;
 
 /// How often the place is noted on disk. So much work is done again after a restart.
 const SAVE: Duration = Duration::from_secs(5);
@@ -170,6 +170,6 @@ impl BlobScrub {
     }
 
     fn note(&self, number: u64, change: impl FnOnce(&mut Pass)) {
-        self.record.change(|passes| passes.note(number, change));
+        self.record.change(|passes| super::pass::note(passes, number, change));
     }
 }

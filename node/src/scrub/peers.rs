@@ -9,41 +9,17 @@ use axum::routing::get;
 use axum::{Json, Router, middleware};
 use futures::future::{BoxFuture, join_all};
 use http::{Method, Request};
-use serde::{Deserialize, Serialize};
+use trow_api_admin::types::scrub::{MemberPasses, Passes, ScrubDocument};
 use trow_raft_state::StateError;
 use trow_raft_types::Member;
 
 use super::Scrub;
-use super::pass::Passes;
 use crate::blobs::peers::answer::only_peers;
 use crate::blobs::peers::wire::Fault;
 use crate::blobs::peers::{PeerBlobs, PeerError};
 
 /// How long a member that lives may take to answer.
 const ANSWER: Duration = Duration::from_secs(5);
-
-/// `GET scrub` and `POST scrub` of the administration.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct ScrubDocument {
-    /// All members, by name.
-    pub members: Vec<MemberPasses>,
-    /// Blobs that no member has. A pass does not come across those that were lost before it.
-    #[serde(default)]
-    pub lost: u64,
-}
-
-/// What one member answered.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct MemberPasses {
-    /// Its id.
-    pub id: String,
-    /// Its name.
-    pub name: String,
-    /// Null if it does not answer, or has no scrub.
-    pub passes: Option<Passes>,
-    /// Whether it runs a version that has no scrub.
-    pub too_old: bool,
-}
 
 /// Asks every member for its passes; with `POST`, to begin one first.
 pub type AskMembers =

@@ -30,7 +30,7 @@ use crate::blobs::repair::Limit;
 use crate::blobs::store::{Store, blocking};
 use compare::Comparison;
 use judge::Judgement;
-pub use report::{StateReport, Verdict};
+use trow_api_admin::types::scrub::{StateReport, Verdict};
 
 /// The file whose presence says that the state was fetched anew.
 const FETCHED: &str = "state-fetched";
@@ -128,7 +128,7 @@ impl StateScrub {
     pub(super) async fn check(&self, max_age: Duration) -> StateReport {
         let mut was_fetched = self.was_fetched.lock().await;
         let found = self.comparison.compare(max_age).await;
-        let report = self.note(self.report().after(&found, *was_fetched)).await;
+        let report = self.note(report::after(self.report(), &found, *was_fetched)).await;
         let (Judgement::Differs { majority, .. }, false) = (&found.judgement, *was_fetched) else {
             return report;
         };
@@ -141,7 +141,9 @@ impl StateScrub {
         if let Err(error) = blocking(move || atomic_file::write(&dir, FETCHED, b"")).await {
             tracing::warn!(cause = %error, "failed to record metadata resync");
         }
-        let now = self.note(StateReport::default().after(&self.comparison.compare(LATELY).await, true)).await;
+        let now = self
+            .note(report::after(StateReport::default(), &self.comparison.compare(LATELY).await, true))
+            .await;
         if now.problem().is_some() {
             now
         } else {

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use trow_api_admin::types::scrub::{Damage, Outcome, Pass};
 use trow_raft_types::{Command, Digest, Planted};
 
-use super::pass::{Damage, Outcome, Pass};
 use super::*;
 use crate::blobs::repair::Limit;
 use crate::blobs::sim::Sim;
@@ -26,7 +26,7 @@ async fn filled() -> (Arc<Sim>, Vec<Digest>) {
 
 async fn pass(sim: &Sim, dir: &Path, rate: u64) -> Pass {
     let (record, limit) = (Record::<Passes>::open(dir), Arc::new(Limit::new(rate)));
-    record.change(|passes| passes.begin(true));
+    record.change(|passes| pass::begin(passes, true));
     BlobScrub { store: sim.store(1), agreed: sim.agreed(1), limit, record: record.clone() }
         .check_all(1)
         .await;
@@ -74,10 +74,10 @@ async fn a_pass_is_aborted_after_consecutive_failures_and_does_not_count_as_comp
     }
     let pass = pass(&sim, dir.path(), 0).await;
     assert_eq!((pass.aborted, pass.blobs, pass.unchecked, pass.read_errors), (true, 2, 5, 15));
-    assert!(pass.next_in(30 * DAY, pass.began_at_ms) < DAY);
+    assert!(pass::next_in(&pass, 30 * DAY, pass.began_at_ms) < DAY);
     let last = Pass { ended_at_ms: Some(7), ..Pass::default() };
     let mut passes = Passes { running: Some(pass), last: Some(last), ..Passes::default() };
-    passes.end(1);
+    pass::end(&mut passes, 1);
     assert_eq!(passes.completed_at(), Some(7));
 }
 
@@ -94,20 +94,20 @@ async fn nothing_is_unlinked_while_the_store_keeps_everything() {
 fn asking_replaces_a_pass_that_began_by_itself_and_joins_one_that_was_asked_for() {
     let mut passes = Passes::default();
     for (asked, number) in [(false, 1), (false, 1), (true, 2), (true, 2), (false, 2)] {
-        passes.begin(asked);
+        pass::begin(&mut passes, asked);
         assert_eq!(passes.number(), number);
     }
-    passes.note(1, |_| panic!("that pass is over"));
-    passes.end(1);
+    pass::note(&mut passes, 1, |_| panic!("that pass is over"));
+    pass::end(&mut passes, 1);
     assert!(passes.last.is_none());
 }
 
 #[test]
 fn the_next_pass_is_due_an_interval_after_the_last_began_and_a_wrong_clock_does_not_put_it_off() {
     let last = Pass { began_at_ms: 5000, ..Pass::default() };
-    assert_eq!(last.next_in(DAY, 6000), DAY - Duration::from_secs(1));
-    assert_eq!(last.next_in(DAY, 90_000_000), Duration::ZERO);
-    assert_eq!(last.next_in(DAY, 4000), Duration::ZERO);
+    assert_eq!(pass::next_in(&last, DAY, 6000), DAY - Duration::from_secs(1));
+    assert_eq!(pass::next_in(&last, DAY, 90_000_000), Duration::ZERO);
+    assert_eq!(pass::next_in(&last, DAY, 4000), Duration::ZERO);
 }
 
 #[test]

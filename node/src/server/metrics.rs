@@ -16,6 +16,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
+use trow_api_admin::zones::SharedZones;
 use trow_api_oci::ManifestCache;
 use trow_raft_consensus::Metadata;
 use trow_raft_consensus::metadata::View;
@@ -26,7 +27,6 @@ use crate::blobs::slow_disks::SlowDisks;
 use crate::blobs::store::Store;
 use crate::blobs::{ClusterBlobs, Limits, UploadStats};
 use crate::cluster::peers::{Direction, Kind, Peers};
-use crate::cluster::zones::SharedZones;
 use crate::problems::Problems;
 use crate::server::admin::status::is_settled;
 

@@ -21,11 +21,11 @@ use tokio::runtime::Handle;
 use tonic::Code;
 use tonic::metadata::MetadataMap;
 use tonic::transport::{Channel, Endpoint};
+use trow_api_admin::text::with_causes;
 use url::Url;
 
 use super::settings::{Protocol, Settings};
 use super::tls::Connector;
-use crate::text::with_causes;
 
 /// How often a batch is tried again when the collector is busy or not there. The first pause doubles each time.
 const RETRIES: u32 = 3;

@@ -7,6 +7,7 @@ mod hasher;
 use std::fmt;
 use std::str::FromStr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use hasher::Hasher;
@@ -54,7 +55,7 @@ impl FromStr for Algorithm {
 ///
 /// Ordered by algorithm, then by bytes, so that the digests of a partition are contiguous within an
 /// algorithm.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 pub struct Digest {
     algorithm: Algorithm,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trow_api_spec::repository_resolver::{Namespace, RepositoryResolver};
 use trow_api_spec::upstream_name::normalized;
@@ -20,7 +21,7 @@ use super::{
 const GRANTEES_MAX: usize = 10_000;
 
 /// A caller's permissions on a repository, and the rules that grant them.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Explanation {
     /// The caller's name.
     pub who: String,
@@ -35,7 +36,7 @@ pub struct Explanation {
 }
 
 /// The decision for one permission.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PermissionDecision {
     /// The name of a verb or a cluster permission.
     pub right: String,
@@ -48,7 +49,7 @@ pub struct PermissionDecision {
 }
 
 /// A principal to which one rule grants permissions on a repository.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Grantee {
     /// The principal, as written in the access policy.
     pub who: String,

@@ -1,9 +1,10 @@
 //! The reasons for which an image is denied, so that callers need not inspect message text.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Why an image is denied. The serialized names are part of the admin API and the audit log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Denial {
     /// A `deny` rule matches.

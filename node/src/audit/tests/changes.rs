@@ -1,6 +1,8 @@
 //! Changes through crashes, snapshots, limits and failing disks.
 
 use std::fs;
+use trow_api_admin::audit::line::kind;
+use trow_api_admin::clock;
 
 use super::*;
 use crate::audit::change_queue::CHANGES_MAX;
@@ -8,7 +10,7 @@ use crate::audit::change_queue::CHANGES_MAX;
 /// Without the gap that a crash leaves in the requests.
 async fn lines(nodes: &[&Node]) -> Vec<Value> {
     let nodes: Vec<_> = nodes.iter().copied().map(Some).collect();
-    let changes = Filter { types: vec![line::kind::PUSHED.to_owned()], ..Filter::default() };
+    let changes = Filter { types: vec![kind::PUSHED.to_owned()], ..Filter::default() };
     round(&mut Query::new(trails(&nodes), changes)).await
 }
 
@@ -111,7 +113,7 @@ async fn what_is_dropped_for_size_or_age_is_a_gap() {
         (dropped + 1..=3000).map(|index| format!("{index}.0")).collect::<Vec<_>>()
     );
 
-    (1..=2).for_each(|hours| node.audit.tend(line::now() + hours * 3_700_000));
+    (1..=2).for_each(|hours| node.audit.tend(clock::now() + hours * 3_700_000));
     assert_eq!(node.size("changes"), 0);
     assert_eq!(lines(&[&node]).await[0]["id"], "gap.1-3000");
 }

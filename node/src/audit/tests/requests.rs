@@ -1,7 +1,9 @@
 //! Requests, and queries over several nodes.
 
+use trow_api_admin::audit::line::kind;
+use trow_api_admin::clock;
+
 use super::*;
-use crate::audit::line::kind;
 use crate::audit::repeats::{REMEMBERED, WINDOW};
 use crate::audit::request_queue::QUEUE_MAX;
 
@@ -47,7 +49,7 @@ async fn repeated_refusals_are_counted_and_none_is_lost_when_there_are_too_many_
     let names: Vec<String> = (0..REMEMBERED + 10).map(|number| number.to_string()).collect();
     (0..3).for_each(|_| names.iter().for_each(|name| node.audit.record(&denial(name))));
     assert_eq!(lines(&[&node]).await.len(), REMEMBERED + 30);
-    node.audit.tend(line::now() + WINDOW);
+    node.audit.tend(clock::now() + WINDOW);
     let counts: Vec<u64> =
         lines(&[&node]).await.iter().map(|line| line["data"]["count"].as_u64().unwrap_or(1)).collect();
     assert_eq!((counts.len(), counts.iter().sum()), (2 * REMEMBERED + 30, 3 * names.len() as u64));
@@ -89,7 +91,7 @@ async fn a_crash_leaves_a_gap_and_a_stop_does_not() {
 
 #[tokio::test]
 async fn a_query_merges_by_time_goes_on_where_it_was_and_tells_of_a_silent_node_once() {
-    let (one, two, now) = (Node::new(), Node::new(), line::now());
+    let (one, two, now) = (Node::new(), Node::new(), clock::now());
     for at in 0..3000 {
         [&one, &two][at as usize % 7 % 2].audit.request_queue.record(CLUSTER, &pull(), now - 3000 + at);
     }
@@ -124,7 +126,7 @@ async fn a_filter_leaves_out_other_lines_but_no_gap() {
             found.iter().map(|line| &line["type"]).partition(|of| *of == kind::GAP);
         assert!(gaps.len() == 1 && others == expected, "{found:?}");
     }
-    let later = Filter { since: line::now() + 60_000, ..Filter::default() };
+    let later = Filter { since: clock::now() + 60_000, ..Filter::default() };
     assert_eq!(round(&mut Query::new(trails(&[Some(&node)]), later)).await.len(), 0);
 }
 

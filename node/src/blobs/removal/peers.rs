@@ -9,13 +9,12 @@ use axum::routing::get;
 use axum::{Json, Router, middleware};
 use futures::future::{BoxFuture, join_all};
 use http::{Method, Request};
-use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
+use trow_api_admin::types::gc::{FilesReport, MemberFiles};
 use trow_raft_state::StateError;
 use trow_raft_types::Member;
 
 use super::Removal;
-use super::report::FilesReport;
 use crate::blobs::peers::answer::only_peers;
 use crate::blobs::peers::wire::Fault;
 use crate::blobs::peers::{PeerBlobs, PeerError};
@@ -23,19 +22,6 @@ use crate::blobs::peers::{PeerBlobs, PeerError};
 /// How long a member may take to report, and to delete and report.
 const REPORT: Duration = Duration::from_secs(6);
 const DELETE: Duration = Duration::from_secs(20);
-
-/// The report of one member.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct MemberFiles {
-    /// Its id.
-    pub id: String,
-    /// Its name.
-    pub name: String,
-    /// Null if it is unreachable or too old.
-    pub files: Option<FilesReport>,
-    /// Whether it runs a version that does not report its files.
-    pub too_old: bool,
-}
 
 /// Requests the report of every member, ordered by name. With `POST`, they first delete their unknown files.
 pub type AskMembers =

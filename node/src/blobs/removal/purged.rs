@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use trow_api_admin::text::with_causes;
 use trow_raft_types::Command;
 use trow_raft_types::command::SYSTEM;
 
 use super::{Fence, RETRY, RemovalError};
 use crate::blobs::AgreedState;
 use crate::blobs::store::{Purged, Store, blocking};
-use crate::text::with_causes;
 
 /// How often the state is looked at.
 const LOOK: Duration = Duration::from_millis(250);

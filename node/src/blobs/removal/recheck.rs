@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use trow_api_admin::text::{counted, with_causes};
 use trow_raft_types::Digest;
 
 use super::report::Task;
 use super::worklist::Portion;
 use super::{Removal, RemovalError};
 use crate::blobs::store::blocking;
-use crate::text::{counted, with_causes};
 
 /// How often the lists are looked at, and the pause before the first retry.
 const LOOK: Duration = Duration::from_secs(1);

@@ -5,53 +5,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
+use trow_api_admin::text::with_causes;
+use trow_api_admin::types::file_count::FileCount;
+use trow_api_admin::types::gc::{DeletedFiles, FilesReport};
 use trow_raft_state::StateError;
 
 use super::worklist::Portion;
 use super::{Removal, RemovalError};
-use crate::blobs::store::{FileCount, Purged, blocking};
-use crate::text::with_causes;
+use crate::blobs::store::{Purged, blocking};
 
 /// How long a report waits for this node to apply the log, and then for a scan.
 const WAIT: Duration = Duration::from_secs(2);
 /// The pause between two requested scans, as a multiple of their duration.
 const RESTS: u32 = 9;
-
-/// The blob files of one node that the cluster does not use.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct FilesReport {
-    /// Files of collected or purged blobs that are not deleted yet.
-    pub pending: FileCount,
-    /// Files that the metadata does not list.
-    pub unknown: FileCount,
-    /// How much of the grace is left for the oldest of them.
-    pub unknown_expires_in_ms: Option<u64>,
-    /// Files in `quarantine/`.
-    pub quarantined: FileCount,
-    /// False if there may be more files, because the node is behind or has not scanned its disk yet.
-    pub complete: bool,
-    /// Whether the files of collected blobs count as unknown, because the node has unrecovered metadata of a previous cluster.
-    pub keeps_collected: bool,
-    /// Why the last attempt to list or delete files failed.
-    pub error: Option<String>,
-    /// What this request deleted.
-    pub deleted: DeletedFiles,
-}
-
-/// Files that were deleted at an operator's request.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DeletedFiles {
-    /// Those that the metadata did not list.
-    pub unknown: FileCount,
-    /// Those in `quarantine/`.
-    pub quarantined: FileCount,
-    /// Those of abandoned uploads.
-    #[serde(default)]
-    pub uploads: FileCount,
-}
 
 /// The parts of removal that fail independently.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

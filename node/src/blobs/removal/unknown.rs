@@ -7,13 +7,14 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use trow_raft_types::{Digest, Variant};
 
-use super::report::{DeletedFiles, Task};
+use super::report::Task;
 use super::{RETRY, Removal, RemovalError};
 #[cfg(test)]
 use crate::blobs::simulation::clock::{Instant, sleep};
 use crate::blobs::store::{StoreError, blocking};
 use crate::proxy::eviction::pinned;
-use crate::text::with_causes;
+use trow_api_admin::text::with_causes;
+use trow_api_admin::types::gc::DeletedFiles;
 
 /// The first and the longest step by which files age. A restart loses the current step, so the first ones are short.
 const STEP: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(60));

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use tokio::time::{Instant, sleep};
+use trow_api_admin::types::file_count::FileCount;
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{Command, Digest, Evidence, Hasher, NodeId};
 
 use super::RemovalError;
 use crate::blobs::AgreedState;
 use crate::blobs::other_nodes::OtherNodes;
-use crate::blobs::store::{Deleted, FileCount, SMALL, Store, StoreError};
+use crate::blobs::store::{Deleted, SMALL, Store, StoreError};
 
 /// A replica that was verified so recently is not read again, unless it is the only one. This spares the replicas of a push.
 const RECENT: Duration = Duration::from_secs(30);

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crate::cluster::peers::PeerSpeed;
+use trow_api_admin::types::node::PeerSpeed;
 
 /// A disk is slower if it takes so many times as long as those of a majority of the members.
 const FACTOR: u32 = 8;

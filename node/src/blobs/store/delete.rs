@@ -15,12 +15,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use std::{fs, io};
 
+use trow_api_admin::types::file_count::FileCount;
 use trow_raft_consensus::collected::Collected;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, Evidence, NodeId, Variant};
 
 use super::error::StoreError;
-use super::{Acknowledged, FileCount, Inner};
+use super::{Acknowledged, Inner};
 
 /// A blob whose digest is locked, so that nobody can acknowledge it. The checks need a view that was taken after locking.
 pub struct Subject<'a> {

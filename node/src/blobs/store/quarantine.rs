@@ -13,6 +13,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use rustix::fs::{Advice, fadvise};
+use trow_api_admin::types::file_count::FileCount;
 use trow_raft_types::Digest;
 
 use super::delete::forget;
@@ -20,7 +21,7 @@ use super::error::StoreError;
 use super::hash::verify_file;
 use super::index::millis;
 use super::layout::{ALGORITHMS, Layout, bucket};
-use super::{FileCount, Inner, SMALL, sidecar, sync};
+use super::{Inner, SMALL, sidecar, sync};
 
 /// The files in `quarantine/`.
 #[derive(Default)]

@@ -10,16 +10,15 @@ use std::sync::{Arc, OnceLock};
 use futures::future::BoxFuture;
 use rustix::fs::{StatVfs, statvfs};
 use tokio::sync::Notify;
+use trow_api_admin::types::file_count::FileCount;
+use trow_api_admin::types::node::INODES_KEPT;
 
-use super::FileCount;
 use super::error::StoreError;
 
 /// Blobs leave this share of the disk free, as a divisor.
 const HEADROOM_SHARE: u64 = 20;
 /// Bounds on what they leave free, in bytes.
 const HEADROOM: std::ops::RangeInclusive<u64> = (8 << 20)..=(1 << 30);
-/// Blobs leave so many inodes free: the node needs some to start and to receive the metadata.
-pub(crate) const INODES_KEPT: u64 = 128;
 /// Blobs stop while so few are free. Zero is left out, since file systems
 /// that have no limit report it; where it is true, creating a file fails.
 const FEW_INODES: std::ops::Range<u64> = 1..INODES_KEPT;

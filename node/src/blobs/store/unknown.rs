@@ -10,11 +10,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
+use trow_api_admin::types::file_count::FileCount;
 use trow_raft_disk::checked_file;
 use trow_raft_state::View;
 use trow_raft_types::{ClusterId, Digest};
 
-use super::FileCount;
 use super::layout::bucket;
 
 const LIST: &str = "unknown.list";

@@ -3,9 +3,9 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustix::fs::{Access, access};
+use trow_api_admin::text::with_causes;
 
 use super::{Store, StoreError};
-use crate::text::with_causes;
 
 /// This many consecutive failures are not transient.
 const FAILURES: u32 = 3;

@@ -1,10 +1,10 @@
 //! A mirror with a slow disk is given up, but only for one that can take its place.
 
+use trow_api_admin::types::node::PeerSpeed;
 use trow_api_oci::Blobs as _;
 use trow_raft_types::Digest;
 
 use super::harness::{Nodes, body, content, id, repo, soon};
-use crate::cluster::peers::PeerSpeed;
 
 /// Pushes a blob through the first of three nodes. Its mirror turns slow after the upload began; if `is_full`, the
 /// third node has no room. Returns whether the slow one and whether the third is among those that hold the blob.

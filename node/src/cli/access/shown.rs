@@ -1,9 +1,9 @@
 //! The answers of `trow access explain` and `who`, for people.
 
+use trow_api_admin::types::access::AccessAnswer;
 use trow_api_policy::access::explain::{Explanation, Grantee};
 
 use crate::cli::table::Table;
-use crate::server::admin::document::access::AccessAnswer;
 
 pub(super) fn answer(answer: &AccessAnswer) -> String {
     let mut parts = Vec::new();

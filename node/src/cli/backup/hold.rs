@@ -7,13 +7,13 @@ use reqwest::Method;
 use serde::Serialize;
 use serde::de::IgnoredAny;
 use tokio::time::sleep;
+use trow_api_admin::text::human_duration;
+use trow_api_admin::types::backup::{HoldDocument, HoldsDocument};
 use trow_raft_types::BackupId;
 
 use crate::cli::client::{Client, ClientError};
 use crate::cli::common::Common;
 use crate::cli::failure::Failure;
-use crate::server::admin::backup::{HoldDocument, HoldsDocument};
-use crate::text::human_duration;
 
 /// How often the hold on the blobs is renewed; it lasts ten minutes.
 const RENEW: Duration = Duration::from_secs(30);

@@ -1,11 +1,12 @@
 //! The reports, for people.
 
+use trow_api_admin::text::{counted, human_bytes};
+
 use super::figures::{Figures, seconds_per_gb};
 use super::machine::{Machine, WRITERS};
 use super::metrics::NodeCost;
 use super::report::{FillReport, PeerRow, Report, Row};
 use crate::cli::table::Table;
-use crate::text::{counted, human_bytes};
 
 /// A line for each row and registry, and what is needed to read them.
 pub(super) fn of_report(report: &Report) -> String {

@@ -4,12 +4,12 @@ use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use reqwest::Method;
+use trow_api_admin::types::status::{HealthDocument, StatusDocument};
 
 use crate::cli::client::{Client, ClientError};
 use crate::cli::failure::Failure;
 use crate::cli::spinner::spinner;
 use crate::cli::status::summary;
-use crate::server::admin::document::{HealthDocument, StatusDocument};
 
 /// The pause between two calls.
 const POLL: Duration = Duration::from_millis(250);

@@ -3,14 +3,13 @@
 use std::time::{Duration, Instant};
 
 use reqwest::Method;
+use trow_api_admin::text::{counted, human_bytes, human_duration};
+use trow_api_admin::types::file_count::FileCount;
+use trow_api_admin::types::gc::{DeletedFiles, FilesReport, MemberFiles};
 
-use crate::blobs::removal::peers::MemberFiles;
-use crate::blobs::removal::report::{DeletedFiles, FilesReport};
-use crate::blobs::store::FileCount;
 use crate::cli::common::Common;
 use crate::cli::failure::Failure;
 use crate::cli::table::Table;
-use crate::text::{counted, human_bytes, human_duration};
 
 /// How long `trow gc run` waits for the nodes to delete the files. A recently pushed blob needs two fences, 3 s apart.
 const WAIT: Duration = Duration::from_secs(10);

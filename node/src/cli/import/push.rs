@@ -3,6 +3,7 @@
 use std::fmt;
 
 use serde::Serialize;
+use trow_api_admin::text::counted;
 use trow_api_spec::image::attachment::Subject;
 use trow_raft_types::{Digest, Reference, RepoName, SourceOrder, Tag};
 
@@ -12,7 +13,6 @@ use crate::cli::transfer::contents::{Contents, Repositories};
 use crate::cli::transfer::report::Amount;
 use crate::cli::transfer::{concurrently, progress};
 use crate::image_layout::{Layout, Manifest};
-use crate::text::counted;
 
 /// What this run did.
 #[derive(Default, Serialize)]

@@ -4,13 +4,13 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use clap::Args;
+use trow_api_admin::types::policy::{DecisionDocument, ExplainDocument};
 use trow_api_admission::{AssumedFacts, OfflineEvaluator};
 use trow_api_policy::image_policy::{Labels, Policy as Rules};
 use trow_api_spec::{Host, Prefixes};
 
 use crate::cli::failure::Failure;
 use crate::config::{Config, Sources};
-use crate::server::admin::document::policy::{DecisionDocument, ExplainDocument};
 
 /// The flags that replace what a server would know.
 #[derive(Debug, Default, Args)]

@@ -4,11 +4,10 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::Serialize;
+use trow_api_admin::text::{counted, human_bytes};
+use trow_api_admin::types::scrub::{Damage, Outcome, Pass, StateReport, Verdict};
 
 use crate::cli::table::Table;
-use crate::scrub::pass::{Damage, Outcome, Pass};
-use crate::scrub::state::{StateReport, Verdict};
-use crate::text::{counted, human_bytes};
 
 #[derive(Debug, Serialize)]
 pub(super) struct Report {

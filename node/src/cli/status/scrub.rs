@@ -1,7 +1,7 @@
 //! What the status says about the scrub: nothing while all is well.
 
-use crate::server::admin::document::{MemberDocument, StatusDocument};
-use crate::text::human_duration;
+use trow_api_admin::text::human_duration;
+use trow_api_admin::types::status::{MemberDocument, StatusDocument};
 
 /// A line for each member whose rate does not let it keep the interval.
 pub(super) fn too_slow(status: &StatusDocument) -> String {

@@ -1,10 +1,11 @@
 //! The status texts of clusters in all states.
 
-use super::report;
-use crate::server::admin::document::{
+use trow_api_admin::types::status::{
     BlobsDocument, DiskDocument, Lag, LevelRiseDocument, MemberDocument, MissingDocument, PartitionsDocument,
     StatefulSetDocument, StatusDocument,
 };
+
+use super::report;
 
 fn member(name: &str) -> MemberDocument {
     MemberDocument {
@@ -328,8 +329,11 @@ fn a_voter_that_is_stalled_or_not_ready_or_reports_a_problem_degrades_the_cluste
     assert!(stalled.starts_with("DEGRADED: n3 is not applying log entries, and is 2 behind"), "{stalled}");
     let unready = with(MemberDocument { not_ready: Some("stopping".into()), ..member("n3") });
     assert!(unready.starts_with("DEGRADED: n3 is not ready: stopping"), "{unready}");
-    let problem =
-        crate::problems::NodeProblem { kind: "k".into(), text: "is on fire".into(), remedy: "run".into() };
+    let problem = trow_api_admin::types::node::NodeProblem {
+        kind: "k".into(),
+        text: "is on fire".into(),
+        remedy: "run".into(),
+    };
     assert_eq!(
         with(MemberDocument { problems: vec![problem], ..member("n3") }),
         "DEGRADED: n3 is on fire\n  to do: run"

@@ -3,13 +3,13 @@
 use std::fmt;
 
 use serde::Serialize;
+use trow_api_admin::text::{counted, human_bytes};
 use trow_raft_types::RepoName;
 
 use super::contents::Repositories;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Output, print_json, print_line};
 use crate::cli::table::Table;
-use crate::text::{counted, human_bytes};
 
 /// A number of blobs and their bytes. Manifests are not counted.
 #[derive(Debug, Default, Serialize)]

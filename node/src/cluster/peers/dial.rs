@@ -13,6 +13,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
+use trow_api_admin::text::with_causes;
 use trow_raft_types::NodeId;
 
 use super::counted_stream::{CountedStream, Socket, socket};
@@ -21,7 +22,6 @@ use super::local::LocalNode;
 use super::tls;
 use super::traffic::Kind;
 use crate::cluster::identity::dns_name;
-use crate::text::with_causes;
 
 /// TCP, TLS and the greeting take at most this long together, for one address.
 const DIAL: Duration = Duration::from_secs(2);

@@ -8,13 +8,13 @@ use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{Request, Response, Uri};
 use hyper_util::client::legacy;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use trow_api_admin::text::with_causes;
 use trow_raft_types::NodeId;
 
 use super::dial::{DialError, Dialer};
 use super::local::LocalNode;
 use super::traffic::Kind;
 use crate::cluster::identity::dns_name;
-use crate::text::with_causes;
 
 /// How many idle connections are kept to each peer, and for how long.
 const IDLE_PER_PEER: usize = 32;

@@ -25,6 +25,7 @@ use tokio_util::task::TaskTracker;
 use tonic::Status;
 use tower::ServiceExt as _;
 use tracing::{Instrument as _, Span};
+use trow_api_admin::text::with_causes;
 use trow_raft_consensus::PeerId;
 use trow_raft_consensus::metadata::Service;
 use trow_raft_consensus::proto::raft::direct_call::Call;
@@ -39,7 +40,6 @@ use super::local::LocalNode;
 use super::refusals::Refusals;
 use super::traffic::Kind;
 use super::{Peers, control, direct, gate, request_context, tls};
-use crate::text::with_causes;
 
 /// TLS takes at most this long.
 const HANDSHAKE: Duration = Duration::from_secs(5);

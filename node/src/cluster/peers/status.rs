@@ -3,10 +3,8 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use serde::{Deserialize, Serialize};
+use trow_api_admin::types::node::{NodeProblem, PeerInodes, PeerScrub, PeerSpeed};
 use trow_raft_types::NodeId;
-
-use crate::problems::NodeProblem;
 
 /// A node's own status.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -59,20 +57,6 @@ pub struct PeerHealth {
     pub problems: Vec<NodeProblem>,
 }
 
-/// How a node's scrub is doing. Administrators get it as it is.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct PeerScrub {
-    /// When its last pass ended, in ms since 1970.
-    pub ended_at_ms: Option<u64>,
-    /// How long a pass takes at its rate, if that is longer than its interval.
-    pub too_slow_ms: Option<u64>,
-    /// What is wrong with its state, to follow its name.
-    pub problem: Option<String>,
-    /// What to do about that.
-    pub remedy: Option<String>,
-}
-
 /// A node's store compared with what the state says it should hold.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PeerCounts {
@@ -105,26 +89,6 @@ pub struct PeerDisk {
     pub inodes: Option<PeerInodes>,
     /// `None` from a node of an earlier version.
     pub speed: Option<PeerSpeed>,
-}
-
-/// The inodes of a file system. Administrators get this as it is.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PeerInodes {
-    /// How many it has.
-    pub total: u64,
-    /// How many are free.
-    pub free: u64,
-}
-
-/// How fast a node's disk is, as the node itself judges. Administrators get this as it is.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PeerSpeed {
-    /// How long a write of its log takes, in microseconds.
-    pub write_us: u64,
-    /// It is much slower than those of a majority, or was a moment ago.
-    pub behind: bool,
-    /// It has been so for seconds.
-    pub slow: bool,
 }
 
 /// A node's uploads, those that it mirrors included.

@@ -2,16 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use trow_api_admin::types::node::{NodeProblem, PeerInodes, PeerScrub, PeerSpeed};
 use trow_raft_consensus::proto::control as pb;
 use trow_raft_types::{ClusterId, Generation, Member, MemberState, NodeId};
 
 use super::hello::{BootstrapState, HelloAnswer};
-use super::status::{
-    PeerAudit, PeerCounts, PeerDisk, PeerHealth, PeerInodes, PeerScrub, PeerSpeed, PeerStatus, PeerUploads,
-};
+use super::status::{PeerAudit, PeerCounts, PeerDisk, PeerHealth, PeerStatus, PeerUploads};
 use crate::cluster::origin::Origin;
 use crate::cluster::replacement::Role;
-use crate::problems::NodeProblem;
 
 pub(super) fn node_to(node: &Member) -> pb::Node {
     pb::Node {

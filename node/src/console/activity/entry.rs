@@ -1,8 +1,8 @@
 //! A line of the audit trail as a row of the page.
 
 use maud::{Markup, html};
+use trow_api_admin::audit::line::{Data, Line, PREFIX, kind};
 
-use crate::audit::line::{Data, Line, PREFIX, kind};
 use crate::console::markup::{self, State};
 
 pub(super) fn row(line: &Line<'_>) -> Markup {

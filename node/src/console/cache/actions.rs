@@ -4,11 +4,11 @@ use bytes::Bytes;
 use http::Method;
 use maud::{Markup, html};
 use serde::de::IgnoredAny;
+use trow_api_admin::types::warm::{self as event, Event};
 use trow_api_policy::access::ClusterPermission;
 
 use crate::console::markup::{self, State};
 use crate::console::{Failure, Page, Reply, Visit, route};
-use crate::proxy::warm::event::{self, Event};
 
 const PLATFORMS: [&str; 3] = ["linux/amd64", "linux/arm64", ALL];
 const ALL: &str = "all";

@@ -1,10 +1,10 @@
 //! The table of cached images.
 
 use maud::{Markup, html};
+use trow_api_admin::types::cache::{CacheDocument, CachedDocument};
 
 use super::actions::may_change;
 use crate::console::{Visit, markup};
-use crate::server::admin::document::cache::{CacheDocument, CachedDocument};
 
 /// `total` is the number on all pages.
 pub(super) fn table(visit: &Visit, cached: &CacheDocument, total: u64) -> Markup {

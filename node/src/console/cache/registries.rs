@@ -1,11 +1,10 @@
 //! What the cache did for each registry, and which of them need a look.
 
 use maud::{Markup, html};
+use trow_api_admin::types::cache::{RegistriesDocument, RegistryDocument, TroubleKind};
 
 use crate::console::Visit;
 use crate::console::markup::{self, State};
-use crate::proxy::upstream::tally::TroubleKind;
-use crate::server::admin::document::cache::{RegistriesDocument, RegistryDocument};
 
 /// The most outages that are told.
 const OUTAGES: usize = 3;

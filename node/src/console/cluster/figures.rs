@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
+use trow_api_admin::text::human_duration;
+use trow_api_admin::types::cluster::VerdictDocument;
+use trow_api_admin::types::status::StatusDocument;
 
 use crate::console::markup::{self, counted, number};
-use crate::server::admin::document::StatusDocument;
-use crate::server::admin::document::cluster::VerdictDocument;
-use crate::text::human_duration;
 
 /// `policy` is the link to that page.
 pub(super) fn all(status: &StatusDocument, verdict: &VerdictDocument, policy: &str) -> Markup {

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use http::Method;
 use maud::{Markup, html};
 use serde_json::Value;
+use trow_api_admin::audit::line::kind;
 
-use crate::audit::line::kind;
 use crate::console::Visit;
 use crate::console::markup::{self, State};
 

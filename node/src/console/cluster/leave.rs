@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use http::Method;
 use maud::{Markup, html};
+use trow_api_admin::types::status::{MemberDocument, StatusDocument};
 use trow_api_policy::access::ClusterPermission;
 
 use super::nodes::condition;
 use crate::console::{Failure, Page, Reply, Visit, route};
-use crate::server::admin::document::{MemberDocument, StatusDocument};
 
 pub(super) async fn answer(visit: &Visit) -> Result<Reply, Failure> {
     visit.require(ClusterPermission::Admin)?;

@@ -1,12 +1,12 @@
 //! A row for each node: how it is, and which copies it has.
 
 use maud::{Markup, html};
+use trow_api_admin::text::human_duration;
+use trow_api_admin::types::cluster::{COPYING, HAS, MISSING, PlacementDocument};
+use trow_api_admin::types::status::{MemberDocument, StatusDocument};
 
 use super::picture::{self, count};
 use crate::console::markup::{self, State};
-use crate::server::admin::document::cluster::{COPYING, HAS, MISSING, PlacementDocument};
-use crate::server::admin::document::{MemberDocument, StatusDocument};
-use crate::text::human_duration;
 
 /// With more nodes than these a row is a bar.
 const BLOCKS_UP_TO: usize = 12;

@@ -3,9 +3,9 @@
 use std::fmt::Write as _;
 
 use maud::{Markup, html};
+use trow_api_admin::types::cluster::{COPYING, HAS, MISSING, PlacementDocument};
 
 use crate::console::markup;
-use crate::server::admin::document::cluster::{COPYING, HAS, MISSING, PlacementDocument};
 
 /// Blocks are drawn in columns of so many.
 const ROWS: usize = 8;

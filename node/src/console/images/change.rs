@@ -6,13 +6,13 @@ use bytes::Bytes;
 use http::request::Builder;
 use http::{Request, Response, StatusCode, header};
 use maud::{Markup, html};
+use trow_api_admin::types::browse::DetailDocument;
 use trow_api_policy::access::ClusterPermission;
 use trow_raft_types::{Digest, Reference};
 
 use super::{ImageName, called, pullers, pushed, repo_link, short, trail};
 use crate::console::markup::{self, counted, number};
 use crate::console::{Failure, Page, Reply, Visit, route};
-use crate::server::admin::document::browse::DetailDocument;
 
 #[derive(Clone, Copy)]
 enum Change {

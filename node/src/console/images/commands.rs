@@ -1,12 +1,12 @@
 //! Names and commands to copy. They must run as they stand.
 
 use maud::{Markup, html};
+use trow_api_admin::types::browse::IMAGE;
 use trow_api_policy::access::Verb;
 use trow_raft_types::{Digest, Reference, RepoName};
 
 use super::ImageName;
 use crate::console::{Visit, markup};
-use crate::server::admin::document::browse::IMAGE;
 
 /// How to pull an image or an artifact of this `kind`.
 pub(super) fn pull(visit: &Visit, name: &ImageName, digest: &Digest, kind: &str) -> Markup {

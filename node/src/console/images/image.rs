@@ -4,13 +4,13 @@ mod parts;
 mod states;
 
 use maud::{Markup, html};
+use trow_api_admin::types::browse::{DetailDocument, IMAGE};
 use trow_api_policy::access::ClusterPermission;
 use trow_raft_types::Reference;
 
 use super::{ImageName, artifact, commands, pullers, pushed, trail};
 use crate::console::markup::{self, counted, number};
 use crate::console::{Failure, Page, Visit, route};
-use crate::server::admin::document::browse::{DetailDocument, IMAGE};
 
 pub(super) async fn page(visit: &Visit, name: &ImageName) -> Result<Page, Failure> {
     let route = route("image", &[("name", &name.full())]);

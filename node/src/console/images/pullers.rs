@@ -1,11 +1,11 @@
 //! Who pulled an image lately. Only who may read the audit trail is told.
 
 use maud::{Markup, html};
+use trow_api_admin::types::browse::PullersDocument;
 
 use super::ImageName;
 use crate::console::markup::{self, State, counted, number};
 use crate::console::{Visit, route};
-use crate::server::admin::document::browse::PullersDocument;
 
 /// How many names a sentence has.
 const NAMED: usize = 3;

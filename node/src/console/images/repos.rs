@@ -1,13 +1,13 @@
 //! Images: which repositories are there, and how big?
 
 use maud::{Markup, html};
+use trow_api_admin::types::browse::{RepoDocument, ReposDocument};
 use trow_api_policy::access::{ClusterPermission, Verb};
 use trow_raft_types::Digest;
 
 use super::{commands, pushed, repo_link};
 use crate::console::markup::{self, State, counted, number};
 use crate::console::{Failure, Page, Visit, route};
-use crate::server::admin::document::browse::{RepoDocument, ReposDocument};
 
 const WEEK_MS: u64 = 7 * 24 * 3_600_000;
 

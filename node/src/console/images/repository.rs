@@ -4,15 +4,13 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
+use trow_api_admin::types::browse::{IMAGE, ImageDocument, ImagesDocument, PlatformDocument, ReposDocument};
 use trow_raft_types::{Reference, RepoName};
 
 use super::{ImageName, artifact, pushed, repos, short, trail};
 use crate::console::markup::{self, State, counted, number};
 use crate::console::{Failure, Page, Visit, route};
 use crate::server::admin::browse::sees_untagged;
-use crate::server::admin::document::browse::{
-    IMAGE, ImageDocument, ImagesDocument, PlatformDocument, ReposDocument,
-};
 
 /// Most platforms that get a column, and most tags in a row.
 const COLUMNS_MAX: usize = 3;

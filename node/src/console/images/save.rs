@@ -5,12 +5,12 @@ use bytes::Bytes;
 use http::{Request, StatusCode, header};
 use maud::{Markup, html};
 use tokio::sync::{Semaphore, SemaphorePermit};
+use trow_api_admin::types::browse::{DetailDocument, LayerDocument};
 use trow_api_policy::access::Verb;
 use trow_raft_types::Digest;
 
 use super::ImageName;
 use crate::console::{Failure, Reply, Visit, route};
-use crate::server::admin::document::browse::{DetailDocument, LayerDocument};
 
 /// The largest file, which is in memory until it is sent.
 const FILE_MAX: u64 = 16 << 20;

@@ -1,11 +1,11 @@
 //! What was found for the text in the search box.
 
 use maud::{Markup, html};
+use trow_api_admin::types::browse::{DigestKind, FoundDigest, SearchDocument};
 
 use super::{repo_link, short, trail};
 use crate::console::markup::{self, counted};
 use crate::console::{Failure, Page, Visit, route};
-use crate::server::admin::document::browse::{DigestKind, FoundDigest, SearchDocument};
 
 pub(super) async fn page(visit: &Visit, text: &str) -> Result<Page, Failure> {
     let (route, title) = (route("search", &[("q", text)]), format!("Search: {text}"));

@@ -1,12 +1,12 @@
 //! The answer to "would this image run?".
 
 use maud::{Markup, html};
+use trow_api_admin::types::policy::{DecisionDocument, ExplainDocument, ExplainRequest};
 use trow_api_policy::image_policy::Denial;
 
 use super::explain;
 use crate::console::markup::{self, State};
 use crate::console::{ApiError, Visit};
-use crate::server::admin::document::policy::{DecisionDocument, ExplainDocument, ExplainRequest};
 
 /// The decisions about the images that were named.
 pub(super) struct Answered {

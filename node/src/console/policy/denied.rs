@@ -4,11 +4,11 @@ use std::collections::{BTreeSet, HashMap};
 
 use maud::{Markup, html};
 use serde::Deserialize as _;
+use trow_api_admin::audit::line::{Data, Line};
+use trow_api_admin::types::audit::{EventsDocument, GapDocument};
 
 use super::answer::fault;
-use crate::audit::line::{Data, Line};
 use crate::console::{ApiError, Visit, activity, markup, route};
-use crate::server::admin::document::audit::{EventsDocument, GapDocument};
 
 /// The most rows.
 const ROWS: usize = 50;

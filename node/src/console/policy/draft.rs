@@ -2,13 +2,13 @@
 
 use http::{Method, StatusCode};
 use maud::{Markup, html};
+use trow_api_admin::types::policy::{ExplainRequest, PolicyDocument, PolicySetDocument};
 use trow_api_policy::access::ClusterPermission;
 
 use super::effects::Effects;
 use super::{EXPLAIN, explain, text};
 use crate::console::markup::{self, State};
 use crate::console::{ApiError, Failure, Page, Reply, Visit, route};
-use crate::server::admin::document::policy::{ExplainRequest, PolicyDocument, PolicySetDocument};
 
 const TITLE: &str = "Edit policy";
 /// What the form begins with while no policy is set. It stops nothing.

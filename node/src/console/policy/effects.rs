@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
+use trow_api_admin::types::policy::{DecisionDocument, ExplainDocument};
 
 use super::answer::fault;
 use crate::console::markup::{self, State};
-use crate::server::admin::document::policy::{DecisionDocument, ExplainDocument};
 
 /// The most rows of a table.
 const ROWS: usize = 200;

@@ -3,11 +3,11 @@
 use maud::{Markup, html};
 use serde_json::Value;
 use similar::ChangeTag;
+use trow_api_admin::diff;
+use trow_api_admin::types::policy::{ExplainDocument, PolicyDocument};
 
 use crate::console::Visit;
 use crate::console::markup::{self, State};
-use crate::diff;
-use crate::server::admin::document::policy::{ExplainDocument, PolicyDocument};
 
 /// How many lines are shown around a change.
 const CONTEXT: usize = 2;

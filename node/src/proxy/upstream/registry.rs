@@ -11,6 +11,7 @@ use http::header::ACCEPT_ENCODING;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use reqwest::{Response, Url};
 use tokio::time::timeout;
+use trow_api_admin::types::cache::TroubleKind;
 use trow_api_spec::UpstreamName;
 
 use super::body::{self, BodyError};
@@ -21,7 +22,6 @@ use super::credentials::{HostCredentials, Login, Source};
 use super::error::{RETRY, UpstreamError};
 use super::limit_headers::retry_after;
 use super::meter::{InFlight, RequestKind};
-use super::tally::TroubleKind;
 use super::tokens::Tokens;
 use super::transport::{Request, Transport};
 use super::via::ViaName;

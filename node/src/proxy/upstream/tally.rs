@@ -10,10 +10,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use arc_swap::ArcSwap;
 use http::HeaderMap;
 use serde::{Deserialize, Serialize};
+use trow_api_admin::clock::now;
+use trow_api_admin::text::cut;
+use trow_api_admin::types::cache::TroubleKind;
 use trow_api_spec::Host;
 
 use super::limit_headers;
-use crate::audit::line::{cut, now};
 use hourly::Hourly;
 
 /// How far back it goes.
@@ -70,17 +72,6 @@ pub struct Trouble {
     pub since: u64,
     /// As clients are told.
     pub why: String,
-}
-
-/// What kind of trouble it is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum TroubleKind {
-    /// It did not take our login for a repository.
-    Refused,
-    /// It cannot be reached, fails, or its rate limit is reached.
-    #[serde(other)]
-    Unavailable,
 }
 
 /// A rate limit, as a registry named it `at` some time.

@@ -6,6 +6,7 @@ use std::sync::Mutex;
 use async_trait::async_trait;
 use bytes::Bytes;
 use serde_json::json;
+use trow_api_admin::types::platform::Platform;
 use trow_api_oci::upstreams::{PulledBlob, UpstreamList};
 use trow_raft_types::Evidence;
 

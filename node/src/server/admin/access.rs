@@ -9,6 +9,8 @@ use axum::response::Response;
 use futures::future::join_all;
 use http::{Method, Uri};
 use serde::Deserialize;
+use trow_api_admin::types::access::{AccessAnswer, AccessQuestion, LogIdDocument};
+use trow_api_admin::types::policy::{PolicyDocument, PolicySetDocument};
 use trow_api_oci::Auth;
 use trow_api_policy::access::check::{Accounts, Validator};
 use trow_api_policy::access::oidc::{ProviderProblem, TokenRejection};
@@ -18,8 +20,6 @@ use trow_api_spec::Prefixes;
 use trow_raft_types::command::ACCESS_LEVEL;
 use trow_raft_types::{Command, Outcome, Rejection};
 
-use super::document::access::{AccessAnswer, AccessQuestion, LogIdDocument};
-use super::document::policy::{PolicyDocument, PolicySetDocument};
 use super::error::AdminError;
 use super::metadata::{CONFIRM_FOR_CHANGE, accepted, change, changed, propagate_access, read_or_stale};
 use super::{json, request};

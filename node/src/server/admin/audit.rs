@@ -5,7 +5,7 @@ mod newest;
 mod scan;
 
 use std::io;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
@@ -15,13 +15,12 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
+use trow_api_admin::audit::filter::{Filter, any_types, since};
 use trow_api_oci::Auth;
 use trow_api_policy::access::ClusterPermission;
 
 use super::error::AdminError;
 use super::json;
-use crate::audit::filter::{self, Filter};
-use crate::audit::line::{self, kind};
 use crate::audit::nodes::Trails;
 use crate::audit::query::Query;
 use counts::CountBy;
@@ -119,7 +118,7 @@ fn parse(query: &str) -> Result<(Filter, Shape), String> {
             "since" => filter.since = since(&value).map_err(|why| wrong(&why))?,
             "who" => filter.who = Some(value.into_owned()),
             "repo" => filter.repo = Some(value.into_owned().try_into().map_err(|why| wrong(&why))?),
-            "type" => filter.types.extend(types(&value).map_err(|why| wrong(&why))?),
+            "type" => filter.types.extend(any_types(&value).map_err(|why| wrong(&why))?),
             "follow" => follow = value.parse().map_err(|_| wrong(&"expected true or false"))?,
             "count_by" => count_by = Some(value.parse().map_err(|why| wrong(&why))?),
             "order" if value == "newest" => is_newest = true,
@@ -147,23 +146,10 @@ fn parse(query: &str) -> Result<(Filter, Shape), String> {
     Ok((filter, shape))
 }
 
-/// The types that `written` names.
-pub fn types(written: &str) -> Result<Vec<String>, String> {
-    filter::types(written, &[kind::CHANGES, kind::REQUESTS, &[kind::GAP]])
-}
-
-/// Reads how long ago or when, as milliseconds since 1970.
-pub fn since(text: &str) -> Result<u64, String> {
-    let ago =
-        humantime::parse_duration(text).map(|ago| SystemTime::now().checked_sub(ago).map_or(0, line::millis));
-    let at = || [text, &format!("{text}T00:00:00Z")].iter().find_map(|at| humantime::parse_rfc3339(at).ok());
-    ago.ok().or_else(|| at().map(line::millis)).ok_or_else(|| {
-        format!("expected a duration such as 24h, or a time in UTC such as 2026-12-18 or 2026-12-18T18:00:00Z, not {text:?}")
-    })
-}
-
 #[cfg(test)]
 mod tests {
+    use trow_api_admin::audit::line::kind;
+
     use super::*;
 
     #[test]

@@ -9,56 +9,25 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
+use trow_api_admin::types::backup::{BackupDocument, ClusterHistory, HoldDocument, HoldsDocument};
 use trow_api_oci::Blobs as _;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::backup;
 use trow_raft_types::command::{BACKUP_LEVEL, DATA_SAFETY_LEVEL};
-use trow_raft_types::{BackupId, ClusterId, Command, Digest, Outcome, Rejection};
+use trow_raft_types::{BackupId, Command, Digest, Outcome, Rejection};
 
 use super::error::AdminError;
 use super::metadata::{CONFIRM_FOR_CHANGE, change};
-use crate::backup::ClusterHistory;
 use crate::blobs::ClusterBlobs;
 
 /// How often a stream of metadata looks at its hold while the client takes nothing.
 const LOOK: Duration = Duration::from_millis(200);
 const PIECE: usize = 256 << 10;
-
-/// `POST backups`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct BackupDocument {
-    /// Names the backup in further requests.
-    pub id: BackupId,
-    /// This cluster, those that it has replaced, and the one whose backup it began with.
-    pub clusters: Vec<ClusterId>,
-    /// What pruning needs to know of the cluster; null from a node of an earlier version.
-    #[serde(default)]
-    pub history: Option<ClusterHistory>,
-    /// How many blobs the cluster has lost.
-    #[serde(default)]
-    pub lost_blobs: u64,
-}
-
-/// `GET backups`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct HoldsDocument {
-    /// The backups that keep garbage collection from deleting blobs.
-    pub holds: Vec<HoldDocument>,
-}
-
-/// The hold of one backup.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct HoldDocument {
-    /// The backup.
-    pub id: BackupId,
-    /// When the hold expires, unless the backup renews it.
-    pub expires_in_ms: u64,
-}
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

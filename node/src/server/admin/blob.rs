@@ -2,10 +2,10 @@
 
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+use trow_api_admin::types::status::{BlobDocument, HolderDocument};
 use trow_raft_consensus::Metadata;
 use trow_raft_types::{Digest, NodeId};
 
-use super::document::{BlobDocument, HolderDocument};
 use super::error::AdminError;
 use super::metadata::CONFIRM;
 use crate::blobs::ClusterBlobs;

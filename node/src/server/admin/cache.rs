@@ -12,11 +12,11 @@ mod registries;
 use axum::response::Response;
 use http::Uri;
 use serde::Deserialize;
+use trow_api_admin::types::cache::PinDocument;
 use trow_api_spec::UpstreamImage;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::Command;
 
-use super::document::cache::PinDocument;
 use super::error::AdminError;
 use super::metadata::{CONFIRM_FOR_CHANGE, SPREAD, change, changed};
 use super::request::query;

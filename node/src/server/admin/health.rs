@@ -10,12 +10,12 @@
 use std::collections::BTreeSet;
 
 use tokio::time::{Duration, Instant, sleep};
+use trow_api_admin::types::status::HealthDocument;
 use trow_raft_consensus::Metadata;
 use trow_raft_consensus::metadata::View;
 use trow_raft_state::{StateError, placement};
 use trow_raft_types::{Member, MemberState, NodeId};
 
-use super::document::HealthDocument;
 use super::error::AdminError;
 use super::metadata::{CONFIRM, SPREAD};
 use super::status::is_settled;

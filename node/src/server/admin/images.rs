@@ -11,6 +11,7 @@ mod undelete;
 use axum::body::Body;
 use axum::response::Response;
 use http::{Method, Uri};
+use trow_api_admin::types::gc::Untagged;
 use trow_api_oci::registry::cached_count::CachedCount;
 use trow_api_policy::access::Permissions;
 use trow_raft_consensus::Metadata;
@@ -22,10 +23,9 @@ use super::metadata::SPREAD;
 use super::request::query;
 use crate::blobs::removal::peers::AskMembers;
 use crate::reclaim::steps::Steps;
-use crate::reclaim::untagged::{self, Untagged};
-use crate::reclaim::{Meter, Settings};
+use crate::reclaim::{Meter, Settings, untagged};
 pub(super) use delete::first_immutable;
-pub use target::Target;
+pub(super) use target::unknown;
 
 /// Answers the paths below `gc`, `images` and `retention`. Cheap to clone.
 #[derive(Clone)]

@@ -1,12 +1,13 @@
 //! `members/<node>`: drains and removes members.
 
 use axum::response::Response;
+use trow_api_admin::health::MAY_BE_GONE;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::{Command, Member, MemberState, NodeId};
 
 use super::error::AdminError;
 use super::metadata::{CONFIRM_FOR_CHANGE, SPREAD, change, changed};
-use super::survey::{ASK, MAY_BE_GONE, Question, Survey};
+use super::survey::{ASK, Question, Survey};
 
 /// Lets a member leave: first it loses its partitions, then its membership.
 pub(super) async fn drain(metadata: &Metadata, actor: &str, node: &str) -> Result<Response, AdminError> {

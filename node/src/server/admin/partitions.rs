@@ -1,11 +1,11 @@
 //! `GET partitions`: which node has which partition, as this node knows it. No other node is asked.
 
+use trow_api_admin::types::cluster::{
+    COPYING, HAS, MISSING, NOT_ITS_OWN, NodePartitionsDocument, PlacementDocument,
+};
 use trow_raft_consensus::Metadata;
 use trow_raft_types::{Member, Partition};
 
-use super::document::cluster::{
-    COPYING, HAS, MISSING, NOT_ITS_OWN, NodePartitionsDocument, PlacementDocument,
-};
 use super::error::AdminError;
 use super::survey::IsHeard;
 use crate::blobs::store::blocking;

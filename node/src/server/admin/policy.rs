@@ -12,19 +12,16 @@ use axum::response::Response;
 use futures::future::BoxFuture;
 use http::Uri;
 use serde::Deserialize;
+use trow_api_admin::types::policy::{PolicyDocument, PolicySetDocument};
 use trow_api_admission::Explainer;
 use trow_api_policy::image_policy::{self, Invalid, LENGTH_MAX, Policy};
 use trow_raft_consensus::{Metadata, ProposeError};
 use trow_raft_types::{Applied, Command, Outcome, Rejection};
 
-use super::document::policy::{PolicyDocument, PolicySetDocument};
 use super::error::{AdminError, NO_QUORUM};
 use super::metadata::{SPREAD, accepted, changed, read_or_stale};
 use super::request;
 pub(super) use explain::explain;
-
-/// The namespace of images for which none is named.
-pub const DEFAULT_NAMESPACE: &str = "default";
 
 /// Where the policy comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]

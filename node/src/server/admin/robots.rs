@@ -8,15 +8,15 @@ use axum::body::Body;
 use axum::response::Response;
 use http::header::CACHE_CONTROL;
 use http::{HeaderValue, Method};
+use trow_api_admin::types::access::{
+    LogIdDocument, RobotDocument, RobotRequest, RobotSecretDocument, RobotsDocument,
+};
 use trow_api_oci::Auth;
 use trow_api_oci::auth::robot::{new_secret, now};
 use trow_api_policy::access::{Caller, ROBOT_PREFIX, RobotCaller, is_valid_name};
 use trow_raft_types::{Command, Outcome, Rejection, Robot, RobotSecret};
 
 use super::blob::rfc3339;
-use super::document::access::{
-    LogIdDocument, RobotDocument, RobotRequest, RobotSecretDocument, RobotsDocument,
-};
 use super::error::AdminError;
 use super::metadata::{CONFIRM_FOR_CHANGE, accepted, changed, propagate_access, read_or_stale};
 use super::{json, request};

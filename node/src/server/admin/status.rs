@@ -8,6 +8,11 @@ use std::time::{Duration, Instant, SystemTime};
 
 use serde::Deserialize;
 use tokio::sync::Mutex;
+use trow_api_admin::health::Verdict;
+use trow_api_admin::types::status::{
+    BlobsDocument, DiskDocument, Lag, LevelRiseDocument, MemberDocument, MissingDocument, PartitionsDocument,
+    StatefulSetDocument, StatusDocument, UploadsDocument,
+};
 use trow_raft_consensus::Leadership;
 use trow_raft_consensus::metadata::View;
 use trow_raft_state::{LevelRise, StateError};
@@ -17,14 +22,9 @@ use trow_raft_types::{Member, MemberState, NodeId, Partition, PartitionId};
 use super::Admin;
 use super::blob::rfc3339;
 use super::distinct::distinct;
-use super::document::{
-    BlobsDocument, DiskDocument, Lag, LevelRiseDocument, MemberDocument, MissingDocument, PartitionsDocument,
-    StatefulSetDocument, StatusDocument, UploadsDocument,
-};
 use super::error::AdminError;
 use super::metadata::CONFIRM;
 use super::survey::{ASK, BlobsIn, MemberReport, Question};
-use super::verdict::Verdict;
 
 /// For so long a status is given to all who ask for a shared one.
 const SHARED: Duration = Duration::from_secs(2);

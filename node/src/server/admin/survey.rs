@@ -10,10 +10,6 @@ use crate::cluster::peers::{PeerAudit, PeerStatus};
 
 /// How long the members are waited for.
 pub(super) const ASK: Duration = Duration::from_secs(1);
-/// A member that was silent for this long may be gone for good, since a restart takes less. Before that nobody is advised to
-/// remove it.
-pub const MAY_BE_GONE: Duration = Duration::from_secs(30);
-
 /// What members are asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Question {

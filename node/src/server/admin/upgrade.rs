@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use trow_api_admin::types::status::UpgradeDocument;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::LevelRise;
 use trow_raft_types::{Member, Outcome, Rejection};
 
-use super::document::UpgradeDocument;
 use super::error::AdminError;
 use super::metadata::CONFIRM_FOR_CHANGE;
 

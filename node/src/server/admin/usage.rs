@@ -2,18 +2,17 @@
 
 use std::time::Duration;
 
+use trow_api_admin::types::usage::{NodeUsageDocument, RepoUsageDocument, UsageDocument};
 use trow_api_oci::registry::cached_count::CachedCount;
 use trow_raft_state::{Page, StateError, View};
 use trow_raft_types::{Digest, RepoName};
 
 use super::Admin;
-use super::document::usage::{NodeUsageDocument, RepoUsageDocument, UsageDocument};
 use super::error::AdminError;
 use super::metadata::read_or_stale;
 use crate::blobs::store::{blocking, headroom};
 use crate::observed::Disk;
 use crate::reclaim::Settings;
-use crate::reclaim::report::Report;
 
 /// How many repositories are named.
 const REPOS: usize = 20;
@@ -49,7 +48,7 @@ pub(super) async fn get(admin: &Admin, again: bool) -> Result<UsageDocument, Adm
     );
     let (disks, grew_per_day, settings) = (disks?, grew_per_day.flatten(), *settings);
     let ((_, bytes), age) = (view.blob_totals()?, view.time()?);
-    let unused = blocking(move || Report::of(&view, settings)).await?;
+    let unused = blocking(move || crate::reclaim::report::compute(&view, settings)).await?;
     let repos = sizes.as_ref().map_or(&[][..], |sizes| &sizes.repos);
     let (biggest, others) = repos.split_at(repos.len().min(REPOS));
     let biggest = biggest.iter().map(|repo| RepoUsageDocument {

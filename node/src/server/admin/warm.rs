@@ -6,10 +6,12 @@ use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
 use futures::StreamExt as _;
 use http::header::CONTENT_TYPE;
+use trow_api_admin::types::platform::Platform;
+use trow_api_admin::types::warm::Request;
+use trow_api_spec::UpstreamImage;
 
 use super::error::AdminError;
-use crate::proxy::warm::event::Request;
-use crate::proxy::warm::{Platform, Platforms, UpstreamImage, Warmer};
+use crate::proxy::warm::{Platforms, Warmer};
 
 /// The largest request, in bytes.
 const REQUEST: usize = 1 << 20;

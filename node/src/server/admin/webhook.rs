@@ -2,9 +2,9 @@
 
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+use trow_api_admin::types::status::{WebhookCaDocument, WebhookCertificate};
 use trow_raft_consensus::Metadata;
 
-use super::document::{WebhookCaDocument, WebhookCertificate};
 use super::error::AdminError;
 use super::metadata::{CONFIRM, SPREAD, read_or_stale};
 use crate::server::webhook_tls::{Bundle, Trust, TrustError, WebhookCaError};

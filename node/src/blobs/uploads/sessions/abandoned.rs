@@ -5,8 +5,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use trow_api_admin::types::file_count::FileCount;
+
 use super::{Content, Session, Sessions, lock};
-use crate::blobs::store::FileCount;
 
 /// An upload without a request for this long is not between two requests of a push.
 pub(super) const IDLE: Duration = Duration::from_secs(600);

@@ -1,14 +1,12 @@
 //! The platforms of an image, and the layers of one of them.
 
 use maud::{Markup, html};
+use trow_api_admin::text::human_bytes;
+use trow_api_admin::types::browse::{DetailDocument, IMAGE, InsideDocument, LayerDocument, PlatformDocument};
 
 use crate::console::Visit;
 use crate::console::images::{ImageName, called, save, short};
 use crate::console::markup::{self, counted, number};
-use crate::server::admin::document::browse::{
-    DetailDocument, IMAGE, InsideDocument, LayerDocument, PlatformDocument,
-};
-use crate::text::human_bytes;
 
 /// The longest tag that fits into the head of a column.
 const NAME_MAX: usize = 24;

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use http::Method;
 use maud::{Markup, html};
+use trow_api_admin::types::browse::DetailDocument;
+use trow_api_admin::types::policy::ExplainDocument;
 
 use crate::console::Visit;
 use crate::console::images::ImageName;
 use crate::console::markup::{self, State, counted, state};
-use crate::server::admin::document::browse::DetailDocument;
-use crate::server::admin::document::policy::ExplainDocument;
 
 /// How long the page waits for the policy, which may have to look for signatures.
 const PATIENCE: Duration = Duration::from_secs(1);

@@ -3,12 +3,12 @@
 use std::collections::HashMap;
 use std::str::FromStr;
 
+use trow_api_admin::audit::filter::Filter;
+use trow_api_admin::audit::line::Line;
+use trow_api_admin::types::audit::{CountDocument, CountsDocument};
 use trow_raft_state::StateError;
 
 use super::scan::Scan;
-use crate::audit::filter::Filter;
-use crate::audit::line::Line;
-use crate::server::admin::document::audit::{CountDocument, CountsDocument};
 
 /// The most names that are told apart.
 const KEYS_MAX: usize = 10_000;

@@ -6,12 +6,13 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
+use trow_api_admin::audit::filter::Filter;
+use trow_api_admin::audit::line::{Line, kind};
+use trow_api_admin::clock::now;
+use trow_api_admin::types::audit::EventsDocument;
 use trow_raft_state::StateError;
 
 use super::scan::Scan;
-use crate::audit::filter::Filter;
-use crate::audit::line::{Line, kind, now};
-use crate::server::admin::document::audit::EventsDocument;
 
 /// How many lines are on a page by default, and at most.
 const PAGE: usize = 100;

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout, timeout_at};
+use trow_api_admin::audit::filter::Filter;
+use trow_api_admin::audit::line::{Line, kind};
+use trow_api_admin::types::audit::GapDocument;
 use trow_raft_state::StateError;
 use trow_raft_types::NodeId;
 
-use crate::audit::filter::Filter;
-use crate::audit::line::{Line, kind};
 use crate::audit::nodes::{NoAnswer, Question, Trails};
 use crate::audit::query::Query;
-use crate::server::admin::document::audit::GapDocument;
 
 /// How long all reading for one answer takes at most.
 const TIME: Duration = Duration::from_secs(4);

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout};
+use trow_api_admin::types::browse::NewestDocument;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{Stamp, StateError, View};
 use trow_raft_types::RepoName;
@@ -16,7 +17,6 @@ use trow_raft_types::RepoName;
 use super::listing::{Listing, ROWS_MAX, Which};
 use super::sizes::Shares;
 use crate::blobs::store::blocking;
-use crate::server::admin::document::browse::NewestDocument;
 
 /// How long a caller waits for a count.
 const WAIT: Duration = Duration::from_secs(1);

@@ -4,6 +4,10 @@ mod attached;
 mod copies;
 
 use serde::Deserialize;
+use trow_api_admin::types::browse::{
+    ChangesDocument, DetailDocument, MoveDocument, NamedDocument, PlatformDocument,
+};
+use trow_api_admin::types::target::Target;
 use trow_api_policy::access::{Permissions, Verb};
 use trow_api_policy::retention::running::{in_use_message, resolve};
 use trow_raft_state::{StateError, TagRow, View};
@@ -17,11 +21,8 @@ use super::platforms::{self, Part};
 use super::{Refused, Viewer, first_of, kept, natural};
 use crate::server::admin::Admin;
 use crate::server::admin::blob::rfc3339;
-use crate::server::admin::document::browse::{
-    ChangesDocument, DetailDocument, MoveDocument, NamedDocument, PlatformDocument,
-};
 use crate::server::admin::error::AdminError;
-use crate::server::admin::images::{Target, first_immutable};
+use crate::server::admin::images::{first_immutable, unknown};
 use copies::Owners;
 
 const ANNOTATIONS_MAX: usize = 32;
@@ -63,7 +64,7 @@ pub(super) async fn get(
     let (stale, viewer, may_delete) = (browse.is_stale().await, viewer.clone(), browse.may_delete);
     let known =
         browse.read(move |view| read(Manifests::new(view, &repo), &viewer, &reference, may_delete)).await?;
-    let Known { mut document, parts, earlier, repos, owners } = known.ok_or_else(|| query.name.unknown())?;
+    let Known { mut document, parts, earlier, repos, owners } = known.ok_or_else(|| unknown(&query.name))?;
     let wanted = parts
         .iter()
         .filter_map(|part| part.config)

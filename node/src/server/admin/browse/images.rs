@@ -3,6 +3,8 @@
 use std::cmp::Ordering;
 
 use serde::Deserialize;
+use trow_api_admin::types::browse::ImagesDocument;
+use trow_api_admin::types::target::Target;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::request::wildcard_match;
 use trow_raft_types::{Digest, RepoName, Tag};
@@ -13,9 +15,8 @@ use super::platforms::{self, Part};
 use super::{Refused, Viewer, check_length, first_of, kept, natural, page_size, unknown_cursor};
 use crate::server::admin::Admin;
 use crate::server::admin::blob::rfc3339;
-use crate::server::admin::document::browse::ImagesDocument;
 use crate::server::admin::error::AdminError;
-use crate::server::admin::images::Target;
+use crate::server::admin::images::unknown;
 
 /// Most tags that are given with an image.
 pub(super) const TAGS_MAX: usize = 100;
@@ -64,7 +65,7 @@ pub(super) async fn list(
     }
     let stale = browse.is_stale().await;
     if !browse.metadata.local().repo_exists(&target.repo)? {
-        return Err(target.unknown().into());
+        return Err(unknown(&target).into());
     }
     let which = if query.untagged { Which::Untagged } else { Which::Tagged };
     let listing = kept::listing(browse, &target.repo, which).await?;

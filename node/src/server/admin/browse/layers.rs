@@ -2,13 +2,13 @@
 
 use std::collections::{HashMap, HashSet};
 
+use trow_api_admin::types::browse::{InsideDocument, LayerDocument};
 use trow_raft_state::StateError;
 use trow_raft_types::Digest;
 
 use super::Viewer;
 use super::manifests::{Descriptor, Manifest, Manifests, cut, total};
 use super::platforms::{Configs, Part};
-use crate::server::admin::document::browse::{InsideDocument, LayerDocument};
 
 /// Most layers that are given for one platform. Runtimes take about half as many.
 pub(super) const LAYERS_MAX: usize = 256;

@@ -3,13 +3,13 @@
 use std::collections::HashSet;
 use std::ops::Range;
 
+use trow_api_admin::types::browse::NewestDocument;
 use trow_api_spec::image::attachment::Subject;
 use trow_raft_state::{Page, StateError, View};
 use trow_raft_types::{Digest, RepoName, Tag};
 
 use super::natural;
 use crate::server::admin::blob::rfc3339;
-use crate::server::admin::document::browse::NewestDocument;
 
 /// Most tags or manifests of a repository that is listed. A million take some 150 MiB.
 pub(super) const ROWS_MAX: usize = 1_000_000;

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use trow_api_admin::types::browse::{IMAGE, NamedDocument};
 use trow_raft_state::{ManifestRow, StateError, View};
 use trow_raft_types::{Digest, RepoName};
 
 use super::natural;
-use crate::server::admin::document::browse::{IMAGE, NamedDocument};
 
 /// The bytes of manifests that one request reads.
 const BUDGET: u64 = 16 << 20;

@@ -6,13 +6,13 @@ use std::time::Duration;
 use futures::{StreamExt as _, stream};
 use serde::Deserialize;
 use tokio::time::{Instant, timeout_at};
+use trow_api_admin::types::browse::{ImageDocument, PlatformDocument};
 use trow_api_oci::Blobs as _;
 use trow_raft_state::StateError;
 use trow_raft_types::Digest;
 
 use super::manifests::{Manifest, Manifests, Platform, cut};
 use crate::blobs::ClusterBlobs;
-use crate::server::admin::document::browse::{ImageDocument, PlatformDocument};
 
 const PLATFORMS_MAX: usize = 64;
 /// The largest configuration that is read, how many are at once, and how long all of them are waited for.

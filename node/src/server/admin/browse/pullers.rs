@@ -8,6 +8,10 @@ use std::time::Duration;
 
 use http::Uri;
 use tokio::time::{Instant, timeout, timeout_at};
+use trow_api_admin::audit::filter::Filter;
+use trow_api_admin::audit::line::{Line, kind};
+use trow_api_admin::clock;
+use trow_api_admin::types::browse::{PullerDocument, PullersDocument};
 use trow_api_policy::access::Permissions;
 use trow_api_policy::retention::running::resolve;
 use trow_raft_state::StateError;
@@ -15,13 +19,11 @@ use trow_raft_types::Reference;
 
 use super::image::ImageQuery;
 use super::{PAGE, Viewer};
-use crate::audit::filter::Filter;
-use crate::audit::line::{self, Line, kind};
 use crate::audit::nodes::{NoAnswer, Trails};
 use crate::audit::query::Query;
 use crate::server::admin::Admin;
-use crate::server::admin::document::browse::{PullerDocument, PullersDocument};
 use crate::server::admin::error::AdminError;
+use crate::server::admin::images::unknown;
 use crate::server::admin::request::query;
 use crate::server::admin::survey::ASK;
 
@@ -53,14 +55,14 @@ pub(in crate::server::admin) async fn get(
         return Err(AdminError::Denied(format!("{} may not pull from {repo}", rights.caller().name())));
     }
     let digest =
-        resolve(&admin.metadata.local(), repo, &reference)?.ok_or_else(|| query.name.unknown())?.to_string();
+        resolve(&admin.metadata.local(), repo, &reference)?.ok_or_else(|| unknown(&query.name))?.to_string();
     let tag = if let Reference::Tag(tag) = &reference { Some(tag.as_str()) } else { None };
     let repo = repo.to_string().try_into().map_err(|why| AdminError::BadRequest(format!("name: {why}")))?;
     let filter = Filter { repo: Some(repo), types: vec![kind::PULLED.to_owned()], ..Filter::default() };
     let (trails, deadline, mut longest) =
         (impatient(&admin.audit.trails), Instant::now() + ASK, (0, Tally::default()));
     for hours in HOURS {
-        let since = line::now().saturating_sub(hours * 3_600_000);
+        let since = clock::now().saturating_sub(hours * 3_600_000);
         let query = Query::new(trails.clone(), Filter { since, ..filter.clone() });
         let Ok(tally) = timeout_at(deadline, read(query, &digest, tag)).await else { break };
         longest = (hours, tally?);

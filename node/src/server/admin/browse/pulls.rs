@@ -7,9 +7,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
+use trow_api_admin::clock;
 use trow_raft_state::StateError;
 
-use crate::audit::line;
 use crate::audit::nodes::{Question, TrailAnswer, Trails};
 use crate::server::admin::blob::rfc3339;
 use crate::server::admin::survey::ASK;
@@ -62,6 +62,6 @@ async fn ask(trails: &Trails) -> Result<Pulls, StateError> {
             *sum = sum.saturating_add(count);
         }
     }
-    pulls.since = line::now().checked_sub(seconds.saturating_mul(1000)).and_then(rfc3339);
+    pulls.since = clock::now().checked_sub(seconds.saturating_mul(1000)).and_then(rfc3339);
     Ok(pulls)
 }

@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 
 use serde::Deserialize;
+use trow_api_admin::types::browse::{RepoDocument, ReposDocument};
 use trow_api_policy::access::Verb;
 use trow_raft_types::RepoName;
 use trow_raft_types::request::wildcard_match;
@@ -11,7 +12,6 @@ use super::count::Count;
 use super::pulls::Pulls;
 use super::{Viewer, check_length, first_of, natural, page_size, unknown_cursor};
 use crate::server::admin::Admin;
-use crate::server::admin::document::browse::{RepoDocument, ReposDocument};
 use crate::server::admin::error::AdminError;
 
 #[derive(Deserialize)]

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use serde::Deserialize;
+use trow_api_admin::types::browse::{DigestKind, FoundDigest, SearchDocument};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, RepoName, Tag};
 
 use super::listing::is_attachment;
 use super::manifests::Manifests;
 use super::{Browse, PAGE, Viewer, check_length, natural};
-use crate::server::admin::document::browse::{DigestKind, FoundDigest, SearchDocument};
 use crate::server::admin::error::AdminError;
 
 /// How long tags are searched, and how many are read between two looks at the clock.

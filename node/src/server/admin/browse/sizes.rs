@@ -6,11 +6,11 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use trow_api_admin::clock;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, RepoName};
 
 use super::count::Count;
-use crate::audit::line;
 use crate::server::admin::blob::rfc3339;
 
 /// The sizes of all repositories.
@@ -76,7 +76,7 @@ impl Shares {
             Ok(true)
         })?;
         add(blob, &set)?;
-        let (applied, counted_at) = (view.applied()?, rfc3339(line::now()));
+        let (applied, counted_at) = (view.applied()?, rfc3339(clock::now()));
         Ok(Shares { applied, links, counted_at, made: Instant::now(), names: names.to_vec(), sets })
     }
 

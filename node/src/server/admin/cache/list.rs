@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use http::Uri;
 use serde::Deserialize;
+use trow_api_admin::types::cache::{CacheDocument, CachedDocument, HeldDocument};
 use trow_api_spec::manifest::parse::parse;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{Cached, ManifestRow, StateError, View};
@@ -13,7 +14,6 @@ use super::names::{cursor, image_name, parse_cursor, prefix, repository};
 use super::recent;
 use crate::blobs::store::blocking;
 use crate::server::admin::blob::rfc3339;
-use crate::server::admin::document::cache::{CacheDocument, CachedDocument, HeldDocument};
 use crate::server::admin::error::AdminError;
 use crate::server::admin::metadata::{CONFIRM, read_or_stale};
 use crate::server::admin::request::query;

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use http::Uri;
 use serde::Deserialize;
+use trow_api_admin::types::cache::PurgedDocument;
 use trow_api_spec::UpstreamImage;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Command, Digest, Reference, RepoName};
 
 use super::names::{cursor, image, parse_cursor, prefix};
-use crate::server::admin::document::cache::PurgedDocument;
 use crate::server::admin::error::AdminError;
 use crate::server::admin::metadata::{CONFIRM_FOR_CHANGE, SPREAD, change};
 use crate::server::admin::request::query;

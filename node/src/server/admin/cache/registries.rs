@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use trow_api_admin::clock::{now, timestamp};
+use trow_api_admin::types::cache::{
+    LimitDocument, OutageDocument, RegistriesDocument, RegistryDocument, TroubleDocument,
+};
 use trow_api_spec::UpstreamName;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::name::CACHED_PREFIX;
 
 use super::recent;
-use crate::audit::line::{now, timestamp};
 use crate::blobs::store::blocking;
 use crate::observed::{Observer, Traffic};
 use crate::proxy::upstream::tally::{Contact, Outage};
-use crate::server::admin::document::cache::{
-    LimitDocument, OutageDocument, RegistriesDocument, RegistryDocument, TroubleDocument,
-};
 use crate::server::admin::error::AdminError;
 use crate::server::admin::metadata::read_or_stale;
 

@@ -1,6 +1,8 @@
 //! `DELETE images`: a tag, a manifest or a whole repository, so that it can be put back.
 
 use serde::Deserialize;
+use trow_api_admin::types::images::ChangedDocument;
+use trow_api_admin::types::target::Target;
 use trow_api_policy::access::AccessRules;
 use trow_api_policy::retention::running::in_use_message;
 use trow_api_spec::image;
@@ -9,10 +11,9 @@ use trow_raft_types::command::TagCondition;
 use trow_raft_types::limits::STEP;
 use trow_raft_types::{Command, Digest, Reference, RepoName, Tag, TagPatterns};
 
-use super::Target;
 use crate::reclaim::steps::Steps;
-use crate::server::admin::document::images::ChangedDocument;
 use crate::server::admin::error::AdminError;
+use crate::server::admin::images::unknown;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -32,7 +33,7 @@ pub(super) async fn delete(
     let fixed = if force { TagPatterns::default() } else { rules.immutable_tags(&image.repo) };
     let (target, immutable) = (image.clone(), fixed.clone());
     let read = move |view: &View| {
-        let manifests = target.manifests(view)?;
+        let manifests = super::target::manifests(&target, view)?;
         let runs = first_that_runs(view, manifests.iter().map(|digest| (&target.repo, digest)))?;
         let stays = match &target.reference {
             Some(Reference::Tag(tag)) if !manifests.is_empty() => {
@@ -43,14 +44,14 @@ pub(super) async fn delete(
                 .find_map(|digest| first_immutable(view, &immutable, &target.repo, digest).transpose())
                 .transpose()?,
         };
-        Ok((manifests, target.links(view)?, indexes_listing(view, &target)?, stays.or(runs)))
+        Ok((manifests, super::target::links(&target, view)?, indexes_listing(view, &target)?, stays.or(runs)))
     };
     let (manifests, links, incomplete, refusal) = steps.read(read).await?;
     if let Some(why) = refusal.filter(|_| !force) {
         return Err(AdminError::Conflict(why));
     }
     if manifests.is_empty() && links.is_empty() {
-        return Err(image.unknown());
+        return Err(unknown(&image));
     }
     let (repo, mut deleted) =
         (&image.repo, ChangedDocument { done: true, incomplete, ..ChangedDocument::default() });

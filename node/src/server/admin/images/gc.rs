@@ -4,17 +4,15 @@ use std::time::Duration;
 
 use http::Method;
 use serde::Deserialize;
+use trow_api_admin::text::human_duration;
+use trow_api_admin::types::gc::{GcDocument, MemberFiles, Reclaimed, Untagged};
 use trow_api_oci::registry::cached_count::CachedCount;
 
-use crate::blobs::removal::peers::{AskMembers, MemberFiles};
-use crate::reclaim::report::Report;
+use crate::blobs::removal::peers::AskMembers;
 use crate::reclaim::steps::Steps;
-use crate::reclaim::untagged::Untagged;
-use crate::reclaim::unused::{Reclaimed, reclaim};
+use crate::reclaim::unused::reclaim;
 use crate::reclaim::{Meter, Settings};
-use crate::server::admin::document::images::GcDocument;
 use crate::server::admin::error::AdminError;
-use crate::text::human_duration;
 
 /// How long the count of untagged manifests is waited for.
 const COUNT: Duration = Duration::from_secs(10);
@@ -32,8 +30,11 @@ pub(super) async fn status(
     untagged: &CachedCount<Untagged>,
     ask: &AskMembers,
 ) -> Result<GcDocument, AdminError> {
-    let (report, began, time) =
-        steps.read(move |view| Ok((Report::of(view, settings)?, view.indexed_at()?, view.time()?))).await?;
+    let (report, began, time) = steps
+        .read(move |view| {
+            Ok((crate::reclaim::report::compute(view, settings)?, view.indexed_at()?, view.time()?))
+        })
+        .await?;
     let (untagged, nodes) = tokio::join!(untagged.get(&steps.metadata, COUNT), ask(Method::GET));
     Ok(GcDocument {
         grace_ms: settings.grace.as_millis() as u64,

@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use trow_api_admin::types::images::PlaceDocument;
+use trow_api_admin::types::target::Target;
 use trow_api_policy::access::AccessRules;
 use trow_raft_state::{StateError, TagMove, View};
 use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
-use super::Target;
 use super::undelete::{Deleted, is_restorable};
 use crate::reclaim::steps::Steps;
 use crate::server::admin::blob::rfc3339;
-use crate::server::admin::document::images::PlaceDocument;
 use crate::server::admin::error::AdminError;
+use crate::server::admin::images::unknown;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -33,7 +34,7 @@ fn tag_of(image: &Target) -> Result<(RepoName, Tag), AdminError> {
 pub(super) async fn history(steps: &Steps, query: TagQuery) -> Result<Vec<PlaceDocument>, AdminError> {
     let (repo, tag) = tag_of(&query.image)?;
     let places = steps.read(move |view| places(view, &repo, &tag)).await?;
-    if places.is_empty() { Err(query.image.unknown()) } else { Ok(places) }
+    if places.is_empty() { Err(unknown(&query.image)) } else { Ok(places) }
 }
 
 /// Returns the place at which the tag is again.

@@ -4,15 +4,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::Deserialize;
+use trow_api_admin::types::images::PurgeDocument;
+use trow_api_admin::types::target::Target;
 use trow_api_policy::access::AccessRules;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Command, Digest, Reference, RepoName};
 
-use super::Target;
 use super::delete::{first_immutable, first_that_runs};
 use crate::reclaim::steps::Steps;
-use crate::server::admin::document::images::PurgeDocument;
 use crate::server::admin::error::AdminError;
+use crate::server::admin::images::unknown;
 
 /// The most manifests and blobs of one purge, which is one log entry.
 const PURGE_MAX: usize = 10_000;
@@ -90,7 +91,7 @@ fn plan(view: &View, rules: &AccessRules, query: &PurgeQuery) -> Result<Purge, A
             true => "previously purged data has been erased from all nodes".to_owned(),
             false => format!("previously purged data may still be on {}", holders.join(", ")),
         };
-        return Err(AdminError::NotFound(format!("{}; {left}", image.unknown())));
+        return Err(AdminError::NotFound(format!("{}; {left}", unknown(&image))));
     }
     if let Some(layer) = query.layer {
         if !purge.blobs.contains(&layer) {
@@ -123,7 +124,7 @@ fn plan(view: &View, rules: &AccessRules, query: &PurgeQuery) -> Result<Purge, A
 
 /// The manifests and blobs of the image, also if somebody has deleted it in the usual way first.
 fn named(view: &View, image: &Target) -> Result<Purge, StateError> {
-    let (repo, mut next) = (&image.repo, image.manifests(view)?);
+    let (repo, mut next) = (&image.repo, super::target::manifests(&image, view)?);
     match &image.reference {
         None => next.extend(view.deleted_in(repo)?.into_iter().map(|(digest, _)| digest)),
         Some(Reference::Digest(digest)) => next.push(*digest),
@@ -132,7 +133,8 @@ fn named(view: &View, image: &Target) -> Result<Purge, StateError> {
         }
         Some(Reference::Tag(_)) => {}
     }
-    let mut purge = Purge { blobs: image.links(view)?.into_iter().collect(), ..Purge::default() };
+    let mut purge =
+        Purge { blobs: super::target::links(&image, view)?.into_iter().collect(), ..Purge::default() };
     for (digest, row) in trow_api_spec::image::with_descendants(view, repo, next)? {
         purge.blobs.extend(trow_api_spec::image::blobs(view, repo, &digest, &row)?);
         purge.manifests.insert((repo.clone(), digest));

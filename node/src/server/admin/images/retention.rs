@@ -6,6 +6,11 @@ use std::time::SystemTime;
 use axum::body::Body;
 use axum::response::Response;
 use serde::Deserialize;
+use trow_api_admin::types::images::{
+    DueDocument, LimitDocument, PlanDocument, RunningList, UserDocument, UsersDocument,
+};
+use trow_api_admin::types::policy::{PolicyDocument, PolicySetDocument};
+use trow_api_admin::types::target::Target;
 use trow_api_oci::registry::quota;
 use trow_api_policy::image_policy::LENGTH_MAX;
 use trow_api_policy::retention::plan::Clock;
@@ -15,13 +20,8 @@ use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Command, Outcome, Reference, Rejection, RepoName};
 
-use super::Target;
 use crate::reclaim::steps::Steps;
 use crate::reclaim::{Settings, running};
-use crate::server::admin::document::images::{
-    DueDocument, LimitDocument, PlanDocument, RunningList, UserDocument, UsersDocument,
-};
-use crate::server::admin::document::policy::{PolicyDocument, PolicySetDocument};
 use crate::server::admin::error::AdminError;
 use crate::server::admin::metadata::{accepted, changed, read_or_stale};
 use crate::server::admin::request;
@@ -154,7 +154,7 @@ pub(super) async fn users(
 
 /// None if there is no such image.
 fn users_of(view: &View, image: &Target) -> Result<Option<Vec<UserDocument>>, StateError> {
-    let (manifests, time, mut users) = (image.manifests(view)?, view.time()?, Vec::new());
+    let (manifests, time, mut users) = (super::target::manifests(&image, view)?, view.time()?, Vec::new());
     for manifest in &manifests {
         for one in retention::running::workloads(view, &image.repo, manifest)? {
             let gone_ms = one.gone_since.map(|since| time.saturating_sub(since));

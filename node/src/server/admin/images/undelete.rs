@@ -5,14 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
+use trow_api_admin::types::images::ChangedDocument;
+use trow_api_admin::types::target::Target;
 use trow_api_spec::image::attachment::Subject;
 use trow_raft_state::{Page, StateError, Undoable, View};
 use trow_raft_types::limits::STEP;
 use trow_raft_types::{Command, Digest, Reference, RepoName, Tag};
 
-use super::Target;
 use crate::reclaim::steps::Steps;
-use crate::server::admin::document::images::ChangedDocument;
 use crate::server::admin::error::AdminError;
 
 #[derive(Deserialize)]

@@ -9,17 +9,16 @@ use std::time::Duration;
 use axum::body::Body;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::Instant;
+use trow_api_admin::clock::timestamp;
+use trow_api_admin::types::policy::{
+    DEFAULT_NAMESPACE, DecisionDocument, ExplainDocument, ExplainRequest, SeenDocument,
+};
 use trow_api_admission::{ExplainQuery, ExplainedImage, Explainer, SEEN_MAX, SeenImage, SeenList};
 use trow_api_policy::access::{ClusterPermission, Permissions};
 use trow_api_policy::image_policy::{LENGTH_MAX, Labels, Policy, SourceMap};
 
-use super::DEFAULT_NAMESPACE;
-use crate::audit::line::timestamp;
 use crate::blobs::store::blocking;
 use crate::observed::Observer;
-use crate::server::admin::document::policy::{
-    DecisionDocument, ExplainDocument, ExplainRequest, SeenDocument,
-};
 use crate::server::admin::error::AdminError;
 use crate::server::admin::metadata::read_or_stale;
 use crate::server::admin::{Admin, request};

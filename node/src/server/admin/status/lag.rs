@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use trow_api_admin::types::status::Lag;
 use trow_raft_types::NodeId;
 
-use crate::server::admin::document::Lag;
 use crate::server::admin::survey::{MemberReport, Question, Survey};
 
 const CATCH_UP: Duration = Duration::from_secs(1);

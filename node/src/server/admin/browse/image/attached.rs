@@ -1,11 +1,11 @@
 //! What is attached to an image: as a referrer, under one of cosign's tags, or in the index as BuildKit does it.
 
+use trow_api_admin::types::browse::AttachedDocument;
 use trow_raft_state::StateError;
 use trow_raft_types::Digest;
 
 use crate::server::admin::blob::rfc3339;
 use crate::server::admin::browse::manifests::{Manifest, Manifests, total};
-use crate::server::admin::document::browse::AttachedDocument;
 
 const ATTACHED_MAX: usize = 50;
 

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trow_api_admin::types::browse::HoldingDocument;
 use trow_api_spec::image::blobs as blobs_of;
 use trow_raft_state::StateError;
 use trow_raft_types::{Digest, NodeId};
 
 use crate::server::admin::browse::manifests::{Manifest, Manifests};
-use crate::server::admin::document::browse::HoldingDocument;
 use crate::server::admin::survey::{ASK, Holds};
 
 /// Of an image with more manifests or blobs than this, nobody is asked.

@@ -1,9 +1,10 @@
 //! The JSON of `POST /-/trow/v1/cache/warm`: the request, and the events that it is answered with, a line each.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Which images to pull.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Request {
     /// Names as for `docker pull`.
@@ -17,7 +18,7 @@ pub struct Request {
 }
 
 /// What happened.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "event", rename_all = "snake_case")]
 #[allow(missing_docs, reason = "the fields are the nouns of the variant's sentence")]
 pub enum Event {

@@ -2,10 +2,9 @@
 
 use super::remedy::Remedies;
 use super::{Severity, Verdict};
-use crate::blobs::store::INODES_KEPT;
-use crate::cluster::peers::PeerInodes;
-use crate::server::admin::document::{MemberDocument, StatusDocument};
 use crate::text::{human_bytes, human_duration};
+use crate::types::node::{INODES_KEPT, PeerInodes};
+use crate::types::status::{MemberDocument, StatusDocument};
 
 /// A disk with a smaller free share than this, of its bytes or its inodes, is nearly full.
 const FREE: f64 = 0.1;

@@ -1,5 +1,6 @@
 //! How sizes, times, counts and errors are written for people.
 
+use std::borrow::Cow;
 use std::error::Error;
 
 /// An error and all of its causes in one line.
@@ -46,6 +47,11 @@ pub fn human_duration(ms: u64) -> String {
         (1, hours, ..) => format!("1 day {hours} h"),
         (days, hours, ..) => format!("{days} days {hours} h"),
     }
+}
+
+/// At most `max` bytes of a client's text.
+pub fn cut(text: &str, max: usize) -> Cow<'_, str> {
+    text[..text.floor_char_boundary(max)].into()
 }
 
 #[cfg(test)]

@@ -1,32 +1,45 @@
 //! One line of the trail: a CloudEvent in JSON. What is empty is left out.
 
 use std::borrow::Cow;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trow_api_policy::image_policy::Denial;
 use trow_raft_types::ClusterId;
 
+use crate::clock::{millis, timestamp};
+
 /// What the `type` of every line begins with.
 pub const PREFIX: &str = "io.trow.";
-/// The last millisecond that RFC 3339 can write.
-const TIME_MAX: u64 = 253_402_300_799_999;
-
 /// The types of lines.
 pub mod kind {
+    /// A tag was set, or an untagged manifest was pushed.
     pub const PUSHED: &str = "io.trow.image.pushed";
+    /// A tag or an untagged manifest was deleted.
     pub const DELETED: &str = "io.trow.image.deleted";
+    /// The access policy or the Kubernetes roles changed, or sessions were revoked.
     pub const ACCESS: &str = "io.trow.access.changed";
+    /// The image policy changed.
     pub const POLICY: &str = "io.trow.policy.changed";
+    /// The retention policy changed.
     pub const RETENTION: &str = "io.trow.retention.changed";
+    /// A robot account changed.
     pub const ROBOT: &str = "io.trow.robot.changed";
+    /// The cluster membership changed.
     pub const MEMBER: &str = "io.trow.member.changed";
+    /// A cached image was pinned, unpinned or purged.
     pub const CACHE: &str = "io.trow.cache.changed";
+    /// A manifest was downloaded.
     pub const PULLED: &str = "io.trow.image.pulled";
+    /// A client logged in.
     pub const LOGGED_IN: &str = "io.trow.login.done";
+    /// A client sent invalid credentials.
     pub const LOGIN_FAILED: &str = "io.trow.login.failed";
+    /// A request was denied.
     pub const DENIED: &str = "io.trow.access.denied";
+    /// The image policy denied an image.
     pub const ADMISSION_DENIED: &str = "io.trow.admission.denied";
+    /// Records are missing.
     pub const GAP: &str = "io.trow.audit.gap";
 
     /// Those that every node writes.
@@ -36,79 +49,108 @@ pub mod kind {
 }
 
 /// A line. Fields that a later version adds are passed over.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Line<'a> {
+    /// The CloudEvents version, `1.0`.
     #[serde(borrow)]
     pub specversion: Cow<'a, str>,
     /// Unique together with `source`.
     #[serde(borrow)]
     pub id: Cow<'a, str>,
+    /// `/trow/<cluster ID>`.
     #[serde(borrow)]
     pub source: Cow<'a, str>,
+    /// The record type, such as `io.trow.image.pushed`.
     #[serde(borrow, rename = "type")]
     pub kind: Cow<'a, str>,
     /// In UTC and of one length, so that these texts are ordered as the times are.
     #[serde(borrow)]
     pub time: Cow<'a, str>,
+    /// The affected object, such as an image.
     #[serde(borrow, default, skip_serializing_if = "str::is_empty")]
     pub subject: Cow<'a, str>,
+    /// The details of the event.
     #[serde(borrow)]
     pub data: Data<'a>,
 }
 
 /// The details of a line; `docs/reference/audit-records.md` explains them.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Data<'a> {
+    /// The actor, or `system` for automatic actions.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub who: Cow<'a, str>,
+    /// The client's IP address.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub from: Cow<'a, str>,
+    /// The client's user agent.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub agent: Cow<'a, str>,
+    /// The node that served the request.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub node: Cow<'a, str>,
+    /// The request ID.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub request: Cow<'a, str>,
+    /// `done`, `denied`, `warned` or `audited`.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub outcome: Cow<'a, str>,
+    /// The kind of change, such as `untagged`.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub action: Cow<'a, str>,
+    /// The registry host name that the client used.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub registry: Cow<'a, str>,
+    /// The affected repository.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub repository: Cow<'a, str>,
+    /// The affected tag.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub tag: Cow<'a, str>,
+    /// The digest of the affected manifest.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub digest: Cow<'a, str>,
+    /// The image reference in an admission review.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub image: Cow<'a, str>,
+    /// The affected cluster member.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub member: Cow<'a, str>,
+    /// The reason for a denial or gap.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub reason: Cow<'a, str>,
+    /// The Kubernetes namespace of an admission review.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub namespace: Cow<'a, str>,
+    /// The Kubernetes object under review.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub object: Cow<'a, str>,
+    /// The container that uses the image.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub container: Cow<'a, str>,
+    /// The image policy rule that decided.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub rule: Cow<'a, str>,
+    /// The machine-readable reason for an admission denial.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub denial: Option<Denial>,
+    /// The reason for an admission denial, as a message.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub why: Cow<'a, str>,
+    /// The mode of the image policy.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub mode: Cow<'a, str>,
+    /// The number of repeated denials that the record represents.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
+    /// The policy revision.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
     /// With `log_id`, the entries that a gap stands for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_log_id: Option<u64>,
+    /// The index of the change in the Raft log. For a gap, the last missing index.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log_id: Option<u64>,
     /// How many lines the entry has, if more than one. It shows an entry that a crash has cut short.
@@ -184,25 +226,4 @@ impl<'a> Line<'a> {
     pub fn millis(&self) -> u64 {
         humantime::parse_rfc3339(&self.time).map_or(0, millis)
     }
-}
-
-/// The wall clock in milliseconds since 1970.
-pub fn now() -> u64 {
-    millis(SystemTime::now())
-}
-
-/// In milliseconds since 1970.
-pub fn millis(time: SystemTime) -> u64 {
-    time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
-}
-
-/// Milliseconds since 1970, as a line has them.
-pub fn timestamp(millis: u64) -> String {
-    let time = UNIX_EPOCH + Duration::from_millis(millis.min(TIME_MAX));
-    humantime::format_rfc3339_millis(time).to_string()
-}
-
-/// At most `max` bytes of a client's text.
-pub fn cut(text: &str, max: usize) -> Cow<'_, str> {
-    text[..text.floor_char_boundary(max)].into()
 }

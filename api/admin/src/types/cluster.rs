@@ -1,9 +1,10 @@
 //! The documents that say how the cluster is: the verdict, and where the copies are.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// What a status amounts to.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct VerdictDocument {
     /// From the best to the worst: `healthy`, `too few nodes`, `counting`, `changing`, `repairing`, `degraded`, `data lost`,
     /// `no quorum` or `not born`.
@@ -21,7 +22,7 @@ pub struct VerdictDocument {
 }
 
 /// A piece of advice.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TodoDocument {
     /// Its words, with what is typed between backticks.
     pub text: String,
@@ -30,7 +31,7 @@ pub struct TodoDocument {
 }
 
 /// `GET partitions`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PlacementDocument {
     /// How many partitions there are.
     pub total: usize,
@@ -43,7 +44,7 @@ pub struct PlacementDocument {
 }
 
 /// The partitions of one member.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct NodePartitionsDocument {
     /// Its name.
     pub node: String,

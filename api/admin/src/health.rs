@@ -8,9 +8,10 @@ mod headline;
 mod members;
 mod remedy;
 
-use super::document::StatusDocument;
-use super::document::cluster::{TodoDocument, VerdictDocument};
+use crate::types::cluster::{TodoDocument, VerdictDocument};
+use crate::types::status::StatusDocument;
 
+pub use checks::MAY_BE_GONE;
 pub use headline::NOT_BORN;
 
 /// The ways to get lost blobs back. crane, oras and regctl skip the upload when the registry has the manifest.
@@ -93,7 +94,7 @@ impl Verdict {
     }
 
     /// As `GET status` has it. `spare` nodes may fail now.
-    pub(super) fn document(&self, status: &StatusDocument, spare: u64) -> VerdictDocument {
+    pub fn document(&self, status: &StatusDocument, spare: u64) -> VerdictDocument {
         let todo = |text: &String| TodoDocument { text: text.clone(), command: command_in(text) };
         VerdictDocument {
             severity: self.severity.as_str().to_lowercase(),

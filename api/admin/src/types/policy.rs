@@ -1,10 +1,11 @@
 //! The documents of `policy…`.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trow_api_policy::image_policy::{Decision, Denial, Labels};
 
 /// `GET policy`.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct PolicyDocument {
     /// Its revision; null before the first policy is set.
     pub revision: Option<u64>,
@@ -18,7 +19,7 @@ pub struct PolicyDocument {
 }
 
 /// The answer to `PUT policy`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PolicySetDocument {
     /// The new revision.
     pub revision: u64,
@@ -31,7 +32,7 @@ pub struct PolicySetDocument {
 }
 
 /// The request `POST policy/explain`.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ExplainRequest {
     /// The images, as a Pod names them.
@@ -55,7 +56,7 @@ pub struct ExplainRequest {
 }
 
 /// The answer to it.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ExplainDocument {
     /// The revision of the policy; null if none is set, or if it is a file.
     pub revision: Option<u64>,
@@ -81,7 +82,7 @@ pub struct ExplainDocument {
 }
 
 /// How complete the images are that the webhooks were asked about.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct SeenDocument {
     /// Since when all members that answered remember them, RFC 3339. A node forgets them when it stops.
     pub since: Option<String>,
@@ -92,7 +93,7 @@ pub struct SeenDocument {
 }
 
 /// The decision about an image.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct DecisionDocument {
     /// The image as it was given.
     pub image: String,
@@ -140,7 +141,7 @@ pub struct DecisionDocument {
 }
 
 /// The decision of the policy that is set, beside that of another one. The fields are those of a [`DecisionDocument`].
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct BeforeDocument {
     /// `allow` or `deny`.
     pub verdict: String,
@@ -198,3 +199,6 @@ impl DecisionDocument {
         }
     }
 }
+
+/// The namespace of images for which none is named.
+pub const DEFAULT_NAMESPACE: &str = "default";

@@ -1,10 +1,13 @@
 //! Which lines somebody wants.
 
+use std::time::SystemTime;
+
 use serde::{Deserialize, Serialize};
 use trow_api_spec::pattern::{InvalidPattern, Pattern};
 use trow_raft_types::request::wildcard_match;
 
 use super::line::{Line, PREFIX, kind};
+use crate::clock::millis;
 
 /// A line must meet all of it. What is empty asks for nothing.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -81,4 +84,18 @@ pub fn types(written: &str, all: &[&[&str]]) -> Result<Vec<String>, String> {
         return Err(format!("{written:?} is not one of {}", all.join(", ")));
     }
     Ok(named)
+}
+
+/// The types that `written` names.
+pub fn any_types(written: &str) -> Result<Vec<String>, String> {
+    types(written, &[kind::CHANGES, kind::REQUESTS, &[kind::GAP]])
+}
+
+/// Reads how long ago or when, as milliseconds since 1970.
+pub fn since(text: &str) -> Result<u64, String> {
+    let ago = humantime::parse_duration(text).map(|ago| SystemTime::now().checked_sub(ago).map_or(0, millis));
+    let at = || [text, &format!("{text}T00:00:00Z")].iter().find_map(|at| humantime::parse_rfc3339(at).ok());
+    ago.ok().or_else(|| at().map(millis)).ok_or_else(|| {
+        format!("expected a duration such as 24h, or a time in UTC such as 2026-12-18 or 2026-12-18T18:00:00Z, not {text:?}")
+    })
 }

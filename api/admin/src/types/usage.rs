@@ -1,9 +1,10 @@
 //! The document of `usage`. Sizes are in bytes.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// `GET usage` and `POST usage`: what fills the disks.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct UsageDocument {
     /// The members that answered, by name.
     pub nodes: Vec<NodeUsageDocument>,
@@ -39,7 +40,7 @@ pub struct UsageDocument {
 }
 
 /// The disk of a node.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct NodeUsageDocument {
     /// Its name.
     pub node: String,
@@ -61,7 +62,7 @@ pub struct NodeUsageDocument {
 }
 
 /// A repository.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RepoUsageDocument {
     /// Its name.
     pub name: String,

@@ -3,23 +3,14 @@
 //! Addresses are `host:port`. Nodes are given by name, or null if the name is not known. Ids have 16 hex digits. Fields are only
 //! ever added, since the two sides may be of different versions.
 
-pub mod access;
-pub mod audit;
-pub mod browse;
-pub mod cache;
-pub mod cluster;
-pub mod images;
-pub mod policy;
-pub mod usage;
-
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::peers::{PeerInodes, PeerScrub, PeerSpeed};
-use crate::problems::NodeProblem;
-use cluster::VerdictDocument;
+use crate::types::cluster::VerdictDocument;
+use crate::types::node::{LOG_INCOMPLETE, NodeProblem, PeerInodes, PeerScrub, PeerSpeed};
 
 /// `GET status`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct StatusDocument {
     /// Null until there is a cluster.
     pub cluster_id: Option<String>,
@@ -71,7 +62,7 @@ pub struct StatusDocument {
 }
 
 /// A StatefulSet of Kubernetes.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct StatefulSetDocument {
     /// Its namespace.
     pub namespace: String,
@@ -82,7 +73,7 @@ pub struct StatefulSetDocument {
 }
 
 /// A rise of the feature level that is to come.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LevelRiseDocument {
     /// The level to which it rises.
     pub level: u32,
@@ -91,7 +82,7 @@ pub struct LevelRiseDocument {
 }
 
 /// `POST upgrade/finish`.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct UpgradeDocument {
     /// The feature level that is in force now.
     pub level: u32,
@@ -107,7 +98,7 @@ impl StatusDocument {
 }
 
 /// One member.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct MemberDocument {
     /// Its id.
     pub id: String,
@@ -163,7 +154,7 @@ pub struct MemberDocument {
 }
 
 /// How a member that lacks committed entries is doing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Lag {
     /// It applied some of them while it was watched.
@@ -181,12 +172,12 @@ impl MemberDocument {
 
     /// Whether it abstains from elections because its log may have lost entries.
     pub fn abstains(&self) -> bool {
-        self.problems.iter().any(|problem| problem.kind == crate::problems::LOG_INCOMPLETE)
+        self.problems.iter().any(|problem| problem.kind == LOG_INCOMPLETE)
     }
 }
 
 /// Copies that a member has yet to get.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct MissingDocument {
     /// How many.
     pub blobs: u64,
@@ -198,7 +189,7 @@ pub struct MissingDocument {
 }
 
 /// The uploads of a node. Its settings limit both numbers.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct UploadsDocument {
     /// Open uploads.
     pub sessions: u64,
@@ -207,7 +198,7 @@ pub struct UploadsDocument {
 }
 
 /// A node's disk; sizes are in bytes.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct DiskDocument {
     /// Size of the file system.
     pub total: u64,
@@ -224,7 +215,7 @@ pub struct DiskDocument {
 }
 
 /// The partitions.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PartitionsDocument {
     /// All partitions.
     pub total: u64,
@@ -235,7 +226,7 @@ pub struct PartitionsDocument {
 }
 
 /// The blobs, counted by digest.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct BlobsDocument {
     /// Those that the cluster keeps.
     pub durable: u64,
@@ -259,7 +250,7 @@ fn yes() -> bool {
 }
 
 /// `GET health?for=healthy|settled[&since=INDEX]`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct HealthDocument {
     /// The condition that was asked for.
     pub condition: String,
@@ -274,7 +265,7 @@ pub struct HealthDocument {
 }
 
 /// `GET blobs/<digest>`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct BlobDocument {
     /// The blob's digest.
     pub digest: String,
@@ -298,7 +289,7 @@ pub struct BlobDocument {
 }
 
 /// A node that holds a blob.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct HolderDocument {
     /// Its name.
     pub node: Option<String>,
@@ -307,7 +298,7 @@ pub struct HolderDocument {
 }
 
 /// `webhook/ca`: the certificates that callers of the webhook must trust.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct WebhookCaDocument {
     /// `own` if the cluster has made them, `files` if they come from `webhook.tls`.
     pub source: String,
@@ -318,7 +309,7 @@ pub struct WebhookCaDocument {
 }
 
 /// A certificate that signs others.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct WebhookCertificate {
     /// Its name.
     pub subject: String,

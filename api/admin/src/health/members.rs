@@ -1,9 +1,8 @@
 //! Checks of one member: its state, whether it applies the log and is ready, and what it reports itself.
 
 use super::{Severity, Verdict, disks};
-use crate::cluster::peers::PeerScrub;
-use crate::problems::LOG_DIVERGED;
-use crate::server::admin::document::{Lag, MemberDocument, StatusDocument};
+use crate::types::node::{LOG_DIVERGED, PeerScrub};
+use crate::types::status::{Lag, MemberDocument, StatusDocument};
 
 /// A node of an earlier version reports no lag. A member counts as behind when it lacks more log entries than this.
 const BEHIND: u64 = 1024;

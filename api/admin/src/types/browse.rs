@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trow_api_policy::access::Verb;
 use trow_raft_types::{Digest, RepoName, Tag};
@@ -10,7 +11,7 @@ use trow_raft_types::{Digest, RepoName, Tag};
 pub const IMAGE: &str = "image";
 
 /// `GET repos`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ReposDocument {
     /// One page.
     pub repos: Vec<RepoDocument>,
@@ -33,7 +34,7 @@ pub struct ReposDocument {
 }
 
 /// A repository. Figures are null until they are counted.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RepoDocument {
     /// Its name.
     pub name: RepoName,
@@ -52,7 +53,7 @@ pub struct RepoDocument {
 }
 
 /// The tag that was set last.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct NewestDocument {
     /// Its name.
     pub tag: Tag,
@@ -63,7 +64,7 @@ pub struct NewestDocument {
 }
 
 /// `GET images`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ImagesDocument {
     /// One page.
     pub images: Vec<ImageDocument>,
@@ -80,7 +81,7 @@ pub struct ImagesDocument {
 }
 
 /// A manifest with its tags.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ImageDocument {
     /// The manifest.
     pub digest: Digest,
@@ -104,7 +105,7 @@ pub struct ImageDocument {
 }
 
 /// The image for one platform.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PlatformDocument {
     /// Such as `linux/arm64`; null if it names none, or its configuration cannot be read now.
     pub platform: Option<String>,
@@ -118,7 +119,7 @@ pub struct PlatformDocument {
 }
 
 /// What the image for one platform consists of.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct InsideDocument {
     /// The digest of its configuration, by which Docker and Podman know it.
     pub image_id: Option<Digest>,
@@ -133,7 +134,7 @@ pub struct InsideDocument {
 }
 
 /// A layer.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LayerDocument {
     /// The blob.
     pub digest: Digest,
@@ -148,7 +149,7 @@ pub struct LayerDocument {
 }
 
 /// `GET image`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct DetailDocument {
     /// As in a list.
     #[serde(flatten)]
@@ -176,7 +177,7 @@ pub struct DetailDocument {
 }
 
 /// Another manifest of the same repository.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct NamedDocument {
     /// The manifest.
     pub digest: Digest,
@@ -185,7 +186,7 @@ pub struct NamedDocument {
 }
 
 /// A manifest that says something about an image.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AttachedDocument {
     /// The manifest.
     pub digest: Digest,
@@ -201,7 +202,7 @@ pub struct AttachedDocument {
 }
 
 /// An earlier place of a tag.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct MoveDocument {
     /// The manifest, with the tags that it has now.
     #[serde(flatten)]
@@ -215,7 +216,7 @@ pub struct MoveDocument {
 }
 
 /// A node that should have blobs of an image.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct HoldingDocument {
     /// Its name.
     pub node: String,
@@ -224,7 +225,7 @@ pub struct HoldingDocument {
 }
 
 /// Which changes of an image would be accepted.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ChangesDocument {
     /// Pointing the tag elsewhere.
     pub move_tag: bool,
@@ -237,7 +238,7 @@ pub struct ChangesDocument {
 }
 
 /// `GET image/pulls`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PullersDocument {
     /// How far back the trail could be read in time: 168, 24 or 1; 0 if not at all.
     pub hours: u64,
@@ -252,7 +253,7 @@ pub struct PullersDocument {
 }
 
 /// Somebody who pulled an image.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PullerDocument {
     /// The name.
     pub who: String,
@@ -267,7 +268,7 @@ pub struct PullerDocument {
 }
 
 /// `GET search`.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct SearchDocument {
     /// Repositories whose name has the text in it.
     pub repos: Vec<RepoName>,
@@ -282,7 +283,7 @@ pub struct SearchDocument {
 }
 
 /// A digest that was found.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct FoundDigest {
     /// All of it.
     pub digest: Digest,
@@ -295,7 +296,7 @@ pub struct FoundDigest {
 }
 
 /// What a digest stands for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DigestKind {
     /// A manifest or an index.

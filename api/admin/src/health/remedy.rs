@@ -1,8 +1,8 @@
 //! How nodes are started, added and replaced. In Kubernetes they are Pods, and other commands do it.
 
-use crate::config::ordinal;
-use crate::server::admin::document::{StatefulSetDocument, StatusDocument};
+use crate::pod_name::ordinal;
 use crate::text::listed;
+use crate::types::status::{StatefulSetDocument, StatusDocument};
 
 /// What is advised where the cluster runs.
 #[derive(Clone, Copy)]

@@ -8,9 +8,8 @@ use trow_raft_types::member::write_quorum;
 
 use super::remedy::Remedies;
 use super::{HEAL_LOST, Severity, Verdict, members, nodes};
-use crate::server::admin::document::{MemberDocument, StatusDocument};
-use crate::server::admin::survey::MAY_BE_GONE;
 use crate::text::{counted, human_duration, listed};
+use crate::types::status::{MemberDocument, StatusDocument};
 
 /// Finds that the node has no cluster yet.
 pub(super) fn no_cluster(verdict: &mut Verdict, status: &StatusDocument) {
@@ -202,3 +201,7 @@ fn few(verdict: &mut Verdict, status: &StatusDocument) {
 fn there(count: u64, what: &str) -> String {
     format!("{} {}", counted(count, what), if count == 1 { "is" } else { "are" })
 }
+
+/// A member that was silent for this long may be gone for good, since a restart takes less. Before that nobody is advised to
+/// remove it.
+pub const MAY_BE_GONE: Duration = Duration::from_secs(30);

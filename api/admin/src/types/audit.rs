@@ -1,9 +1,10 @@
 //! The documents of `audit?count_by=…` and `audit?order=newest`. Times are RFC 3339.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// `GET audit?count_by=…`.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct CountsDocument {
     /// The most frequent first.
     pub counts: Vec<CountDocument>,
@@ -16,7 +17,7 @@ pub struct CountsDocument {
 }
 
 /// How often something happened.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CountDocument {
     /// The caller, repository or type; empty for lines that have none.
     pub key: String,
@@ -27,7 +28,7 @@ pub struct CountDocument {
 }
 
 /// Something that the trail lacks.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GapDocument {
     /// When that was last noted.
     pub time: String,
@@ -38,7 +39,7 @@ pub struct GapDocument {
 }
 
 /// `GET audit?order=newest`.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct EventsDocument {
     /// Lines of the trail, the newest first, without gaps.
     pub events: Vec<serde_json::Value>,

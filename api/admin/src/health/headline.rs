@@ -2,8 +2,8 @@
 
 use super::remedy::Remedies;
 use super::{Severity, nodes};
-use crate::server::admin::document::{MemberDocument, StatusDocument};
 use crate::text::listed;
+use crate::types::status::{MemberDocument, StatusDocument};
 
 /// The headline of a node without a cluster.
 pub const NOT_BORN: &str = "This node has not joined a cluster yet: it is waiting for other nodes.";

@@ -2,40 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trow_raft_types::{Digest, RepoName, Tag};
 
-use crate::blobs::removal::peers::MemberFiles;
-use crate::reclaim::report::Report;
-use crate::reclaim::untagged::Untagged;
-
-/// `GET gc`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct GcDocument {
-    /// `gc.grace`.
-    pub grace_ms: u64,
-    /// `gc.interval`; 0 if nothing goes by itself.
-    pub interval_ms: u64,
-    /// How much is left of the grace before the first reclaim; null until an upgrade has begun it.
-    pub begins_in_ms: Option<u64>,
-    /// How many backups are running. No blob goes before they have ended.
-    #[serde(default)]
-    pub backups: usize,
-    /// What is unused.
-    #[serde(flatten)]
-    pub report: Report,
-    /// What untagged manifests hold; null while that is being counted.
-    pub untagged: Option<Untagged>,
-    /// Whether a restore is running. Nothing is collected or deleted until it ends.
-    #[serde(default)]
-    pub restoring: bool,
-    /// The unused files of each member. Empty if the server's version does not report them.
-    #[serde(default)]
-    pub nodes: Vec<MemberFiles>,
-}
-
 /// What `DELETE images` and `POST images/undelete` did, or would do.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ChangedDocument {
     /// The manifests.
     pub manifests: Vec<Digest>,
@@ -54,7 +26,7 @@ pub struct ChangedDocument {
 }
 
 /// One of `GET images/history`: where a tag is or was.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PlaceDocument {
     /// The manifest.
     pub digest: Digest,
@@ -75,7 +47,7 @@ pub struct PlaceDocument {
 }
 
 /// `POST images/purge`.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct PurgeDocument {
     /// The manifests, as `repository@digest`.
     pub images: Vec<String>,
@@ -86,7 +58,7 @@ pub struct PurgeDocument {
 }
 
 /// `GET images/users`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct UsersDocument {
     /// How good the list is.
     pub running: RunningList,
@@ -95,7 +67,7 @@ pub struct UsersDocument {
 }
 
 /// An object in Kubernetes that uses an image.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct UserDocument {
     /// Its kind, namespace and name.
     pub user: String,
@@ -106,7 +78,7 @@ pub struct UserDocument {
 }
 
 /// What is known of the images that run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum RunningList {
     /// Nothing, since `retention.running` is false.
@@ -118,7 +90,7 @@ pub enum RunningList {
 }
 
 /// `GET retention/plan`, and `POST` for other rules than those that are set.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PlanDocument {
     /// What is known of the images that run.
     pub running: RunningList,
@@ -133,7 +105,7 @@ pub struct PlanDocument {
 }
 
 /// A tag or a manifest that a rule deletes.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct DueDocument {
     /// `repository:tag` or `repository@digest`.
     pub image: String,
@@ -144,7 +116,7 @@ pub struct DueDocument {
 }
 
 /// A quota.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LimitDocument {
     /// Its patterns.
     pub repos: Vec<String>,

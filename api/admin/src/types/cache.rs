@@ -1,11 +1,10 @@
 //! The documents of `cache…`. Images have the names of their upstreams.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::proxy::upstream::tally::TroubleKind;
-
 /// `GET cache`: a page of what is cached.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct CacheDocument {
     /// Cached manifests, in the order of their repositories.
     pub images: Vec<CachedDocument>,
@@ -19,7 +18,7 @@ pub struct CacheDocument {
 }
 
 /// A cached manifest.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CachedDocument {
     /// The repository, with the registry's host.
     pub repository: String,
@@ -46,7 +45,7 @@ pub struct CachedDocument {
 }
 
 /// How much of an image a node has.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HeldDocument {
     /// Its name.
     pub node: Option<String>,
@@ -55,7 +54,7 @@ pub struct HeldDocument {
 }
 
 /// `PUT|DELETE cache/pins`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PinDocument {
     /// The image, named in full.
     pub image: String,
@@ -66,7 +65,7 @@ pub struct PinDocument {
 }
 
 /// `DELETE cache`.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct PurgedDocument {
     /// Manifests that were dropped.
     pub dropped: u64,
@@ -79,7 +78,7 @@ pub struct PurgedDocument {
 }
 
 /// `GET cache/registries`: what the cache did for each registry. Times are RFC 3339.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RegistriesDocument {
     /// Since when all members that answered have counted: 7 days ago, or the last start of one of them.
     pub since: String,
@@ -92,7 +91,7 @@ pub struct RegistriesDocument {
 }
 
 /// Another registry.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct RegistryDocument {
     /// Its name.
     pub host: String,
@@ -115,7 +114,7 @@ pub struct RegistryDocument {
 }
 
 /// A time in which requests to a registry failed.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct OutageDocument {
     /// The first failure.
     pub from: String,
@@ -126,7 +125,7 @@ pub struct OutageDocument {
 }
 
 /// The rate limit of a registry, as it last named it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LimitDocument {
     /// How many pulls are left.
     pub left: u64,
@@ -137,7 +136,7 @@ pub struct LimitDocument {
 }
 
 /// Why a registry fails.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TroubleDocument {
     /// `unavailable`, or `refused` if it did not take our login.
     pub kind: TroubleKind,
@@ -147,4 +146,15 @@ pub struct TroubleDocument {
     pub why: String,
     /// The node that asked.
     pub node: String,
+}
+
+/// What kind of trouble it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum TroubleKind {
+    /// It did not take our login for a repository.
+    Refused,
+    /// It cannot be reached, fails, or its rate limit is reached.
+    #[serde(other)]
+    Unavailable,
 }

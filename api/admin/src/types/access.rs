@@ -1,10 +1,11 @@
 //! The documents of `access…` and `robots…`. Times are RFC 3339.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trow_api_policy::access::explain::{Explanation, Grantee};
 
 /// The request `POST access/explain`. With neither `who` nor `token` it asks who may do something.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AccessQuestion {
     /// The repository.
@@ -21,7 +22,7 @@ pub struct AccessQuestion {
 }
 
 /// The answer to it.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct AccessAnswer {
     /// The name by which the rules know the repository.
     pub repository: String,
@@ -40,7 +41,7 @@ pub struct AccessAnswer {
 }
 
 /// The response to a revocation.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LogIdDocument {
     /// Names the members that have not confirmed it.
     #[serde(default)]
@@ -50,7 +51,7 @@ pub struct LogIdDocument {
 }
 
 /// `GET robots`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RobotsDocument {
     /// By name.
     pub robots: Vec<RobotDocument>,
@@ -59,7 +60,7 @@ pub struct RobotsDocument {
 }
 
 /// One robot.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RobotDocument {
     /// The name that it logs in with: `robot+ci`.
     pub name: String,
@@ -78,7 +79,7 @@ pub struct RobotDocument {
 }
 
 /// The request `PUT robots/<name>`, and `POST robots/<name>/secret`.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RobotRequest {
     /// How long the secret lasts, as `90d` or `never`. A rotation without it takes what was chosen last.
@@ -93,7 +94,7 @@ pub struct RobotRequest {
 }
 
 /// The answer to both. Nothing gives the secret again.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RobotSecretDocument {
     /// The robot.
     #[serde(flatten)]

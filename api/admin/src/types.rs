@@ -1,0 +1,23 @@
+//! The JSON bodies of requests and responses.
+//!
+//! Doc comments in these modules become the descriptions in the OpenAPI document. A client may be older or newer than the
+//! server, so a new response field needs `#[serde(default)]`.
+
+pub mod access;
+pub mod audit;
+pub mod backup;
+pub mod browse;
+pub mod cache;
+pub mod cluster;
+pub mod file_count;
+pub mod gc;
+pub mod images;
+pub mod node;
+pub mod platform;
+pub mod policy;
+pub mod recovery;
+pub mod scrub;
+pub mod status;
+pub mod target;
+pub mod usage;
+pub mod warm;

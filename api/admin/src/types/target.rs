@@ -1,0 +1,67 @@
+//! The name of a repository or an image in this registry.
+
+use std::fmt;
+use std::str::FromStr;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use trow_raft_types::{Reference, RepoName};
+
+/// `REPO`, `REPO:TAG` or `REPO@DIGEST`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(try_from = "String", into = "String")]
+pub struct Target {
+    /// The repository.
+    pub repo: RepoName,
+    /// None for all of it.
+    pub reference: Option<Reference>,
+}
+
+impl Target {
+    /// Returns the name of one image.
+    pub fn of(repo: &RepoName, reference: Reference) -> Target {
+        Target { repo: repo.clone(), reference: Some(reference) }
+    }
+}
+
+impl FromStr for Target {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Target, String> {
+        let wrong =
+            |why: &dyn fmt::Display| format!("expected REPO, REPO:TAG or REPO@DIGEST without a host: {why}");
+        let (name, digest) = text.split_once('@').map_or((text, None), |(name, digest)| (name, Some(digest)));
+        let (repo, tag) = name.split_once(':').map_or((name, None), |(repo, tag)| (repo, Some(tag)));
+        let repo: RepoName = repo.parse().map_err(|why| wrong(&why))?;
+        let tag = tag.map(str::parse).transpose().map_err(|why| wrong(&why))?.map(Reference::Tag);
+        let digest = digest.map(str::parse).transpose().map_err(|why| wrong(&why))?.map(Reference::Digest);
+        if repo.is_cached() {
+            return Err(format!("{repo} is in the pull-through cache: see `trow cache`"));
+        }
+        Ok(Target { repo, reference: digest.or(tag) })
+    }
+}
+
+impl TryFrom<String> for Target {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Target, String> {
+        text.parse()
+    }
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.reference {
+            None => write!(f, "{}", self.repo),
+            Some(Reference::Tag(tag)) => write!(f, "{}:{tag}", self.repo),
+            Some(Reference::Digest(digest)) => write!(f, "{}@{digest}", self.repo),
+        }
+    }
+}
+
+impl From<Target> for String {
+    fn from(target: Target) -> String {
+        target.to_string()
+    }
+}
