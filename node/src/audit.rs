@@ -1,10 +1,10 @@
-//! The audit trail: who changed what, and who asked for what.
+//! The audit log: records of metadata changes and of client requests.
 //!
-//! Every node writes the changes as it applies the log, and the requests that it answered itself. Both are queued in
-//! memory, and written by a task of their own.
+//! Every node records changes as it applies the Raft log, and records the requests that it served itself.
+//! Both are queued in memory and written by a background task.
 //!
-//! - **Invariant:** neither apply nor a request waits for the trail, or fails for it.
-//! - **Invariant:** what a node could not write, or has dropped, it reports as a gap and never as nothing.
+//! - **Invariant:** the audit log never blocks or fails a request or the application of an entry.
+//! - **Invariant:** records that a node failed to write or has deleted are always reported as a gap.
 
 mod change_files;
 mod change_lines;
@@ -49,45 +49,45 @@ use request_files::RequestFiles;
 use request_queue::RequestQueue;
 use stdout::Stdout;
 
-/// How long a line stays in memory at most, if the disk keeps up.
+/// The maximum time that a record stays in memory, provided that the disk keeps up.
 const WRITE_EVERY: Duration = Duration::from_millis(250);
 
-/// `[audit]`.
+/// The `[audit]` configuration section.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct AuditSettings {
     /// Whether pulls are recorded.
     pub pulls: bool,
-    /// Whether addresses of clients are.
+    /// Whether client IP addresses are recorded.
     pub addresses: bool,
-    /// How long lines are kept.
+    /// The retention period for records.
     pub keep: Duration,
-    /// The most bytes on this node, half for changes and half for requests.
+    /// The size limit on this node in bytes, split evenly between changes and requests.
     pub max_size: u64,
-    /// Whether every line goes to standard output too.
+    /// Whether records are also written to standard output.
     pub stdout: bool,
 }
 
-/// This node's trail.
+/// This node's audit log.
 pub struct Audit {
     settings: AuditSettings,
-    /// The cluster that the node belongs to; 0 before it has one.
+    /// The ID of the node's cluster, or 0 before it has joined one.
     cluster: AtomicU64,
     change_queue: Mutex<ChangeQueue>,
     request_queue: RequestQueue,
-    /// A queue is emptied only under the lock of its files, which keeps the lines in order.
+    /// Each queue is drained only while its files are locked, which keeps records in order.
     changes: Mutex<ChangeFiles>,
     requests: Mutex<RequestFiles>,
-    /// Wakes the writer early when much is queued.
+    /// Wakes the writer early when a queue is filling up.
     filling: Notify,
     meter: Meter,
     pull_tally: PullTally,
 }
 
 impl Audit {
-    /// Opens the trail of the node `name` in `dir`. Blocks.
+    /// Opens the audit log of the node `name` in `dir`. Performs blocking I/O.
     ///
     /// # Errors
-    /// The files that are there cannot be read.
+    /// Fails if the existing files cannot be read.
     pub fn open(dir: &Path, name: &str, settings: AuditSettings) -> io::Result<Arc<Audit>> {
         let meter = Meter::default();
         let stdout = settings.stdout.then(|| Stdout::start(name)).transpose()?;
@@ -107,12 +107,12 @@ impl Audit {
         }))
     }
 
-    /// Notes that the node has run before, be it as a version without a trail.
+    /// Records that the node has run before, possibly as a version without an audit log.
     pub fn has_run_before(&self) {
         lock(&self.requests).has_run_before();
     }
 
-    /// Writes what is queued, and drops old files. Never returns.
+    /// Writes queued records and deletes old files. Never returns.
     pub async fn write(self: Arc<Self>) {
         loop {
             let _ = tokio::time::timeout(WRITE_EVERY, self.filling.notified()).await;
@@ -121,7 +121,7 @@ impl Audit {
         }
     }
 
-    /// Makes all lines durable when the node has stopped.
+    /// Makes all records durable. Called after the node has stopped.
     pub async fn close(self: Arc<Self>) {
         blocking(move || {
             self.sync();
@@ -131,12 +131,12 @@ impl Audit {
         .await;
     }
 
-    /// Adds a gap that only this node knows of.
+    /// Records a gap that is local to this node.
     pub fn note(&self, gap: &Line<'_>) {
         self.request_queue.push(gap);
     }
 
-    /// Adds the metrics to `registry`, which has no prefix of its own.
+    /// Registers the metrics in `registry`, which must not have a prefix.
     pub fn register(&self, registry: &mut Registry) {
         self.meter.register(registry);
     }
@@ -147,7 +147,7 @@ impl Audit {
         self.written_requests().tend(now);
     }
 
-    /// The files of changes, with all that was queued.
+    /// Writes all queued changes and returns the locked files.
     fn written_changes(&self) -> MutexGuard<'_, ChangeFiles> {
         let mut files = lock(&self.changes);
         let queued = lock(&self.change_queue).take();
@@ -156,7 +156,7 @@ impl Audit {
         files
     }
 
-    /// The files of requests, with all that was queued.
+    /// Writes all queued requests and returns the locked files.
     fn written_requests(&self) -> MutexGuard<'_, RequestFiles> {
         let mut files = lock(&self.requests);
         let queue = &self.request_queue;
@@ -195,7 +195,7 @@ impl AuditSink for Audit {
     }
 }
 
-/// A panic ends the process, so nobody goes on with half a change.
+/// Locks `mutex`, ignoring poisoning. A panic terminates the process, so no partial update is ever used.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,8 +1,10 @@
-//! A directory of backups: an OCI image layout whose blobs they share, and a small file that describes each.
+//! A backup directory: an OCI image layout whose blobs all backups share, and a description file for
+//! each backup.
 //!
-//! Always holds: a backup's description is written when all that it names is on the disk, and only [`prune`] deletes
-//! files. So an interrupted backup leaves the earlier ones intact. Nothing here knows a registry, and every
-//! call blocks. `docs/reference/backup-format.md` has the format.
+//! This module has no dependency on a registry, and all calls block. See `docs/reference/backup-format.md`.
+//!
+//! **Invariant:** a description is written only after all files that it references are durable, and only
+//! [`prune`] deletes files. An interrupted backup therefore leaves earlier ones intact.
 
 mod contents;
 mod description;
@@ -23,13 +25,13 @@ pub use prune::{Pruned, Pruning};
 /// The directory of the descriptions.
 const DESCRIPTIONS: &str = "trow-backups";
 
-/// The directory cannot be used.
+/// An error in a backup directory.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// One of its files is wrong.
+    /// A file is missing, invalid or inaccessible.
     #[error(transparent)]
     Layout(#[from] LayoutError),
-    /// It is not what the command needs.
+    /// The directory is not suitable for the command.
     #[error("{0}")]
     Refused(String),
 }
@@ -37,9 +39,9 @@ pub enum BackupError {
 /// A complete backup.
 #[derive(Clone, Debug)]
 pub struct Backup {
-    /// Its number in the directory and the time at which it began, such as `000012-20261225T030000Z`.
+    /// The backup's sequence number and start time, such as `000012-20261225T030000Z`.
     pub name: String,
-    /// What it is.
+    /// The backup's description.
     pub description: Description,
 }
 
@@ -50,22 +52,22 @@ pub struct Backups {
 }
 
 impl Backups {
-    /// The directory, which need not exist.
+    /// Returns a handle to `dir`, which need not exist.
     pub fn at(dir: &Path) -> Backups {
         Backups { dir: dir.to_owned() }
     }
 
-    /// Whether a backup has ever begun in the directory.
+    /// Returns whether a backup has ever been started in the directory.
     pub fn exist(&self) -> bool {
         self.dir.join(DESCRIPTIONS).exists()
     }
 
-    /// Its files. Those that a description names are complete, even while the layout as a whole is not.
+    /// Returns the directory's layout. Files that a description references are complete, even if the layout is not.
     pub fn layout(&self) -> Layout {
         Layout::at(&self.dir)
     }
 
-    /// The names of the complete backups, the oldest first.
+    /// Returns the names of the complete backups, oldest first.
     fn names(&self) -> Result<Vec<String>, LayoutError> {
         let dir = self.dir.join(DESCRIPTIONS);
         let files = match fs::read_dir(&dir) {
@@ -89,10 +91,10 @@ impl Backups {
         Ok(Backup { name: name.to_owned(), description })
     }
 
-    /// The backup with this name or number, or else the newest.
+    /// Returns the backup with this name or number, or the newest if none is given.
     ///
     /// # Errors
-    /// There is none, or the newest was cut off and none is named.
+    /// Fails if there is no such backup, or if none is given and the last run was interrupted.
     pub fn choose(&self, wanted: Option<&str>) -> Result<Backup, BackupError> {
         let (names, dir, is_cut_off) = (self.names()?, self.dir.display(), self.layout().is_unfinished());
         let is_wanted = |name: &&String| {
@@ -118,10 +120,10 @@ impl Backups {
         Err(BackupError::Refused(why))
     }
 
-    /// Begins another backup, of a cluster that is or comes from one of `clusters`.
+    /// Starts a new backup. `clusters` lists the cluster being backed up and those that it descends from.
     ///
     /// # Errors
-    /// The directory has something else, which later backups would push out; or it cannot be written.
+    /// Fails if the directory has other content, which later pruning would delete, or is not writable.
     pub fn begin(&self, clusters: &[ClusterId]) -> Result<LayoutWriter, BackupError> {
         let (descriptions, dir) = (self.dir.join(DESCRIPTIONS), self.dir.display());
         if !self.exist() && !self.layout().digests()?.is_empty() {
@@ -129,7 +131,7 @@ impl Backups {
                 "{dir} is an image layout but not a backup: use a new or empty directory"
             )));
         }
-        // One that cannot be read keeps no later one from being made, and goes when its turn comes.
+        // An unreadable backup does not block new ones, and is pruned in due course.
         let names = self.names()?;
         let earlier: Vec<Backup> = names.iter().filter_map(|name| self.read(name).ok()).collect();
         if let (true, Some(Err(why))) = (earlier.is_empty(), names.last().map(|name| self.read(name))) {
@@ -150,10 +152,10 @@ impl Backups {
         Ok(writer)
     }
 
-    /// Completes a backup whose files were given to `writer`.
+    /// Completes a backup whose files were written through `writer`.
     ///
     /// # Errors
-    /// The disk refuses.
+    /// Fails on an I/O error.
     pub fn finish(
         &self,
         writer: &LayoutWriter,

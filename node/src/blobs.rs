@@ -1,13 +1,10 @@
-//! The blobs of the cluster: read from whichever node has them, and uploaded to as many as must hold them.
+//! Replicated blob storage: reads from any node that has a blob, and uploads to a write quorum.
 //!
-//! - `read`: a blob's bytes from this node or others. They are checked on their way, and no copy is left
-//!   here.
-//! - `uploads`: bytes that arrive, until several nodes hold them. `durability`: the commit that follows,
-//!   without which no upload is acknowledged.
-//! - `repair`, `removal` and `replica_counts`: copies that are missing, that nobody needs, and how many there
-//!   are of both.
-//! - `store`: the files of this node. `peers` and `serve_peers`: what nodes ask each other about blobs.
-//! - `slow_disks`: which members are asked last, because their disks are slow.
+//! - `read` streams a blob from this node or a peer. It verifies the data and stores no local replica.
+//! - `uploads` receives data and replicates it. `durability` commits the blob before it is acknowledged.
+//! - `repair` fetches missing replicas, `removal` deletes unneeded ones, and `replica_counts` counts both.
+//! - `store` manages this node's files. `peers` and `serve_peers` implement the blob protocol between nodes.
+//! - `slow_disks` identifies members with slow disks, which are tried last.
 
 pub mod other_nodes;
 pub mod peers;
@@ -55,7 +52,7 @@ use uploads::Uploads;
 pub(crate) use uploads::fuzzing;
 pub use uploads::{Limits, UploadStats};
 
-/// The cluster's blobs, through this node. Cheap to clone.
+/// This node's handle to the cluster's blobs. Cheap to clone.
 #[derive(Clone)]
 pub struct ClusterBlobs {
     inner: Arc<Inner>,
@@ -68,18 +65,18 @@ struct Inner {
     missing_holders: MissingHolders,
 }
 
-/// A node that holds a blob, as it says itself.
+/// A replica of a blob, as reported by the node that stores it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holder {
-    /// Which node.
+    /// The node that stores the replica.
     pub node: NodeId,
-    /// When it last checked all bytes against the digest, in ms since 1970.
+    /// The time of the last full verification against the digest, in milliseconds since the Unix epoch.
     pub verified_at: Option<u64>,
 }
 
 impl ClusterBlobs {
-    /// Of the node `me`, over its store, the agreed metadata and the peers. `secret` is what all nodes of the
-    /// cluster derived for uploads. Needs a Tokio runtime.
+    /// Creates the handle for the node `me`. `secret` is the upload key, which all nodes of the cluster derive.
+    /// Requires a Tokio runtime.
     pub fn new(
         me: NodeId,
         store: Store,
@@ -95,29 +92,28 @@ impl ClusterBlobs {
         ClusterBlobs { inner: Arc::new(Inner { local, agreed, uploads: Arc::new(uploads), missing_holders }) }
     }
 
-    /// What peers ask of this node, for the peer listener's HTTP/1.1 side.
+    /// Returns the routes for blob requests from peers, for the HTTP/1.1 side of the peer listener.
     pub fn peer_router(&self) -> Router {
         serve_peers::router(self.inner.local.clone(), self.inner.uploads.clone())
     }
 
-    /// The uploads that are open and the bytes that are staged on this node.
+    /// Returns the open uploads and staged bytes on this node.
     pub fn stats(&self) -> UploadStats {
         self.inner.uploads.stats()
     }
 
-    /// This node is about to end: hands its open uploads over, in at most `limit`, and has new ones begin
-    /// elsewhere from now on.
+    /// Prepares for shutdown: hands off open uploads within `limit`, and starts new uploads on other nodes.
     pub async fn leave(&self, limit: Duration) {
         self.inner.uploads.hand_over.leave(limit).await;
     }
 
-    /// Makes a write quorum hold a blob that some members have as cached. Returns its size and their
-    /// evidence, or `None` when nobody has it or too few hold it now.
+    /// Replicates a blob that some members have cached to a write quorum. Returns its size and the evidence, or
+    /// `None` if no member has it or too few store it.
     pub async fn hold_cached(&self, digest: &Digest) -> Option<Finished> {
         self.inner.missing_holders.hold_cached(digest).await
     }
 
-    /// Asks every member whether it holds the blob; those that do, and who did not answer.
+    /// Queries every member for the blob. Returns the replicas and the members that did not respond.
     pub async fn locate(&self, digest: &Digest) -> Result<(Vec<Holder>, Vec<NodeId>), StateError> {
         let members = (self.inner.agreed.view)()?.members()?;
         let LocalHolder { me, store, peers } = &self.inner.local;
@@ -200,8 +196,8 @@ impl Blobs for ClusterBlobs {
         let ticket = uploads.issuer.read_token(repo, token)?;
         match uploads.forwarder.finish(repo, &ticket, digest, at, body).await {
             Ok(finished) => commit(agreed, missing_holders, repo, digest, finished, actor).await,
-            // This very request may have succeeded before, and the session be gone with those that remember
-            // it.
+            // An earlier attempt of this request may have succeeded, and the nodes that remember the session may
+            // be gone.
             Err(UploadError::Unknown) => {
                 committed_before(agreed, repo, digest).await?.ok_or(UploadError::Unknown)
             }

@@ -1,6 +1,6 @@
-//! The command line: the commands and the flags that all of them share.
+//! The CLI: its subcommands and global flags.
 //!
-//! Every command that prints a table can print the same as JSON.
+//! Every command that prints a table can also print JSON.
 
 mod access;
 mod audit;
@@ -68,7 +68,7 @@ pub struct Cli {
     command: Action,
 }
 
-/// The flags that all commands share stand under their own heading, after the flags of the command.
+/// The help heading of the global flags, which follow a command's own flags.
 const LOGGING: &str = "Logging";
 /// The default log filter.
 const LOG: &str = "info";
@@ -171,7 +171,7 @@ enum Action {
     },
 }
 
-/// Prints why a command failed, and returns the exit code.
+/// Prints the error and returns the exit code.
 fn report(failure: Failure) -> ExitCode {
     let code = match &failure {
         Failure::OutputClosed => return ExitCode::SUCCESS,
@@ -184,7 +184,7 @@ fn report(failure: Failure) -> ExitCode {
     ExitCode::from(code)
 }
 
-/// Makes empty environment variables count as not set, as they do for settings: deployment templates produce them.
+/// Treats empty environment variables as unset, as the configuration does. Deployment templates produce them.
 fn without_empty_variables(command: Command) -> Command {
     let is_empty = |arg: &Arg| arg.get_env().and_then(std::env::var_os).is_some_and(|value| value.is_empty());
     command
@@ -193,14 +193,13 @@ fn without_empty_variables(command: Command) -> Command {
 }
 
 impl Cli {
-    /// Parses the arguments of this process. For `--help` and for wrong arguments it prints the answer and ends the
-    /// process.
+    /// Parses the process arguments. For `--help` or invalid arguments, prints a message and exits.
     pub fn of_process() -> Cli {
         let typed = without_empty_variables(Cli::command()).get_matches();
         Cli::from_arg_matches(&typed).unwrap_or_else(|error| error.exit())
     }
 
-    /// Where to send traces. Only `trow serve` makes any.
+    /// Returns the trace collector settings. Only `trow serve` exports traces.
     pub fn collector(&self) -> Option<&Collector> {
         match &self.command {
             Action::Serve(serve) => Some(&serve.collector),
@@ -208,7 +207,7 @@ impl Cli {
         }
     }
 
-    /// The logging flags for the nodes of `trow dev`, without those that have their default value.
+    /// Returns the non-default logging flags, to pass to the nodes of `trow dev`.
     fn logging(&self) -> Vec<String> {
         let filter = (self.log != LOG).then(|| ["--log".to_owned(), self.log.clone()]);
         let format = self.log_format.to_possible_value().filter(|_| self.log_format != LogFormat::Text);

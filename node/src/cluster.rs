@@ -1,4 +1,4 @@
-//! This node as part of a cluster: its identity, how it becomes a member, and how it reaches the other nodes.
+//! Cluster membership of this node: its identity, bootstrap and joining, and connections to peers.
 
 pub mod bootstrap;
 pub mod directory;

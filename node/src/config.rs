@@ -1,8 +1,8 @@
-//! The configuration of a node, from flags, variables and a file.
+//! A node's configuration, from flags, environment variables and a file.
 //!
-//! Flags win over variables, variables over the file, and the file over defaults. A [`Config`] is always
-//! valid: its values, their combinations and the files that they name were checked. All mistakes are reported
-//! together.
+//! Flags take precedence over variables, variables over the file, and the file over defaults. A [`Config`] is
+//! always valid: its values, their combinations and the files that they refer to have been checked. All errors
+//! are reported together.
 
 mod address;
 mod aliases;
@@ -30,10 +30,10 @@ pub use webhooks::Webhooks;
 
 use reader::Reader;
 
-/// Where settings come from.
+/// The sources of the configuration.
 #[derive(Clone, Debug, Default)]
 pub struct Sources {
-    /// The flags of the command line.
+    /// The command-line flags.
     pub flags: Vec<FlagValue>,
     /// The `TROW_…` variables.
     pub env: BTreeMap<String, String>,
@@ -42,7 +42,7 @@ pub struct Sources {
 }
 
 impl Sources {
-    /// Flags and file, with the variables of this process.
+    /// Combines `flags` and `file` with this process's environment variables.
     pub fn of_process(flags: Vec<FlagValue>, file: Option<PathBuf>) -> Self {
         let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
             Some((name.into_string().ok()?, value.to_string_lossy().into_owned()))
@@ -53,7 +53,7 @@ impl Sources {
     }
 }
 
-/// All mistakes in a configuration, at least one.
+/// All errors in a configuration. Never empty.
 #[derive(Debug)]
 pub struct Problems(pub Vec<Problem>);
 
@@ -68,16 +68,16 @@ impl fmt::Display for Problems {
 impl std::error::Error for Problems {}
 
 impl Config {
-    /// Whether the cluster directory is inside the data directory, and so belongs to this node alone.
+    /// Returns whether the cluster directory is inside the data directory, and so belongs to this node alone.
     pub fn has_own_cluster_dir(&self) -> bool {
         self.cluster.dir.starts_with(&self.data_dir)
     }
 
-    /// Reads only `server.hostnames` and `[prefixes]`. The configuration may be that of another machine, so the files that it
-    /// names need not be here.
+    /// Reads only `server.hostnames` and `[prefixes]`. The configuration may belong to another host, so the files
+    /// that it refers to need not exist.
     ///
     /// # Errors
-    /// Every bad value, and broken rules about names.
+    /// Returns every invalid value, and every violated constraint on names.
     pub fn names(sources: Sources) -> Result<(Vec<String>, Prefixes), Problems> {
         let mut reader = reader(sources)?;
         let config = Config::read(&mut reader);
@@ -87,16 +87,16 @@ impl Config {
         if !problems.is_empty() {
             return Err(Problems(problems));
         }
-        // The check has found that each of them is a name.
+        // Validation has confirmed that every prefix parses.
         let prefixes = config.upstream.prefixes.into_iter();
         let prefixes = prefixes.filter_map(|(prefix, host)| Some((prefix.parse().ok()?, host)));
         Ok((config.server.hostnames, prefixes.collect()))
     }
 
-    /// Reads and checks the configuration.
+    /// Reads and validates the configuration.
     ///
     /// # Errors
-    /// Every bad value.
+    /// Returns every invalid value.
     pub fn load(sources: Sources) -> Result<Config, Problems> {
         let mut reader = reader(sources)?;
         let config = Config::read(&mut reader);

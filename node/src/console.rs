@@ -1,9 +1,9 @@
-//! The console: pages for browsers, below `/ui/` on the client listener.
+//! The web console, served under `/ui/` on the client listener.
 //!
-//! - A page is a function of documents of the API, which it asks for within the process in the name of its visitor. So it
-//!   can show and change no more than the visitor could by a script.
-//! - Pages work without a script, load nothing from elsewhere, and link only by relative paths.
-//! - Nothing is done while nobody looks.
+//! - A page is rendered from API responses, which it requests in process as the current user. It can therefore
+//!   show and change no more than that user could through the API.
+//! - Pages work without JavaScript, load no external resources and use only relative links.
+//! - The console does no background work.
 
 mod activity;
 mod api;
@@ -40,25 +40,25 @@ use page::{Page, Reply};
 use routes::Section;
 use visit::Visit;
 
-/// What the console knows of the node that serves it.
+/// The node that serves the console.
 pub struct Node {
-    /// The node itself.
+    /// This node's member record.
     pub me: Member,
     /// The first of `server.hostnames`.
     pub hostname: Option<String>,
-    /// Tells who a visitor is.
+    /// Authenticates users.
     pub auth: Auth,
 }
 
-/// What all visits share.
+/// The state shared by all console requests.
 struct Console {
     node: Node,
-    /// `/v2` and administration.
+    /// The router for `/v2` and the admin API.
     api: Router,
     large_forms: form::LargeForms,
 }
 
-/// The routes of the console. `api` answers `/v2` and administration.
+/// Returns the console's router. `api` serves `/v2` and the admin API.
 pub fn router(node: Node, api: Router) -> Router {
     Router::new()
         .route("/", any(serve::entrance))

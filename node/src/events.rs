@@ -1,9 +1,9 @@
-//! Events: the leader sends the changes of the audit trail to receivers.
+//! Event delivery: the leader sends the audit log's change records to event sinks.
 //!
-//! Each receiver has a task of its own, so that one that fails holds up no other. How far each got is agreed now and then,
-//! and the next leader goes on from there.
+//! Each sink has its own task, so that a failing sink does not block the others. Delivery positions are
+//! committed periodically, and the next leader resumes from them.
 //!
-//! - **Invariant:** a position is past an event only when the receiver has taken it, or a gap says that it has not.
+//! - **Invariant:** a position passes an event only after the sink has accepted it or a gap records its loss.
 
 mod delivery;
 mod meter;
@@ -30,16 +30,18 @@ use delivery::{Delivery, Position};
 use meter::Meter;
 use receiver::{Receiver, ReceiverSettings};
 
-/// How often positions are agreed.
+/// The interval at which positions are committed.
 const AGREE_EVERY: Duration = Duration::from_secs(10);
-/// A position that only passed entries without events is agreed after so many. Each agreement is such an entry itself.
+/// The number of entries without events after which a position is committed anyway. Each commit is itself
+/// such an entry.
 const IDLE_ENTRIES: u64 = 1000;
-/// How long a leader keeps the positions of receivers that it has no settings for: they reach the nodes one by one.
+/// How long a leader keeps the positions of sinks that it has no configuration for. Configuration changes
+/// reach the nodes one at a time.
 const KEEP_UNKNOWN: Duration = Duration::from_secs(3600);
-/// How long a new leader waits before it tries again to begin.
+/// The delay before a new leader retries initialization.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// The sender of events on one node.
+/// A node's event dispatcher.
 pub struct Events {
     receivers: Vec<Receiver>,
     metadata: Metadata,
@@ -49,7 +51,7 @@ pub struct Events {
 }
 
 impl Events {
-    /// Reads the secrets of the receivers.
+    /// Creates the dispatcher and reads the sinks' secrets.
     pub fn new(
         receivers: &[ReceiverSettings],
         metadata: Metadata,
@@ -60,12 +62,12 @@ impl Events {
         Events { receivers, metadata, audit, trails, meter: Meter::default() }
     }
 
-    /// Adds the metrics to `registry`, which has no prefix of its own.
+    /// Registers the metrics in `registry`, which must not have a prefix.
     pub fn register(&self, registry: &mut Registry) {
         self.meter.register(registry);
     }
 
-    /// Sends events whenever this node leads. Never returns.
+    /// Delivers events whenever this node is the leader. Never returns.
     pub async fn run(self) {
         let mut leadership = self.metadata.leadership_watch();
         let leads = |now: &Leadership| now.leader == Some(self.metadata.id());
@@ -100,7 +102,8 @@ impl Events {
         tokio::join!(join_all(deliveries), self.keep_agreeing(agreed.clone(), &positions));
     }
 
-    /// The agreed positions, after new receivers were given the present one. None if they cannot be agreed now.
+    /// Returns the committed positions, starting new sinks at the current index. Returns `None` if they cannot be
+    /// read or committed now.
     async fn begin(&self) -> Option<BTreeMap<String, u64>> {
         self.metadata.check_level(ACCESS_LEVEL).ok()?;
         let view = self.metadata.read(AGREE_EVERY).await.ok()?;
@@ -137,7 +140,7 @@ impl Events {
         }
     }
 
-    /// A failure costs nothing but events that are sent twice.
+    /// Commits `positions`. A failure can only cause duplicate deliveries.
     async fn agree(&self, positions: &BTreeMap<String, u64>) -> bool {
         let command = Command::SetDelivered { receivers: positions.clone().into_iter().collect() };
         self.metadata.propose(SYSTEM, command).await.is_ok_and(|applied| applied.outcome == Outcome::Done)

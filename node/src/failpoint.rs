@@ -1,9 +1,9 @@
-//! Points at which a test can hold a node, to cause a fault at exactly that moment.
+//! Failpoints, at which a test can pause a node to inject a fault at an exact moment.
 //!
-//! If `TROW_FAILPOINTS` names a directory with a file named like the point, a node that comes to the point writes
-//! `<point>.<process id>.<turn>` beside it and waits until the point's file is gone, for at most a minute. Nothing else
-//! changes, except that small uploads take the long way to reach `whole-written`.
-//! Only debug builds do this; in a release nothing happens at a point.
+//! If `TROW_FAILPOINTS` names a directory that contains a file named after the point, a node that reaches the
+//! point creates `<point>.<process id>.<sequence number>` next to it. It then waits for up to a minute until the
+//! point's file is deleted. The only other effect is that small uploads skip the fast path, so that they reach
+//! `whole-written`. Failpoints are active only in debug builds.
 
 #[cfg(debug_assertions)]
 use std::path::PathBuf;
@@ -14,25 +14,25 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[cfg(debug_assertions)]
 use std::time::{Duration, Instant};
 
-/// The longest wait. After that the test is gone.
+/// The maximum wait, after which the test is assumed to have ended.
 #[cfg(debug_assertions)]
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// A point at which a node can be held.
+/// A point at which a node can be paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Point {
-    /// The home of an upload and its mirrors have written a chunk. The client does not know yet.
+    /// The upload coordinator and its replicas have written a chunk. The client has no response yet.
     ChunkWritten,
-    /// They have all bytes of an upload. None of them has made it a blob yet.
+    /// They have all data of an upload, but none has persisted it as a blob yet.
     WholeWritten,
-    /// Enough nodes hold a blob. It is not committed yet.
+    /// A write quorum stores a blob, but it is not committed yet.
     BeforeCommit,
-    /// A blob is committed. The client does not know yet.
+    /// A blob is committed. The client has no response yet.
     AfterCommit,
 }
 
 impl Point {
-    /// The name of its file.
+    /// Returns the name of the point's file.
     #[cfg(debug_assertions)]
     fn as_str(self) -> &'static str {
         match self {
@@ -44,18 +44,18 @@ impl Point {
     }
 }
 
-/// Does nothing in a release.
+/// Does nothing in a release build.
 #[cfg(not(debug_assertions))]
 #[inline]
 pub async fn reached(_point: Point) {}
 
-/// Never in a release.
+/// Always returns `false` in a release build.
 #[cfg(not(debug_assertions))]
 pub fn is_armed(_point: Point) -> bool {
     false
 }
 
-/// Whether a test waits for nodes at `point`.
+/// Returns whether a test has enabled `point`.
 #[cfg(debug_assertions)]
 pub fn is_armed(point: Point) -> bool {
     armed_in(point).is_some()
@@ -68,7 +68,7 @@ fn armed_in(point: Point) -> Option<&'static PathBuf> {
     dir.as_ref().filter(|dir| dir.join(point.as_str()).exists())
 }
 
-/// Waits here if a test holds the node at `point`.
+/// Waits while a test pauses the node at `point`.
 #[cfg(debug_assertions)]
 pub async fn reached(point: Point) {
     static TURN: AtomicU64 = AtomicU64::new(0);

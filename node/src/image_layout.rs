@@ -1,9 +1,11 @@
-//! OCI image layouts: directories with manifests and blobs under their digests, and an index that names them.
+//! OCI image layouts: directories of manifests and blobs stored by digest, with an index that names them.
 //!
-//! Always holds: a file gets its name only when it has its digest and is on the disk, and the index is written last.
-//! A layout whose writer did not finish is not opened for reading. No blob is in memory as a whole.
+//! This module has no dependency on a registry, and all calls block.
 //!
-//! Nothing here knows a registry, and every call blocks.
+//! - **Invariant:** a file is renamed into place only after it is verified and synced. The index is
+//!   written last.
+//! - **Invariant:** a layout whose writer did not finish cannot be opened for reading.
+//! - **Invariant:** blobs are streamed, never loaded into memory whole.
 
 mod attachments;
 mod blob_list;
@@ -26,11 +28,11 @@ pub use partial_blob::PartialBlob;
 pub use reader::{Layout, read_json};
 pub use writer::LayoutWriter;
 
-/// The file that makes a directory a layout, and the version that it states.
+/// The marker file of a layout, and the version that it declares.
 const MARKER: &str = "oci-layout";
 const VERSION: &str = "1.0.0";
 const INDEX: &str = "index.json";
-/// Our addition: the directory for blobs that are arriving. It is there until the writer has finished.
+/// A Trow extension: the directory for partially written blobs. It exists until the writer has finished.
 const UNFINISHED: &str = "trow-unfinished";
-/// Our addition: the blobs that were left out because the receiver has them.
+/// A Trow extension: the list of blobs omitted because the destination already has them.
 const LEFT_OUT: &str = "trow-left-out.txt";

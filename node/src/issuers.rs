@@ -1,8 +1,10 @@
-//! Checks the tokens of other issuers, such as GitHub or the API server of Kubernetes, and keeps their keys at hand.
+//! Validates tokens from OIDC providers, such as GitHub or the Kubernetes API server, and caches their keys.
 //!
-//! Every node fetches keys by itself and in the background, so no request waits for an issuer unless its token has a key
-//! that this node has never seen. Always holds: only addresses that the access document leads to are asked, never one that
-//! a token names, and the holder of a token is told nothing of addresses, files or causes.
+//! Each node fetches keys independently and in the background, so a request waits for a provider only if its
+//! token is signed with a key that this node has never seen.
+//!
+//! - **Invariant:** only URLs derived from the access policy are requested, never one taken from a token.
+//! - **Invariant:** errors for a token's bearer reveal no URLs, files or underlying causes.
 
 mod fetch;
 mod files;
@@ -39,33 +41,33 @@ use token::{Flaw, Token};
 const NO_KUBERNETES: &str = "this node does not use the Kubernetes API (kubernetes.statefulset is empty), so it \
     rejects this issuer's tokens: set `keys` to the output of `kubectl get --raw /openid/v1/jwks`";
 
-/// The keys of all issuers. Cheap to clone.
+/// The token verifier, with the keys of all OIDC providers. Cheap to clone.
 #[derive(Clone)]
 pub struct Issuers(Arc<Inner>);
 
 struct Inner {
     fetcher: Fetcher,
     files: KeyFiles,
-    /// Issuers that differ in name and audience alone share one.
+    /// The keyrings by key source. Providers that differ only in name and audience share one.
     keyrings: Mutex<HashMap<Source, Arc<Keyring>>>,
-    /// Those of the document in force, by the names that it gives them.
+    /// The keyrings of the current access policy, by provider name.
     named: Mutex<Vec<(String, Arc<Keyring>)>>,
 }
 
 impl Issuers {
-    /// Keeps keys below `data_dir`. `kubernetes` is none outside of Kubernetes.
+    /// Creates a verifier that caches keys under `data_dir`. `kubernetes` is `None` outside Kubernetes.
     pub fn new(data_dir: &Path, kubernetes: Option<AskKubernetes>) -> Issuers {
         let (fetcher, files) = (Fetcher { kubernetes }, KeyFiles::below(data_dir));
         Issuers(Arc::new(Inner { fetcher, files, keyrings: Mutex::default(), named: Mutex::default() }))
     }
 
-    /// Keeps the keys of the issuers in force fresh. `applied` changes with the metadata.
+    /// Refreshes the keys of the configured providers. `applied` signals metadata changes.
     ///
-    /// Each new revision of the document has all keys fetched at once. That is how an administrator gets rid of a key that
-    /// its issuer has withdrawn, without waiting for the hour to end.
+    /// Each new revision of the access policy triggers an immediate refresh of all keys. This lets an administrator
+    /// drop a key that its provider has revoked, without waiting for the hourly refresh.
     pub async fn follow(self, rules: CurrentRules, mut applied: watch::Receiver<u64>) {
         loop {
-            // A state that cannot be read ends the process elsewhere.
+            // An unreadable metadata store terminates the process elsewhere.
             let Ok(current) = rules.get() else { return };
             let keyrings = self.put_in_force(current.issuers());
             let (files, sources) =
@@ -88,7 +90,7 @@ impl Issuers {
         }
     }
 
-    /// Forgets the keys of all other issuers, and returns the keyrings of these.
+    /// Returns the keyrings of `issuers`, and drops those of all other providers.
     fn put_in_force(&self, issuers: &[OidcProvider]) -> Vec<Arc<Keyring>> {
         let mut named = Vec::new();
         for issuer in issuers.iter().filter(|issuer| issuer.keys.is_none()) {
@@ -103,7 +105,7 @@ impl Issuers {
         keyrings.values().cloned().collect()
     }
 
-    /// None for Kubernetes, if this node is in none.
+    /// Returns the provider's keyring, or `None` for the Kubernetes provider outside Kubernetes.
     fn keyring(&self, issuer: &OidcProvider) -> Option<Arc<Keyring>> {
         if issuer.is_kubernetes() && self.0.fetcher.kubernetes.is_none() {
             return None;
@@ -115,7 +117,7 @@ impl Issuers {
 
     async fn check_signature(&self, issuer: &OidcProvider, token: &Token<'_>) -> Result<(), Flaw> {
         match &issuer.keys {
-            // With `kubernetes: true` there is no `iss` to compare: the keys alone say which cluster is meant.
+            // With `kubernetes: true` there is no `iss` to compare. The keys alone identify the cluster.
             Some(keys) => KeySet::parse(keys).map_err(|_| Flaw::UnknownKey)?.check(token),
             None => self.keyring(issuer).ok_or(Flaw::UnknownIssuer)?.check(token).await,
         }
@@ -124,7 +126,7 @@ impl Issuers {
     async fn verify_now(&self, issuers: &[OidcProvider], text: &str) -> Result<VerifiedToken, Flaw> {
         let token = Token::parse(text)?;
         let candidates = token.candidates(issuers)?;
-        // Before the signature, so that an old token with an old key makes nobody ask the issuer.
+        // Check this before the signature, so that an expired token with an old key triggers no fetch.
         let expires_at = token.check_times(now())?;
         let mut flaw = Flaw::UnknownIssuer;
         for issuer in candidates {
@@ -173,7 +175,7 @@ impl TokenVerifier for Issuers {
             Some(keyring) => keyring.last_good().await.map(|keys| keys.age(now())),
             None => None,
         };
-        // An issuer that has worked before is no mistake, or its outage would keep anybody from taking a right away.
+        // A provider that has worked before is only a warning. Otherwise its outage would block revoking permissions.
         Some(match (age, &error) {
             (None, FetchError::Wrong(_)) => ProviderProblem::Error(error.to_string()),
             _ => ProviderProblem::Warning(format!("{error}; {}", keyring::meanwhile(age))),
@@ -181,7 +183,7 @@ impl TokenVerifier for Issuers {
     }
 }
 
-/// Seconds since 1970.
+/// Returns the Unix time in seconds.
 fn now() -> u64 {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }

@@ -1,10 +1,11 @@
-//! What a node does through the API of the Kubernetes that it runs in.
+//! Integration with the API of the Kubernetes cluster that the node runs in.
 //!
-//! The node's Pod belongs to a StatefulSet, and all names follow from that one. Always holds: no client waits for the API, and
-//! a member starts, votes, serves and admits without it. Each field of an object that a node writes is written by nobody else,
-//! and no node creates or deletes anything but the cluster's Secret and events.
+//! The node's Pod belongs to a StatefulSet, from whose name all other object names are derived. Decisions are
+//! pure functions, each next to the task that queries the API and acts on the result.
 //!
-//! The rules are pure functions. Each is beside the task that asks the API and does what the rule says.
+//! - **Invariant:** no client waits for the API. A member starts, votes, serves and admits Pods without it.
+//! - **Invariant:** a node writes only fields that nothing else writes, and creates or deletes no objects except
+//!   the cluster's Secret and events.
 
 mod answers;
 mod api;
@@ -68,28 +69,28 @@ use trow_api_admin::types::status::StatefulSetDocument;
 
 use crate::config::{self, Config};
 
-/// How often the StatefulSet is looked at, and how soon again if that fails.
+/// The polling interval for the StatefulSet, and the delay before a retry.
 const LOOK: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_secs(1);
 
-/// This node's place in Kubernetes. Cheap to clone.
+/// This node's handle to Kubernetes. Cheap to clone.
 #[derive(Clone)]
 pub struct Kubernetes {
     api: Arc<KubernetesApi>,
     names: Arc<Names>,
-    /// What the StatefulSet asked for at the last look; none if the API did not say.
+    /// The StatefulSet's scale at the last poll, or `None` if that failed.
     scale: watch::Sender<Option<Scale>>,
-    /// Why this node may found no cluster.
+    /// The reason why this node may not bootstrap a cluster.
     held_up: Arc<ArcSwapOption<String>>,
     /// The labels of namespaces.
     namespaces: Arc<Watched>,
 }
 
 impl Kubernetes {
-    /// For a node whose settings name a StatefulSet. Does not wait for the API.
+    /// Creates the handle if the configuration names a StatefulSet. Does not wait for the API.
     ///
     /// # Errors
-    /// This process is in no Pod of that StatefulSet.
+    /// Fails if this process is not running in a Pod of that StatefulSet.
     pub async fn open(config: &Config) -> anyhow::Result<Option<Kubernetes>> {
         let settings = &config.kubernetes;
         if settings.set.is_empty() {
@@ -118,7 +119,7 @@ impl Kubernetes {
         })
     }
 
-    /// Keeps looking at the StatefulSet. Never returns.
+    /// Polls the StatefulSet. Never returns.
     pub async fn follow(self) {
         let mut trouble = trouble::Trouble::default();
         loop {
@@ -130,7 +131,7 @@ impl Kubernetes {
         }
     }
 
-    /// The StatefulSet, for those who ask how the cluster is.
+    /// Returns the StatefulSet's details for the cluster status.
     pub fn stateful_set(&self) -> StatefulSetDocument {
         let Names { namespace, set, .. } = &*self.names;
         let scale = *self.scale.borrow();
@@ -146,32 +147,33 @@ impl Kubernetes {
         namespace.is_ok_and(|namespace| namespace.metadata.deletion_timestamp.is_some())
     }
 
-    /// What the StatefulSet asks for now.
+    /// Reads the StatefulSet's current scale.
     async fn ask_scale(&self) -> Result<Scale, ApiError> {
         let set = self.api.get::<StatefulSet>(&self.names.set).await?;
         Ok(Scale::of(&set))
     }
 
-    /// As [`Kubernetes::ask_scale`], asking again for as long as `limit` if there is no answer.
+    /// Like [`Kubernetes::get_scale`], but retries transient errors for up to `limit`.
     async fn ask_scale_within(&self, limit: Duration) -> Result<Scale, ApiError> {
         self.api.insist(limit, || self.ask_scale()).await
     }
 }
 
-/// Whether this node leads the cluster. For a moment two nodes may think so; they then write the same.
+/// Returns whether this node is the leader. Two nodes may briefly both believe so, and then write the
+/// same values.
 fn leads(metadata: &Metadata) -> bool {
     let leadership = metadata.leadership();
     leadership.quorum && leadership.leader == Some(metadata.id())
 }
 
-/// How a Pod reaches the API. Outside of one, for tests, `KUBECONFIG` names a file that says it.
+/// Returns the in-cluster client configuration. Tests outside a Pod provide one through `KUBECONFIG`.
 async fn client_config() -> anyhow::Result<kube::Config> {
     match std::env::var_os("KUBECONFIG").filter(|path| !path.is_empty()) {
         Some(path) => {
             let file = Kubeconfig::read_from(path)?;
             let mut config =
                 kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
-            // The API of a cluster is never behind the proxy that leads outside.
+            // The API server is never behind the egress proxy.
             config.proxy_url = None;
             Ok(config)
         }

@@ -17,7 +17,7 @@ use queue::{Lines, Queue};
 
 static QUEUE: OnceLock<Arc<Queue>> = OnceLock::new();
 
-/// Starts to write log lines to standard error, and traces to a collector if there is one.
+/// Starts logging to standard error, and exporting traces if a collector is configured.
 pub fn start(filter: &str, format: LogFormat, traces: TraceConfig) -> Result<(), String> {
     let TraceConfig { settings, mut unusable } = traces;
     let filter = EnvFilter::try_new(directives(filter)).map_err(|error| format!("--log: {error}"))?;
@@ -42,14 +42,15 @@ pub fn start(filter: &str, format: LogFormat, traces: TraceConfig) -> Result<(),
     Ok(())
 }
 
-/// Waits a moment until all lines are written.
+/// Waits briefly for all queued lines to be written.
 pub fn finish() {
     if let Some(queue) = QUEUE.get() {
         queue.flush();
     }
 }
 
-/// Internal errors of the logger are not logged, since that is done by a macro that panics if standard error is closed.
+/// Builds the formatting layer. The logger's internal errors are not logged, because the macro that would do so
+/// panics if standard error is closed.
 fn lines<S>(format: LogFormat, queue: Lines) -> Box<dyn Layer<S> + Send + Sync>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
@@ -61,7 +62,8 @@ where
     }
 }
 
-/// Completes the filter of `--log`: a level without a target is for Trow alone, and its dependencies log only warnings.
+/// Expands the `--log` filter. A level without a target applies to Trow only, and dependencies log
+/// only warnings.
 fn directives(filter: &str) -> String {
     let (level, rest) = filter.split_once(',').map_or((filter, None), |(level, rest)| (level, Some(rest)));
     if level.contains('=') {

@@ -1,5 +1,5 @@
-//! What each node knows by itself and keeps in memory: its disk, its traffic with other registries, and the images that its
-//! webhook was asked about. Members are asked for it when an administrator looks, and at no other time.
+//! Node-local, in-memory statistics: disk usage, upstream traffic and the images seen by the admission webhook.
+//! They are collected from the members only when an administrator requests them.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -25,10 +25,10 @@ use crate::blobs::peers::answer::only_peers;
 use crate::blobs::store::{Store, blocking};
 use crate::proxy::upstream::tally::{HostReport, Tally, WEEK};
 
-/// The longest answer of a member, in bytes. That of the images is the largest.
+/// The size limit for a member's response, in bytes. The list of images is the largest.
 const ANSWER_MAX: usize = 32 << 20;
 
-/// Reads what this node has observed, and asks the others. Cheap to clone.
+/// Reads this node's statistics and queries the other members for theirs. Cheap to clone.
 #[derive(Clone)]
 pub struct Observer {
     pub metadata: Metadata,
@@ -37,28 +37,28 @@ pub struct Observer {
     pub blobs: ClusterBlobs,
     pub tally: Tally,
     pub seen: SeenImages,
-    /// When this node started, in milliseconds since 1970.
+    /// This node's start time, in milliseconds since the Unix epoch.
     pub started: u64,
 }
 
-/// Something that a node has observed.
+/// A kind of node-local statistics.
 pub trait Observation: Serialize + DeserializeOwned + Send + 'static {
-    /// Where other nodes ask for it.
+    /// The path on the peer listener that serves these statistics.
     const PATH: &str;
-    /// How long they wait.
+    /// The timeout for a member's response.
     const PATIENCE: Duration = Duration::from_secs(1);
 
-    /// That of this node. Blocks.
+    /// Reads this node's statistics. Blocks.
     fn of(observer: &Observer) -> Self;
 }
 
-/// What the members answered.
+/// The statistics collected from all members.
 pub struct Answers<T> {
-    /// By the names of the members, in order.
+    /// The responses, sorted by member name.
     pub told: Vec<(String, T)>,
-    /// The members that do not answer, or run a version that does not know the question.
+    /// The members that are unreachable or whose version does not support the request.
     pub silent: Vec<String>,
-    /// Since when all that answered have observed, in milliseconds since 1970; a week ago at the earliest.
+    /// The start of the period that all responses cover, in milliseconds since the Unix epoch. At most a week ago.
     pub since: u64,
 }
 
@@ -69,10 +69,10 @@ struct Answer<T> {
 }
 
 impl Observer {
-    /// Asks every member, this node included.
+    /// Queries every member, including this node.
     ///
     /// # Errors
-    /// The state cannot be read.
+    /// Fails if the metadata store cannot be read.
     pub async fn ask_all<T: Observation>(&self) -> Result<Answers<T>, StateError> {
         let mut members = self.metadata.local().members()?;
         members.sort_by(|a, b| a.name.cmp(&b.name));
@@ -102,7 +102,7 @@ impl Observer {
         serde_json::from_slice(&tokio::time::timeout(T::PATIENCE, read).await.ok()??).ok()
     }
 
-    /// The routes for the peer listener.
+    /// Returns the routes for the peer listener.
     pub fn peer_router(&self) -> Router {
         Router::new()
             .route(Disk::PATH, get(answer::<Disk>))
@@ -117,18 +117,18 @@ async fn answer<T: Observation>(State(observer): State<Observer>) -> Json<Answer
     Json(blocking(move || Answer { started: observer.started, observed: T::of(&observer) }).await)
 }
 
-/// A node's disk, in bytes.
+/// A node's disk usage, in bytes.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Disk {
     /// The size of the file system.
     pub total: u64,
     pub free: u64,
-    /// Blobs that the cluster keeps.
+    /// Blobs pushed to the cluster.
     pub pushed: u64,
-    /// Blobs of other registries.
+    /// Blobs cached from upstream registries.
     pub cached: u64,
-    /// Uploads that are not finished.
+    /// Incomplete uploads.
     pub uploads: u64,
     /// Blob files that the metadata does not list.
     pub unknown: u64,
@@ -146,12 +146,12 @@ impl Observation for Disk {
     }
 }
 
-/// A node's traffic with other registries, by host.
+/// A node's traffic with upstream registries, by host.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Traffic {
     pub hosts: HashMap<String, HostReport>,
-    /// The bytes on its disk.
+    /// The number of bytes cached on the node's disk.
     pub kept: HashMap<String, u64>,
 }
 

@@ -1,7 +1,7 @@
 //! Conditions that a node has detected and that need an operator's attention.
 //!
-//! Any part of the node can report one. While it is set, the cluster's status is not healthy, and the metric
-//! `trow_node_problem` has it.
+//! Any component can report a problem. While it is set, the cluster status is unhealthy, and the metric
+//! `trow_node_problem` reports it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -28,12 +28,12 @@ impl Problems {
         self.lock().remove(kind);
     }
 
-    /// The problems that were reported, ordered by kind.
+    /// Returns the reported problems, ordered by kind.
     pub fn all(&self) -> Vec<NodeProblem> {
         self.lock().values().cloned().collect()
     }
 
-    /// The problem of the Raft log, if it has one, and those that were reported.
+    /// Returns any problems of the Raft log, followed by the reported problems.
     pub fn with_log(&self, metadata: &Metadata) -> Vec<NodeProblem> {
         let of_log = metadata.log_problem().map(|problem| describe(problem, metadata));
         metadata.fork().map(|_| diverged(metadata)).into_iter().chain(of_log).chain(self.all()).collect()
@@ -44,7 +44,7 @@ impl Problems {
     }
 }
 
-/// The name of a member, or its id if that is unknown.
+/// Returns a member's name, or its ID if the name is unknown.
 pub fn member_name(metadata: &Metadata, id: NodeId) -> String {
     metadata.local().member(id).ok().flatten().map_or(id.to_string(), |member| member.name)
 }

@@ -1,8 +1,7 @@
-//! The pull-through cache for images of other registries.
+//! The pull-through cache for images from upstream registries.
 //!
-//! `upstream` talks to the registries, and `cache` keeps their content for the whole cluster. `eviction`
-//! deletes blobs when the disk is full, `expiry` removes unused manifests, and `warm` pulls images ahead of
-//! time.
+//! `upstream` is the registry client, and `cache` stores upstream content for the whole cluster. `eviction`
+//! deletes blobs when the disk is full, `expiry` removes unused manifests, and `warm` prefetches images.
 
 pub mod cache;
 pub mod eviction;

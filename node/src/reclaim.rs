@@ -1,7 +1,9 @@
-//! Gives space back: the leader deletes what the rules of retention name, and reclaims what nothing refers to.
+//! Garbage collection and retention. The leader deletes the images that the retention policy selects, and
+//! collects unreferenced blobs.
 //!
-//! All of it goes through the log in small steps, and apply checks each item again, so pushes and pulls go on. Only rows go
-//! here; each node removes its own files, see `blobs/removal.rs`.
+//! All changes go through the Raft log in small batches, and each item is checked again when it is applied, so
+//! pushes and pulls can continue. This module deletes only metadata. Each node deletes its own files in
+//! `blobs/removal.rs`.
 
 mod meter;
 mod migration;
@@ -24,21 +26,22 @@ use trow_api_admin::types::gc::Reclaimed;
 use running::ListWorkloads;
 use steps::{ReclaimError, Steps};
 
-/// How often a node looks whether it is its turn.
+/// The interval at which a node checks whether it is the leader and a task is due.
 const LOOK: Duration = Duration::from_millis(500);
-/// How long a new leader waits at most. Meanwhile nodes tell what was asked for and pulled while there was none.
+/// A new leader's maximum delay before it runs a task. This gives nodes time to report the requests and pulls
+/// that they served while there was no leader.
 const FIRST: Duration = Duration::from_secs(60);
-/// How often the leader brings the list of what runs up to date.
+/// The interval at which the leader updates the list of images in use.
 const RUNNING: Duration = Duration::from_secs(5);
 
-/// The settings for deleting and reclaiming.
+/// Garbage collection and retention settings.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Settings {
     /// `gc.grace`.
     pub grace: Duration,
-    /// `gc.interval`; zero if nothing goes by itself.
+    /// `gc.interval`. Zero disables automatic runs.
     pub interval: Duration,
-    /// By how much state time may lag.
+    /// The maximum lag of cluster time.
     pub tick: Duration,
     /// `retention.running`.
     pub knows_running: bool,
@@ -47,13 +50,14 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// How long something is kept in state time, in milliseconds, so that it is a whole grace by the clock.
+    /// Returns the grace period in milliseconds of cluster time, extended so that it lasts a full `gc.grace`
+    /// in real time.
     pub fn kept_for(&self) -> u64 {
         u64::try_from(self.grace.saturating_add(self.tick).as_millis()).unwrap_or(u64::MAX)
     }
 }
 
-/// Does the leader's part while this node leads. Never returns.
+/// Runs the garbage collection and retention tasks whenever this node is the leader. Never returns.
 pub async fn run(metadata: Metadata, settings: Settings, meter: Meter, workloads: Option<ListWorkloads>) {
     let (steps, meter, workloads) = (&Steps::by_system(&metadata), &meter, workloads.as_ref());
     tokio::join!(

@@ -1,8 +1,9 @@
-//! The two ways in which a new cluster takes the place of this node's: recovery from the loss of a majority (`survivors.rs`),
-//! and a restore from a backup (`restore.rs`).
+//! Replaces this node's cluster with a new one, after a lost quorum (`survivors.rs`) or from a backup
+//! (`restore.rs`).
 //!
-//! In both, one node writes the new cluster's log and state beside its own, and then changes over by writing one file. Until
-//! then nothing has changed. The other nodes learn of it at their next contact with that one, see `cluster/replacement.rs`.
+//! In both cases, one node writes the new cluster's log and metadata store next to its own, and then switches by
+//! writing one file. Nothing changes until then. The other nodes learn of the switch at their next contact with
+//! that node. See `cluster/replacement.rs`.
 
 mod links;
 pub(crate) mod missing;
@@ -26,13 +27,13 @@ use crate::cluster::replacement::{self, Replacement, Role};
 pub use links::Links;
 pub use trow_api_admin::types::recovery::Missing;
 
-/// Why nothing was changed.
+/// The reason why a recovery or restore was not performed.
 #[derive(Clone, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum RecoveryError {
-    /// The cluster is not as it must be for this.
+    /// The cluster does not meet the preconditions.
     #[error("{0}")]
     Refused(String),
-    /// It may succeed later.
+    /// A temporary failure. A retry may succeed.
     #[error("{0}")]
     Unavailable(String),
 }
@@ -66,19 +67,19 @@ impl From<ProposeError> for RecoveryError {
     }
 }
 
-/// Makes this node the founder of a new cluster. Cheap to clone.
+/// Creates a new cluster on this node to replace the current one. Cheap to clone.
 #[derive(Clone)]
 pub struct Founder {
     metadata: Metadata,
     data_dir: PathBuf,
-    /// Ends the run of this node.
+    /// Stops this node so that it restarts in the new cluster.
     restart: Arc<dyn Fn(Replacement) + Send + Sync>,
-    /// Held during an attempt, and for good after one that succeeded.
+    /// Held during an attempt, and permanently after a successful one.
     turn: Arc<Mutex<()>>,
 }
 
 impl Founder {
-    /// For the node with this metadata and data directory.
+    /// Creates a replacer for the node with this metadata and data directory.
     pub fn new(
         metadata: Metadata,
         data_dir: PathBuf,
@@ -87,8 +88,8 @@ impl Founder {
         Founder { metadata, data_dir, restart: Arc::new(restart), turn: Arc::default() }
     }
 
-    /// Has `write` make the new log and state in the directory that it is given, and changes over if that succeeds. It goes on
-    /// to its end if the caller goes away.
+    /// Calls `write` to create the new log and metadata store in the given directory, and switches to them if it
+    /// succeeds. Runs to completion even if the caller is cancelled.
     async fn found<F>(&self, write: impl FnOnce(PathBuf) -> F) -> Result<ClusterId, RecoveryError>
     where
         F: Future<Output = Result<ClusterId, RecoveryError>> + Send + 'static,
@@ -102,7 +103,8 @@ impl Founder {
         work.await.map_err(|_| RecoveryError::Unavailable("this node is shutting down".to_owned()))?
     }
 
-    /// Has `write` use the same directory, and deletes it again. It goes on to its end if the caller goes away.
+    /// Calls `write` with the same directory and then deletes it. Runs to completion even if the caller is
+    /// cancelled.
     async fn rehearse<T, F>(&self, write: impl FnOnce(PathBuf) -> F) -> Result<T, RecoveryError>
     where
         T: Send + 'static,
@@ -134,10 +136,10 @@ impl Founder {
         turn: OwnedMutexGuard<()>,
     ) -> Result<ClusterId, RecoveryError> {
         let cluster = written.inspect_err(|_| {
-            // What stays all the same goes at the next start.
+            // Anything left is deleted at the next start.
             let _ = replacement::discard_next(&self.data_dir);
         })?;
-        // The note may be on disk even if writing it fails, and then needs this very directory.
+        // The marker may be on disk even if writing it fails, and then needs this directory unchanged.
         std::mem::forget(turn);
         let replacement = Replacement { cluster, role: Role::Founder };
         let noted = replacement.note(&self.data_dir);

@@ -1,8 +1,11 @@
-//! One node from start to end: the phases in order, and nothing else.
+//! The lifecycle of a node. This file contains only the order of the phases.
 //!
-//! A node is built from the disk up (directories, blobs, peers, consensus, clients, membership) and stopped from
-//! the clients down, see [`stop`]. Always holds: nothing is served before what it needs is open, and the process
-//! ends when a part ends that must not.
+//! A node starts from the disk up (directories, blobs, peers, consensus, clients, membership), and
+//! stops from the
+//! clients down. See [`stop`].
+//!
+//! **Invariant:** nothing is served before its dependencies are open, and the process exits if an essential
+//! component stops.
 
 pub mod data_dir;
 
@@ -51,10 +54,10 @@ use end::{Ended, Signals};
 use ready::Startup;
 use stop::Running;
 
-/// Runs a node until SIGTERM or SIGINT. `sources` are those that `config` was read from.
+/// Runs a node until SIGTERM or SIGINT. `config` must have been read from `sources`.
 ///
 /// # Errors
-/// It cannot be started, or was removed from its cluster while it ran.
+/// Fails if the node cannot start, or is removed from its cluster while running.
 pub fn run(config: Config, sources: &Sources) -> anyhow::Result<()> {
     let planted = Planted::from_env()?;
     ports::raise_file_limit();
@@ -86,7 +89,7 @@ async fn run_once(
     let closing = CancellationToken::new();
     let mut tasks = JoinSet::new();
 
-    // This machine: directories, ports, certificates, users. Health is answered from here on.
+    // Local resources: directories, ports, certificates and users. Health checks are served from here on.
     let disk = tokio::select! {
         disk = disk::open(config, kubernetes) => disk?,
         () = signals.next() => return Ok(Ended::Stopped),
@@ -98,7 +101,7 @@ async fn run_once(
     let health = health::serve(config, disk.identity.id(), ports.ops, &mut tasks);
     let mut api = settings::api(config, &health.problems, &closing)?;
 
-    // The cluster: blobs on this disk, the other nodes, and the metadata that all agree on.
+    // The cluster: the blob store, the peers and the replicated metadata.
     let store = disk.open_store(planted).await?;
     let me = settings::member(config, disk.identity.id(), &addresses, &store);
     tracing::info!(node = %me.id, name = me.name, client = me.client, peer = me.peer, ops = %addresses.ops, webhook = addresses.webhook.map(tracing::field::display), data = %disk.data.path().display(), "starting");
@@ -154,7 +157,7 @@ async fn run_once(
     );
     let mut listeners = webhook::join(clients, webhook);
 
-    // Membership, and the work in the background that comes with it.
+    // Membership and background tasks.
     tasks.spawn(initial_sync::new(config, &cluster, &content, &upkeep, &startup.newcomer, planted).watch());
     tasks.spawn(disk::follow_growth(content.store.clone(), cluster.metadata.clone()));
     let membership =
@@ -193,7 +196,7 @@ async fn run_once(
     if let (Ok(Ended::Stopped), Some(kubernetes)) = (&ended, kubernetes) {
         keep_quorum::wait(kubernetes, &cluster, &mut signals).await;
         if is_scaled_away(kubernetes).await {
-            // Clients go to other nodes, and those get this node's blobs.
+            // Clients move to the other nodes, which also receive this node's blobs.
             closing.cancel();
             leave::leave(kubernetes, &cluster, &mut signals).await;
         }

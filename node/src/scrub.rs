@@ -1,8 +1,9 @@
-//! The scrub: reads everything that this node keeps, so that damage is found before a client meets it.
+//! The scrub reads all data on this node, to detect corruption before a client encounters it.
 //!
-//! Each node makes its own *passes*: one in every `scrub.interval`, and one when an administrator asks. `record` has
-//! where they stand, `state` reads the metadata, `blobs` the files, and `peers` is what nodes ask each other. A damaged
-//! blob is put aside by the store and fetched again by repair; nothing is deleted here.
+//! Each node runs its own *passes*: one every `scrub.interval`, and one on an administrator's request.
+//! `progress` persists their progress, `state` checks the metadata, `blobs` checks the files, and `peers`
+//! implements the requests between nodes. The store quarantines a corrupt blob and repair fetches it again. The
+//! scrub itself deletes nothing.
 
 mod blobs;
 mod meter;
@@ -29,22 +30,22 @@ use pass::now_ms;
 use record::Record;
 use state::StateScrub;
 
-/// A node that never made a pass begins one so long after its start, when it has had time to catch up.
+/// The delay between startup and a node's first pass, which gives it time to catch up.
 const FIRST: Duration = Duration::from_secs(3600);
-/// The least and the most time between two looks at whether a pass is due. The clock may be moved meanwhile.
+/// The minimum and maximum interval between checks for a due pass. The wall clock may change in between.
 const LOOK: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
-/// The section `scrub` of the configuration.
+/// The `scrub` section of the configuration.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ScrubSettings {
-    /// From the beginning of one pass to that of the next; zero for passes on demand only.
+    /// The time between the starts of two passes. Zero means on demand only.
     pub interval: Duration,
-    /// The most bytes that are read in a second; 0 for no limit.
+    /// The maximum read rate in bytes per second. Zero means unlimited.
     pub rate: u64,
 }
 
 impl ScrubSettings {
-    /// How long reading `bytes` takes at the rate, if that is longer than the interval.
+    /// Returns the time needed to read `bytes` at the configured rate, if it exceeds the interval.
     fn too_long_for(self, bytes: u64) -> Option<Duration> {
         let takes = Duration::from_secs(bytes.checked_div(self.rate)?);
         (!self.interval.is_zero() && takes > self.interval).then_some(takes)
@@ -57,12 +58,12 @@ pub struct Scrub {
     settings: ScrubSettings,
     record: Record<Passes>,
     blobs: BlobScrub,
-    /// The part that looks after the metadata.
+    /// The metadata scrub.
     pub state: StateScrub,
 }
 
 impl Scrub {
-    /// Goes on from what is noted in the data directory `dir`.
+    /// Opens the scrub, resuming from the progress saved in the data directory `dir`.
     pub fn open(
         dir: &Path,
         settings: ScrubSettings,
@@ -75,7 +76,7 @@ impl Scrub {
         Scrub { settings, blobs: BlobScrub { store, agreed, limit, record: record.clone() }, record, state }
     }
 
-    /// Makes passes for as long as the node runs. Reports to `problems` while the last one was aborted.
+    /// Runs passes until the node stops. Reports a problem while the last pass was aborted.
     pub async fn run(self, problems: Problems) {
         self.blobs.store.indexed().await;
         let interval = self.settings.interval;
@@ -104,9 +105,9 @@ impl Scrub {
         }
     }
 
-    /// Does the rest of a pass, unless another one takes its place.
+    /// Completes a pass, unless another pass replaces it.
     async fn complete(&self, Pass { number, asked, state, .. }: Pass) {
-        // First, because the state says where damaged blobs are fetched from.
+        // Check the metadata first, because it determines where corrupt blobs are fetched from.
         if state.is_none() {
             let max_age = if asked { Duration::ZERO } else { state::LATELY.min(self.settings.interval / 2) };
             let report = self.state.check(max_age).await;
@@ -122,7 +123,7 @@ impl Scrub {
         self.record.save().await;
     }
 
-    /// Begins a pass now, unless one is under way that somebody asked for. It is the running one of those returned.
+    /// Starts a pass, unless a requested one is already running. Returns the passes, including the running one.
     pub async fn begin(&self) -> Passes {
         let mut begun = Passes::default();
         self.record.change(|passes| {
@@ -133,12 +134,12 @@ impl Scrub {
         begun
     }
 
-    /// Where the passes stand.
+    /// Returns the running and the last pass.
     pub fn passes(&self) -> Passes {
         self.record.get()
     }
 
-    /// What the status of the cluster says about this node's scrub.
+    /// Returns this node's scrub status for the cluster status.
     pub fn status(&self) -> PeerScrub {
         let too_long = self.settings.too_long_for(self.blobs.store.disk().blobs);
         let (problem, remedy) = self.state.report().problem().unzip();
@@ -150,7 +151,7 @@ impl Scrub {
         }
     }
 
-    /// Adds the metrics to `registry`, which has no prefix of its own.
+    /// Registers the metrics with `registry`, which must have no prefix.
     pub fn register(&self, registry: &mut Registry) {
         registry.register(
             "trow_scrub_bytes",

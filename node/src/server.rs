@@ -1,7 +1,7 @@
-//! The servers of this node, without the registry's API, which is the crate `api`.
+//! The node's HTTP servers, apart from the distribution API in `api/oci`.
 //!
-//! `listener` accepts the connections of clients, and `admin` answers administrators. `ops` and `metrics` are for monitoring.
-//! `webhook` has the TLS side of the admission webhook that Kubernetes calls.
+//! `listener` accepts client connections and `admin` serves the admin API. `ops` and `metrics` serve health
+//! checks and metrics. `webhook_tls` manages TLS for the Kubernetes admission webhook.
 
 pub mod admin;
 pub mod listener;

@@ -1,4 +1,4 @@
-//! Certificates: those that listeners present, and which certificates of clients and servers are accepted.
+//! TLS certificates: those that listeners present, and the verification of client and server certificates.
 
 pub mod certificate;
 pub mod client_certificate;

@@ -1,8 +1,8 @@
-//! Watches files, such as certificates and the file of users, and reads them again when they change.
+//! Watches files, such as certificates and the user file, and reloads them when they change.
 //!
-//! Only the content counts, so that it does not matter whether a file is edited in place, replaced by a rename, or reached
-//! through another symbolic link (as Kubernetes does with a mounted Secret). A new content is used only after it was read twice
-//! in a row, because the file may still be being written.
+//! Only the content is compared, so a file may be edited in place, replaced by a rename, or switched through a
+//! symbolic link, as Kubernetes does for a mounted Secret. New content is used only after two consecutive reads
+//! return it, because the file may still be being written.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-/// How often the files are read. A change counts after the second time.
+/// The polling interval. A change takes effect after the second read.
 const POLL: Duration = Duration::from_millis(500);
-/// Larger files are refused.
+/// The maximum file size.
 const BYTES_MAX: u64 = 16 << 20;
 
-/// The content of a file, or why it could not be read.
+/// The content of a file, or the reason why it could not be read.
 pub type Content = Result<Vec<u8>, String>;
 
 /// Reads a file.
@@ -29,7 +29,8 @@ pub fn read(path: &Path) -> Content {
     }
 }
 
-/// Calls `changed` whenever the content of the files has changed, until `closing`. `held` is their content at first.
+/// Calls `changed` whenever the files' content changes, until `closing` is cancelled. `held` is the initial
+/// content.
 pub async fn on_change<const N: usize>(
     files: [PathBuf; N],
     mut held: [Content; N],
@@ -43,7 +44,7 @@ pub async fn on_change<const N: usize>(
             () = tokio::time::sleep(POLL) => {}
         }
         let paths = files.clone();
-        // In another thread, because a file system may hang.
+        // Read on a blocking thread, because a file system may hang.
         let Ok(found) = tokio::task::spawn_blocking(move || paths.map(|path| read(&path))).await else {
             return;
         };

@@ -2,20 +2,20 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The last millisecond that RFC 3339 can write.
+/// The last millisecond that RFC 3339 can represent.
 const TIME_MAX: u64 = 253_402_300_799_999;
 
-/// The wall clock in milliseconds since 1970.
+/// Returns the wall-clock time in milliseconds since the Unix epoch.
 pub fn now() -> u64 {
     millis(SystemTime::now())
 }
 
-/// In milliseconds since 1970.
+/// Converts `time` to milliseconds since the Unix epoch.
 pub fn millis(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }
 
-/// Milliseconds since 1970, as a line has them.
+/// Formats milliseconds since the Unix epoch as a record's timestamp.
 pub fn timestamp(millis: u64) -> String {
     let time = UNIX_EPOCH + Duration::from_millis(millis.min(TIME_MAX));
     humantime::format_rfc3339_millis(time).to_string()

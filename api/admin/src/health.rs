@@ -1,6 +1,7 @@
-//! The verdict on a cluster: the worst that the checks found, everything that they found, and what to do.
+//! Derives the health summary from a cluster status: severity, findings and recommended actions.
 //!
-//! `trow cluster status` and the console both say this. The command makes it itself, so that it has one for nodes of any version.
+//! `trow cluster status` and the console both show it. The CLI computes it locally, so that it works with
+//! nodes of any version.
 
 mod checks;
 mod disks;
@@ -14,11 +15,11 @@ use crate::types::status::StatusDocument;
 pub use checks::MAY_BE_GONE;
 pub use headline::NOT_BORN;
 
-/// The ways to get lost blobs back. crane, oras and regctl skip the upload when the registry has the manifest.
+/// Advice for recovering lost blobs. crane, oras and regctl skip the upload if the manifest exists.
 pub const HEAL_LOST: &str = "start a node that still stores them, run `trow lost repair BACKUP_DIR`, or push the images again \
     with `skopeo copy --all --preserve-digests` (crane, oras and regctl upload nothing while the manifest exists)";
 
-/// The worst is last.
+/// The severity of a finding, in ascending order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Severity {
     #[default]
@@ -49,7 +50,7 @@ impl Severity {
     }
 }
 
-/// The findings of the checks. By default nothing is wrong.
+/// The results of the health checks. The default is healthy.
 #[derive(Default)]
 pub struct Verdict {
     severity: Severity,
@@ -74,7 +75,7 @@ impl Verdict {
         self.findings.push((severity, finding));
     }
 
-    /// Adds advice, unless it is there already.
+    /// Adds a recommended action, unless it is a duplicate.
     fn advise(&mut self, advice: impl Into<String>) {
         let advice = advice.into();
         if !self.advice.contains(&advice) {
@@ -82,18 +83,17 @@ impl Verdict {
         }
     }
 
-    /// Whether there is any advice yet.
     fn has_advice(&self) -> bool {
         !self.advice.is_empty()
     }
 
-    /// The worst that was found, and what to do about it, in a sentence or two.
+    /// Returns the most severe finding and its recommended action, in one or two sentences.
     pub fn headline(&self, status: &StatusDocument) -> String {
         let worst = self.findings.iter().find(|(severity, _)| *severity == self.severity);
         headline::of(self.severity, worst.map_or("", |(_, finding)| finding), status)
     }
 
-    /// As `GET status` has it. `spare` nodes may fail now.
+    /// Converts to the form in `GET status`. `spare` is the number of further node failures tolerated.
     pub fn document(&self, status: &StatusDocument, spare: u64) -> VerdictDocument {
         let todo = |text: &String| TodoDocument { text: text.clone(), command: command_in(text) };
         VerdictDocument {
@@ -110,7 +110,7 @@ impl Verdict {
         self.findings.iter().map(|(_, finding)| finding.clone()).collect()
     }
 
-    /// The severity and all findings in one line.
+    /// Formats the severity and all findings on one line.
     pub fn summary(&self, status: &StatusDocument) -> String {
         let findings = match self.severity {
             Severity::Healthy => {
@@ -125,14 +125,14 @@ impl Verdict {
         format!("{label}: {findings}")
     }
 
-    /// The summary, and the advice in the lines below it.
+    /// Formats the summary, followed by one line per recommended action.
     pub fn with_advice(&self, status: &StatusDocument) -> String {
         let advice: String = self.advice.iter().map(|advice| format!("\n  to do: {advice}")).collect();
         format!("{}{advice}", self.summary(status))
     }
 }
 
-/// The first command that a piece of advice has between backticks.
+/// Returns the first backtick-quoted command in `advice`.
 fn command_in(advice: &str) -> Option<String> {
     let mut quoted = advice.split('`').skip(1).step_by(2);
     quoted.find(|text| text.starts_with("trow ") || text.starts_with("kubectl ")).map(str::to_owned)

@@ -1,6 +1,6 @@
-//! The name of a Pod of a StatefulSet.
+//! Parses the names of a StatefulSet's Pods.
 
-/// The number of a Pod in its StatefulSet; none if it belongs to another one.
+/// Returns a Pod's ordinal in the StatefulSet `set`, or `None` if it does not belong to it.
 pub fn ordinal(set: &str, pod: &str) -> Option<i32> {
     let digits = pod.strip_prefix(set)?.strip_prefix('-')?;
     let is_number = digits == "0" || !digits.starts_with('0');

@@ -1,15 +1,15 @@
-//! How sizes, times, counts and errors are written for people.
+//! Human-readable formatting of sizes, durations, counts and errors.
 
 use std::borrow::Cow;
 use std::error::Error;
 
-/// An error and all of its causes in one line.
+/// Formats an error and all of its causes on one line.
 pub fn with_causes(error: &(dyn Error + 'static)) -> String {
     let all: Vec<String> = anyhow::Chain::new(error).map(ToString::to_string).collect();
     all.join(": ")
 }
 
-/// A size, such as `1.5 GiB`.
+/// Formats a size, such as `1.5 GiB`.
 pub fn human_bytes(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
     let mut value = bytes as f64;
@@ -21,12 +21,12 @@ pub fn human_bytes(bytes: u64) -> String {
     if unit == 0 { format!("{bytes} B") } else { format!("{value:.1} {}", UNITS[unit]) }
 }
 
-/// A number of things whose plural takes an s, such as `1 round` and `3 rounds`.
+/// Formats a count with a noun whose plural takes an s, such as `1 round` and `3 rounds`.
 pub fn counted(count: u64, what: &str) -> String {
     if count == 1 { format!("1 {what}") } else { format!("{count} {what}s") }
 }
 
-/// `n1`, `n1 and n2`, or `n1, n2 and n3`.
+/// Joins names as `n1`, `n1 and n2`, or `n1, n2 and n3`.
 pub fn listed(names: &[&str]) -> String {
     match names {
         [] => String::new(),
@@ -35,7 +35,7 @@ pub fn listed(names: &[&str]) -> String {
     }
 }
 
-/// A time in milliseconds, such as `9 min 40 s`.
+/// Formats a duration in milliseconds, such as `9 min 40 s`.
 pub fn human_duration(ms: u64) -> String {
     let seconds = ms / 1000;
     let (days, hours, minutes) = (seconds / 86400, seconds / 3600 % 24, seconds / 60 % 60);
@@ -49,7 +49,7 @@ pub fn human_duration(ms: u64) -> String {
     }
 }
 
-/// At most `max` bytes of a client's text.
+/// Truncates client-supplied text to at most `max` bytes.
 pub fn cut(text: &str, max: usize) -> Cow<'_, str> {
     text[..text.floor_char_boundary(max)].into()
 }

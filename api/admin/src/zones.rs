@@ -1,16 +1,17 @@
-//! Whether the members are in enough zones for the copies of a blob to fail apart.
+//! Checks whether the members span enough zones for the replicas of a blob to fail independently.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use trow_raft_state::{StateError, View};
 
-/// The zones that may have several copies of one blob, with the names of their members.
+/// The zones that may contain several replicas of one blob, with the names of their members.
 #[derive(Debug, PartialEq, Eq)]
 pub struct SharedZones(BTreeMap<String, Vec<String>>);
 
 impl SharedZones {
-    /// Of members given by name and zone. None if there is a zone for each copy; a member without a zone is one by itself.
+    /// Finds the shared zones among members given as (name, zone). Returns `None` if there is a zone for each
+    /// replica. A member without a zone counts as its own zone.
     pub fn of<'m>(members: impl Iterator<Item = (&'m str, &'m str)>, factor: u32) -> Option<SharedZones> {
         let mut zones: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for (name, zone) in members {
@@ -22,13 +23,13 @@ impl SharedZones {
         (count < factor as usize && !zones.is_empty()).then_some(SharedZones(zones))
     }
 
-    /// Of the members in the state.
+    /// Finds the shared zones among the members in `view`.
     pub fn in_state(view: &View) -> Result<Option<SharedZones>, StateError> {
         let members = view.members()?;
         Ok(SharedZones::of(members.iter().map(|member| (&*member.name, &*member.zone)), view.rf()?))
     }
 
-    /// How many such zones there are.
+    /// Returns the number of shared zones.
     pub fn count(&self) -> u64 {
         self.0.len() as u64
     }

@@ -1,8 +1,10 @@
-//! Writes changes to their files.
+//! Writes change records to their files.
 //!
-//! A file is labelled with its cluster and the log index after which it begins. Always holds: up to where the next one
-//! begins, it has all lines of each entry in the order of the log, or a gap that covers the entry. Most entries have no
-//! lines, so how far the newest file reaches is noted beside it, in `<cluster>.synced`.
+//! Each file is labelled with its cluster and the log index after which it starts. Most entries produce no
+//! records, so the last index that the newest file covers is stored separately, in `<cluster>.synced`.
+//!
+//! **Invariant:** for each entry before the start of the next file, a file contains either all of its records,
+//! in log order, or a gap that covers it.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -25,15 +27,15 @@ const DROPPED: &str = "older changes were deleted because of audit.keep or audit
 
 pub(super) struct ChangeFiles {
     files: Files,
-    /// For the node's cluster, and those that it was in before a recovery or a restore.
+    /// Progress for the node's cluster, and for the clusters that it was in before a recovery or restore.
     reach: BTreeMap<ClusterId, Reach>,
-    /// Why the entries between `written` and `applied` are missing, if that is known.
+    /// The reason why the entries between `written` and `applied` are missing, if known.
     loss: Option<String>,
     /// The cluster of the last batch.
     cluster: Option<ClusterId>,
 }
 
-/// How far the files of one cluster are, as log indexes.
+/// The log indexes up to which one cluster's entries are synced, written and applied.
 #[derive(Clone, Copy, Default)]
 struct Reach {
     synced: u64,
@@ -41,14 +43,14 @@ struct Reach {
     applied: u64,
 }
 
-/// The cluster of a file, and the index after which it begins.
+/// Parses a file's label into its cluster and the index after which it starts.
 fn label(part: &Part) -> Option<(ClusterId, u64)> {
     let (cluster, after) = part.label.split_once('-')?;
     Some((cluster.parse().ok()?, after.parse().ok()?))
 }
 
 impl ChangeFiles {
-    /// Finds out how far the files reach, and cuts off what a crash has left half written.
+    /// Determines the last index that the files cover, and truncates partial writes left by a crash.
     pub(super) fn open(mut files: Files) -> io::Result<ChangeFiles> {
         let mut reach = BTreeMap::new();
         for part in files.parts.iter_mut().rev() {
@@ -67,7 +69,7 @@ impl ChangeFiles {
         Ok(ChangeFiles { files, reach, loss: None, cluster: None })
     }
 
-    /// Writes the entries of a batch that the files do not have yet.
+    /// Writes the entries of a batch that are not yet in the files.
     pub(super) fn write(&mut self, Queued { batch, dropped }: Queued) {
         let cluster = *self.cluster.insert(batch.cluster);
         let reach = self.reach.entry(cluster).or_default();
@@ -78,7 +80,7 @@ impl ChangeFiles {
             self.loss = Some(QUEUE_FULL.to_owned());
         }
         let mut can_write = self.write_gap();
-        // In pieces of whole entries, so that no file grows far beyond its size.
+        // Write in chunks of whole entries, so that no file grows far beyond its size limit.
         let mut records = batch.records.iter().filter(|record| record.index > known).peekable();
         let mut lines = Vec::new();
         while let Some(record) = records.next() {
@@ -99,7 +101,7 @@ impl ChangeFiles {
         self.reach.entry(cluster).or_default().applied = known.max(batch.through);
     }
 
-    /// Writes a gap for what was applied and not written. Returns whether nothing is left unsaid.
+    /// Writes a gap for entries that were applied but not written. Returns whether the files are up to date.
     pub(super) fn write_gap(&mut self) -> bool {
         let Some(cluster) = self.cluster else { return true };
         let Reach { written, applied, .. } = self.reach(cluster);
@@ -117,7 +119,7 @@ impl ChangeFiles {
         is_written
     }
 
-    /// Adds `lines`, with which the files reach `through`. Returns whether that was done.
+    /// Appends `lines`, which cover the log up to `through`. Returns whether the write succeeded.
     fn append(&mut self, cluster: ClusterId, lines: &[u8], through: u64) -> bool {
         let appended = self.begin_if_due(cluster, clock::now()).and_then(|()| self.files.append(lines));
         let reach = self.reach.entry(cluster).or_default();
@@ -147,7 +149,7 @@ impl ChangeFiles {
         synced
     }
 
-    /// Makes the lines durable, and the note of how far they reach.
+    /// Makes the records and the `.synced` marker durable.
     pub(super) fn sync(&mut self) {
         let Some(cluster) = self.cluster else { return };
         if let Err(error) = self.sync_lines(cluster) {
@@ -155,7 +157,7 @@ impl ChangeFiles {
         }
         let Some((_, newest)) = self.parts(cluster).pop() else { return };
         let note = format!("{} {} {}\n", newest.number, newest.len, self.reach(cluster).synced);
-        // Without the note the next start reports a gap where no line is missing.
+        // Without the marker, the next start reports a gap although no record is missing.
         if let Err(error) = atomic_file::write(&self.files.dir, &format!("{cluster}.synced"), note.as_bytes())
         {
             self.files.complain(&error);
@@ -171,12 +173,12 @@ impl ChangeFiles {
         self.files.drop_old(now);
     }
 
-    /// The last entry of `cluster` that this node can say anything about.
+    /// Returns the last index of `cluster` for which this node has records or can report a gap.
     pub(super) fn end(&self, cluster: ClusterId) -> u64 {
         self.reach(cluster).applied
     }
 
-    /// Where the entries after `after` are. Files with nothing but lines before `since` are passed over.
+    /// Locates the entries after `after`, skipping files whose records are all older than `since`.
     pub(super) fn source(&self, cluster: ClusterId, after: u64, since: u64) -> io::Result<Source> {
         let (Reach { written, applied, .. }, parts) = (self.reach(cluster), self.parts(cluster));
         let missing =
@@ -204,7 +206,7 @@ impl ChangeFiles {
         }
     }
 
-    /// The files of `cluster`, each with the index after which it begins.
+    /// Returns the files of `cluster`, each with the index after which it starts.
     fn parts(&self, cluster: ClusterId) -> Vec<(u64, &Part)> {
         let begins = |part| label(part).filter(|(of, _)| *of == cluster).map(|(_, after)| (after, part));
         self.files.parts.iter().filter_map(begins).collect()
@@ -220,7 +222,8 @@ impl ChangeFiles {
     }
 }
 
-/// Keeps what the `note` says was synced, and the whole entries that follow. Returns the index that the file reaches then.
+/// Truncates a file to the synced length in the marker `note`, plus any complete entries that follow.
+/// Returns the last index that the file then covers.
 fn repair(part: &mut Part, after: u64, note: &str) -> io::Result<u64> {
     let numbers: Vec<u64> = note.split_whitespace().filter_map(|number| number.parse().ok()).collect();
     let (mut len, mut through) = match numbers[..] {
@@ -233,7 +236,7 @@ fn repair(part: &mut Part, after: u64, note: &str) -> io::Result<u64> {
         (len, through) = (entries.offset, entry.index);
     }
     part.truncate(len)?;
-    // A process that was killed has left these lines in memory only.
+    // If the previous process was killed, these records may exist only in the page cache.
     file.sync_data()?;
     Ok(through)
 }

@@ -1,4 +1,5 @@
-//! The lines of a log entry. They depend on its record alone, so that all nodes write the same.
+//! Converts a log entry to audit records. They depend only on the entry's journal record, so they are
+//! identical on all nodes.
 
 use trow_api_admin::audit::line::{Data, Line, kind};
 use trow_api_admin::text::cut;
@@ -8,13 +9,13 @@ use trow_raft_types::{ClusterId, Reference, RepoName};
 
 use super::request_queue::NAME_MAX;
 
-/// The `action` of a member that is gone.
+/// The `action` for a member's removal.
 pub(super) const REMOVED: &str = "removed";
 
-/// Appends a line for each change.
+/// Appends an audit record for each change.
 pub(super) fn write(cluster: ClusterId, record: &Record, to: &mut Vec<u8>) {
     let Record { index, origin, node, .. } = record;
-    // Argo CD Image Updater refuses a push without a registry, and so would hold up all later events.
+    // Argo CD Image Updater rejects a push event without a registry, which would block all later events.
     let registry = match (origin.registry.as_str(), node) {
         ("", Some(node)) => &node.client,
         (asked, _) => asked,
@@ -38,7 +39,7 @@ pub(super) fn write(cluster: ClusterId, record: &Record, to: &mut Vec<u8>) {
     }
 }
 
-/// The type, the subject unless that is an image, and the details.
+/// Returns the record's type, its subject (empty for an image) and its details.
 fn describe(change: &Change, index: u64) -> (&'static str, String, Data<'_>) {
     let revised =
         |action: &'static str| Data { action: action.into(), revision: Some(index), ..Data::default() };

@@ -1,4 +1,4 @@
-//! Reads changes from their files, a page at a time.
+//! Paginated reads of change records.
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Take};
@@ -10,38 +10,39 @@ use trow_api_admin::audit::line::{Line, kind};
 use super::change_lines::REMOVED;
 use super::files::read_between;
 
-/// A page ends once so many bytes were read for it. That limits its size, and the time that a node takes to answer.
+/// The number of bytes read after which a page ends. This bounds its size and the response time.
 pub(super) const PAGE: u64 = 512 << 10;
-/// So many bytes are read from their start, and not searched by halves.
+/// The range size in bytes at which binary search gives way to a linear scan.
 const SHORT: u64 = 8 << 10;
 const DAMAGED: &str = "a file of change records is corrupt or was deleted";
 
-/// What a node says about the entries after some index.
+/// A node's response to a query for the entries after a log index.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ChangePage {
-    /// All wanted lines of the entries up to `through`.
+    /// All matching records of the entries up to `through`.
     Lines { lines: Vec<String>, through: u64 },
-    /// It lacks them.
+    /// The node has no records for these entries.
     Missing(Missing),
-    /// It has applied none.
+    /// The node has not applied any later entry.
     End,
 }
 
-/// Entries whose changes are not known.
+/// A range of entries whose change records are missing.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Missing {
-    /// The last of them.
+    /// The index of the last missing entry.
     pub through: u64,
-    /// They are older than this, in milliseconds since 1970.
+    /// An upper bound on the time of the entries, in milliseconds since the Unix epoch.
     pub time: u64,
     /// The reason.
     pub why: String,
 }
 
-/// Where a page comes from. It is read without holding up the writer.
+/// The source of a page, which can be read without blocking the writer.
 pub(super) enum Source {
-    /// The next file begins after `through`, at `time`. Unless it `is_followed` by that one, files in between are gone.
+    /// A file whose successor starts after `through`, at `time`. If `is_followed` is false, files between
+    /// the two have been deleted.
     File {
         file: File,
         len: u64,
@@ -100,7 +101,8 @@ impl Source {
     }
 }
 
-/// Whoever asks is also told of members that were removed, because their requests are gone with them.
+/// Returns whether a record matches `filter` or reports a member's removal. Removals are always included,
+/// because the member's request records are lost with it.
 fn is_wanted(text: &str, filter: &Filter) -> bool {
     Line::parse(text.as_bytes()).is_some_and(|line| filter.matches(&line) || is_removal(&line))
 }
@@ -109,7 +111,7 @@ pub(super) fn is_removal(line: &Line<'_>) -> bool {
     line.kind == kind::MEMBER && line.data.action == REMOVED
 }
 
-/// The start of an entry that is not after `after` and is near it, or the start of the file.
+/// Finds the offset of a nearby entry with an index of at most `after`, or else the start of the file.
 fn find(file: &File, len: u64, after: u64) -> io::Result<u64> {
     let (mut low, mut high) = (0, len);
     while high - low > SHORT {
@@ -123,12 +125,12 @@ fn find(file: &File, len: u64, after: u64) -> io::Result<u64> {
     Ok(low)
 }
 
-/// All lines of one log entry, or a gap.
+/// All records of one log entry, or a gap.
 pub(super) struct Entry {
     pub index: u64,
-    /// Whether something that is no whole entry came just before it.
+    /// Whether corrupt or incomplete data immediately precedes this entry.
     pub follows_damage: bool,
-    /// The first index of a gap; else `index`.
+    /// The first index of a gap, otherwise `index`.
     first: u64,
     gap: Option<String>,
     time: u64,
@@ -136,12 +138,12 @@ pub(super) struct Entry {
     lines: Vec<String>,
 }
 
-/// Reads the whole entries of a file.
+/// A reader of the complete entries in a file.
 pub(super) struct Entries<'f> {
     reader: BufReader<Take<&'f File>>,
-    /// After the last line that was read.
+    /// The offset after the last record read.
     pub offset: u64,
-    /// Whether the file ends in something that is no whole entry.
+    /// Whether the file ends with corrupt or incomplete data.
     is_damaged: bool,
 }
 

@@ -1,10 +1,10 @@
-//! Applied entries on their way to the files.
+//! The queue of applied entries waiting to be written to the audit log.
 
 use trow_raft_state::journal::Batch;
 
-/// The most changes that wait, which take some 40 MiB then.
+/// The maximum number of queued changes, which then use about 40 MiB.
 pub(super) const CHANGES_MAX: usize = 65_536;
-/// With so many the writer is woken.
+/// The number of queued changes at which the writer is woken.
 const CHANGES_MANY: usize = 1024;
 
 #[derive(Default)]
@@ -13,17 +13,17 @@ pub(super) struct ChangeQueue {
     changes: usize,
 }
 
-/// A batch, and how many changes just before it found no room.
+/// A batch, and the number of changes dropped just before it because the queue was full.
 pub(super) struct Queued {
     pub batch: Batch,
     pub dropped: u64,
 }
 
 impl ChangeQueue {
-    /// Returns whether the writer should hurry.
+    /// Queues a batch. Returns whether the writer should be woken.
     pub(super) fn push(&mut self, mut batch: Batch) -> bool {
         let changes: usize = batch.records.iter().map(|record| record.changes.len()).sum();
-        // An empty queue takes any batch: one that is too large for it would be missing on all nodes.
+        // An empty queue accepts any batch. Otherwise an oversized batch would be lost on every node.
         if changes > 0 && self.changes > 0 && self.changes + changes > CHANGES_MAX {
             let batch = Batch { after: batch.through, records: Vec::new(), ..batch };
             let before = self.queued.pop_if(|last| last.dropped > 0 && last.batch.records.is_empty());

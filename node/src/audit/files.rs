@@ -1,6 +1,7 @@
-//! A directory of numbered files of lines. The newest is appended to, and the oldest go by age and size.
+//! A directory of numbered segment files. Records are appended to the newest, and the oldest are deleted by
+//! age and size.
 //!
-//! Always holds: the length that is noted for a file ends after a whole line, and nothing beyond it is read.
+//! **Invariant:** a segment's recorded length ends on a record boundary, and nothing beyond it is read.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, ErrorKind, Read as _, Seek as _, SeekFrom, Take};
@@ -13,20 +14,22 @@ use super::AuditSettings;
 use super::meter::FilesMeter;
 use super::stdout::Stdout;
 
-/// A file holds about this part of the size and the time that are allowed, so that little goes at once.
+/// The approximate number of segments that the size and age limits are divided into, so that pruning
+/// deletes few records at a time.
 const SHARE: u64 = 16;
 const FILE_MAX: u64 = 8 << 20;
-/// The trail leaves this much of the disk free. On a full disk the log needs the space that its reserve gives back.
+/// The disk space that the audit log leaves free. On a full disk, the Raft log needs the space released from
+/// its reserve.
 const LEFT_FREE: u64 = 16 << 20;
-/// A line has the time of the node that was asked, whose clock may be this many milliseconds ahead.
+/// The tolerated clock skew in milliseconds. A record's time comes from the node that received the request.
 const SKEW: u64 = 10 * 60 * 1000;
 
-/// One file, named `<number>-<began>[-<label>].jsonl`.
+/// A segment file, named `<number>-<began>[-<label>].jsonl`.
 #[derive(Clone, Debug)]
 pub(super) struct Part {
-    /// Counts from 1.
+    /// The sequence number, starting at 1.
     pub number: u64,
-    /// When it was made, in milliseconds since 1970.
+    /// The creation time, in milliseconds since the Unix epoch.
     pub began: u64,
     pub label: String,
     pub len: u64,
@@ -41,12 +44,12 @@ impl Part {
         Some(Part { number, began, label, len, path })
     }
 
-    /// Whether all lines of the files before it are older than `since`.
+    /// Returns whether all records in earlier segments are older than `since`.
     pub(super) fn began_before(&self, since: u64) -> bool {
         self.began.saturating_add(SKEW) < since
     }
 
-    /// None if somebody has deleted it.
+    /// Opens the file, or returns `None` if it has been deleted.
     pub(super) fn open(&self) -> io::Result<Option<File>> {
         match File::open(&self.path) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -54,7 +57,7 @@ impl Part {
         }
     }
 
-    /// Cuts off what a crash has left behind `len`.
+    /// Truncates the file to `len`, discarding any partial write left by a crash.
     pub(super) fn truncate(&mut self, len: u64) -> io::Result<()> {
         if std::mem::replace(&mut self.len, len) != len {
             OpenOptions::new().write(true).open(&self.path)?.set_len(len)?;
@@ -63,7 +66,7 @@ impl Part {
     }
 }
 
-/// Reads `file` from one offset up to another.
+/// Returns a reader for the byte range `from..to` of `file`.
 pub(super) fn read_between(mut file: &File, from: u64, to: u64) -> io::Result<BufReader<Take<&File>>> {
     file.seek(SeekFrom::Start(from))?;
     Ok(BufReader::new(file.take(to.saturating_sub(from))))
@@ -75,19 +78,19 @@ pub(super) fn count_lines(lines: &[u8]) -> u64 {
 
 pub(super) struct Files {
     pub dir: PathBuf,
-    /// The oldest first.
+    /// The segments, oldest first.
     pub parts: Vec<Part>,
     pub meter: FilesMeter,
     pub stdout: Option<Stdout>,
     max_size: u64,
     keep: u64,
-    /// The newest file, while it has lines that are not synced, and how much of it is.
+    /// The newest file and its synced length, while it has unsynced records.
     unsynced: Option<(File, u64)>,
     is_failing: bool,
 }
 
 impl Files {
-    /// Writes nothing, so that a node starts on a full disk too.
+    /// Opens the directory without writing to it, so that a node can start on a full disk.
     pub(super) fn open(
         dir: PathBuf,
         settings: AuditSettings,
@@ -107,16 +110,16 @@ impl Files {
         Ok(Files { dir, parts, meter, stdout, max_size, keep, unsynced: None, is_failing: false })
     }
 
-    /// About how many bytes to add at once: few enough that no file grows far beyond its size.
+    /// Returns the approximate number of bytes to append at a time, so that no file far exceeds its size limit.
     pub(super) fn piece(&self) -> usize {
         (self.max_size / SHARE / 8).clamp(16 << 10, 512 << 10) as usize
     }
 
-    /// Whether a new file has to begin.
+    /// Returns whether a new segment must be started.
     pub(super) fn is_due(&self, now: u64) -> bool {
         let is_full = |part: &Part| part.len >= (self.max_size / SHARE).min(FILE_MAX);
         let is_old = |part: &Part| part.len > 0 && now.saturating_sub(part.began) > self.keep / SHARE;
-        // People delete and empty files when a disk is full, and so does logrotate.
+        // Operators delete or truncate files when a disk is full, and so does logrotate.
         let is_gone = |part: &Part| match part.path.metadata() {
             Ok(file) => file.len() < part.len,
             Err(error) => error.kind() == ErrorKind::NotFound,
@@ -124,19 +127,19 @@ impl Files {
         self.parts.last().is_none_or(|part| is_full(part) || is_old(part) || is_gone(part))
     }
 
-    /// Begins a new file. The one before must be synced.
+    /// Starts a new segment. The previous one must already be synced.
     pub(super) fn begin(&mut self, label: &str, now: u64) -> io::Result<()> {
         let number = self.parts.last().map_or(1, |part| part.number.saturating_add(1));
         let dash = if label.is_empty() { "" } else { "-" };
         let path = self.dir.join(format!("{number:08}-{now}{dash}{label}.jsonl"));
-        // Names and addresses of people are nothing for other users of this machine.
+        // Records contain user names and addresses, which other local users must not read.
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         File::create(&path)?;
         self.parts.push(Part { number, began: now, label: label.to_owned(), len: 0, path });
         File::open(&self.dir)?.sync_all()
     }
 
-    /// Adds all of `lines` to the newest file, or nothing.
+    /// Appends `lines` to the newest segment, either completely or not at all.
     pub(super) fn append(&mut self, lines: &[u8]) -> io::Result<()> {
         let part = self.parts.last_mut().ok_or(ErrorKind::NotFound)?;
         if lines.is_empty() {
@@ -156,7 +159,8 @@ impl Files {
         Ok(())
     }
 
-    /// Makes what was appended durable. If that fails it is cut off: a second try could succeed without the lines.
+    /// Makes appended records durable. On failure they are truncated, because a retried fsync could succeed
+    /// without persisting them.
     pub(super) fn sync(&mut self) -> io::Result<()> {
         let Some(((file, synced), part)) = self.unsynced.take().zip(self.parts.last_mut()) else {
             return Ok(());
@@ -164,8 +168,8 @@ impl Files {
         file.sync_data().inspect_err(|_| drop(part.truncate(synced)))
     }
 
-    /// Deletes the oldest files while there is too much, or all of their lines are too old. The newest stays, and so does
-    /// the only one with lines until they are too old.
+    /// Deletes the oldest segments while the size limit is exceeded or all their records have expired.
+    /// The newest segment is always kept. The only non-empty one is kept until its records expire.
     pub(super) fn drop_old(&mut self, now: u64) {
         let mut size: u64 = self.parts.iter().map(|part| part.len).sum();
         while let [oldest, next, ..] = self.parts.as_slice()
@@ -182,14 +186,14 @@ impl Files {
         self.meter.bytes.set(size.try_into().unwrap_or(i64::MAX));
     }
 
-    /// Copies lines to standard output if that is wanted, whatever becomes of them on the disk.
+    /// Copies records to standard output if configured, whether or not they reach the disk.
     pub(super) fn print(&self, cluster: ClusterId, lines: &[u8]) {
         if let Some(stdout) = self.stdout.as_ref().filter(|_| !lines.is_empty()) {
             stdout.print(cluster, lines);
         }
     }
 
-    /// Logs the first of a row of failures.
+    /// Logs the first of consecutive failures.
     pub(super) fn complain(&mut self, error: &io::Error) {
         if !std::mem::replace(&mut self.is_failing, true) {
             tracing::warn!(dir = %self.dir.display(), cause = %error, "failed to write audit log, records will be missing");

@@ -1,4 +1,4 @@
-//! Metrics of the trail.
+//! Audit log metrics.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -7,7 +7,6 @@ use prometheus_client::registry::Registry;
 
 type Labels = [(&'static str, &'static str); 1];
 
-/// The metrics of one node.
 #[derive(Default)]
 pub(super) struct Meter {
     lines: Family<Labels, Counter>,
@@ -15,7 +14,7 @@ pub(super) struct Meter {
     bytes: Family<Labels, Gauge>,
 }
 
-/// Those of the changes, or those of the requests.
+/// The metrics for either change records or request records.
 pub(super) struct FilesMeter {
     pub lines: Counter,
     pub lost: Counter,

@@ -1,4 +1,4 @@
-//! Asks the members for their trails, and answers them. Neither needs a quorum.
+//! The client and server for audit log queries between members. Neither requires a quorum.
 
 use std::io;
 use std::sync::Arc;
@@ -24,87 +24,87 @@ use crate::blobs::store::blocking;
 use crate::cluster::peers::Peers;
 
 const PATH: &str = "/audit";
-/// How long a member that lives may take to answer.
+/// The timeout for a member's response.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// A page has whole entries, and one that deletes an image has a line for each of its tags.
+/// The response size limit. Pages contain whole entries, and deleting an image produces a record per tag.
 const ANSWER_MAX: usize = 64 << 20;
 
-/// What a member is asked.
+/// A query for one member's audit log.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Question {
-    /// How far its trail is.
+    /// Requests the end positions of the audit log.
     Ends { cluster: ClusterId },
-    /// For the changes after a log index.
+    /// Requests the change records after a log index.
     Changes { cluster: ClusterId, after: u64, filter: Filter },
-    /// For the requests after a place.
+    /// Requests the request records after a cursor.
     Requests { from: Cursor, filter: Filter },
-    /// How often it was pulled from.
+    /// Requests the member's pull counts.
     Pulls,
 }
 
-/// The answer to the [`Question`] of the same name.
+/// The response to the [`AuditRequest`] variant of the same name.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TrailAnswer {
-    /// With the `gaps` that it cannot write.
+    /// The end positions, and the `gaps` that the member could not write.
     Ends { changes: u64, requests: Cursor, gaps: Vec<String> },
-    /// A page.
+    /// A page of change records.
     Changes(ChangePage),
-    /// A page.
+    /// A page of request records.
     Requests(RequestPage),
-    /// Its tally.
+    /// The member's pull counts.
     Pulls(TalliedPulls),
 }
 
-/// Why there is no answer.
+/// The reason why a query to a member failed.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum NoAnswer {
-    /// It may answer later.
+    /// The member did not respond. A retry may succeed.
     #[error("is unreachable")]
     Silent,
-    /// It has nothing to say.
+    /// The member's version has no audit log.
     #[error("runs a version without an audit log")]
     TooOld,
-    /// Its disk fails.
+    /// The member failed to read its files.
     #[error("failed to read its audit log ({0})")]
     Unreadable(String),
 }
 
-/// Who can be asked, and about what.
+/// The members and clusters that a query covers.
 #[derive(Clone, Debug, Default)]
 pub struct Roster {
     /// The members with their names, this node first.
     pub members: Vec<(NodeId, String)>,
-    /// The clusters that a recovery or a restore has replaced, oldest first, each with its last log index.
+    /// The clusters replaced by a recovery or restore, oldest first, each with its last log index.
     pub replaced: Vec<(ClusterId, u64)>,
-    /// The present one.
+    /// The current cluster.
     pub cluster: ClusterId,
 }
 
 type Ask = dyn Fn(NodeId, Question) -> BoxFuture<'static, Result<TrailAnswer, NoAnswer>> + Send + Sync;
 
-/// The trails of all members.
+/// A client for the audit logs of all members.
 #[derive(Clone)]
 pub struct Trails {
-    /// As this node knows it.
+    /// Returns the query scope according to this node's metadata.
     pub roster: Arc<dyn Fn() -> Result<Roster, StateError> + Send + Sync>,
-    /// Asks one of them, which may be this node.
+    /// Sends a request to one member, which may be this node.
     pub ask: Arc<Ask>,
 }
 
-/// What the members have of the entries after some index.
+/// The combined responses to a query for the entries after a log index.
 pub struct Found {
-    /// Lines if any member has them; else the shortest gap.
+    /// Audit records if any member has them, otherwise the smallest gap.
     pub page: ChangePage,
-    /// The members that were asked and did not answer.
+    /// The members whose queries failed.
     pub silent: Vec<(NodeId, NoAnswer)>,
-    /// Whether one that answered has not applied them yet.
+    /// Whether a responding member has not applied these entries yet.
     pub is_one_behind: bool,
 }
 
 impl Trails {
-    /// Those of `audit` and of the other members.
+    /// Creates a client that reads `audit` locally and queries the other members through `peers`.
     pub fn new(audit: Arc<Audit>, peers: Peers, metadata: Metadata) -> Trails {
         let (me, name) = (peers.id(), peers.me().name.clone());
         let roster = move || {
@@ -129,8 +129,8 @@ impl Trails {
         Trails { roster: Arc::new(roster), ask: Arc::new(ask) }
     }
 
-    /// Asks `nodes` in turn for the changes after the index `after`, until one has them. All have the same lines, so each
-    /// entry is told once.
+    /// Queries `nodes` in turn for the changes after the index `after`, until one has them. All nodes write
+    /// identical records, so each entry is returned once.
     pub async fn changes(&self, nodes: &[NodeId], cluster: ClusterId, after: u64, filter: &Filter) -> Found {
         let mut found = Found { page: ChangePage::End, silent: Vec::new(), is_one_behind: false };
         let mut gaps: Vec<Missing> = Vec::new();
@@ -165,7 +165,7 @@ async fn call(peers: &Peers, node: NodeId, question: &Question) -> Option<Result
 }
 
 impl Audit {
-    /// The route for the peer listener.
+    /// Returns the route for the peer listener.
     pub fn peer_router(self: Arc<Self>) -> Router {
         let answer = async |State(audit): State<Arc<Audit>>, Json(question): Json<Question>| {
             let answer = blocking(move || audit.read(question)).await;
@@ -178,7 +178,8 @@ impl Audit {
         blocking(move || self.read(question)).await.map_err(|error| NoAnswer::Unreadable(error.to_string()))
     }
 
-    /// What is queued is written first, so that a query sees all that was answered before it. Blocks.
+    /// Serves a request, using blocking I/O. Queued records are written first, so that a query sees every
+    /// request that completed before it.
     pub(super) fn read(&self, question: Question) -> io::Result<TrailAnswer> {
         let node = self.request_queue.node();
         Ok(match question {

@@ -1,6 +1,6 @@
-//! How often each repository of this registry was pulled from through this node, in the last 7 days.
+//! Counts this node's pulls from each hosted repository over the last 7 days.
 //!
-//! It is in memory, so it begins anew with each start. A pull is a manifest that was sent, as in the trail.
+//! The counts are kept in memory and reset on restart. As in the audit log, a pull is a served manifest.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,28 +11,28 @@ use serde::{Deserialize, Serialize};
 use trow_api_oci::audit::{RequestEvent, RequestKind};
 use trow_raft_types::name::CACHED_PREFIX;
 
-/// Pulls are added up for 6 hours at a time, and so forgotten up to 6 hours early.
+/// The width of a bucket. Pulls expire one bucket at a time, and therefore up to 6 hours early.
 const PERIOD_SECONDS: u64 = 6 * 3600;
 const PERIODS: u64 = 28;
-/// Most repositories. They take 30 MiB or so.
+/// The maximum number of repositories, which then use about 30 MiB.
 const REPOS_MAX: usize = 100_000;
-/// A slot has its period in the upper bits and its count in so many lower ones.
+/// The number of low bits of a slot that hold its count. The high bits hold its period.
 const COUNT_BITS: u32 = 40;
 
-/// What one node has counted.
+/// One node's pull counts.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct TalliedPulls {
-    /// For how many seconds it has counted, at most 7 days.
+    /// The length of the counted period in seconds, at most 7 days.
     pub seconds: u64,
-    /// The repositories that were pulled from.
+    /// The number of pulls by repository. Repositories without pulls are omitted.
     pub repos: BTreeMap<String, u64>,
-    /// Whether there were more repositories than it counts.
+    /// Whether the limit on the number of repositories was reached.
     pub is_full: bool,
 }
 
 pub(super) struct PullTally {
     began: Instant,
-    /// Only the first pull from a repository needs to write.
+    /// Only the first pull from a repository takes the write lock.
     repos: RwLock<HashMap<Box<str>, Box<Slots>>>,
 }
 

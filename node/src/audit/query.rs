@@ -1,7 +1,7 @@
-//! Merges the trails of all members by time.
+//! Merges the audit logs of all members by time.
 //!
-//! Changes come in the order of the log, each entry from one member that has it; requests come from every member. So no id
-//! is told twice, and nothing has to be remembered but a place and a page for each source.
+//! Change records arrive in log order, each entry from one member that has it. Request records come from every
+//! member. No ID is therefore returned twice, and the only state is a cursor and a page for each source.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -17,26 +17,26 @@ use super::change_page::is_removal;
 use super::nodes::{NoAnswer, Question, Roster, TrailAnswer, Trails};
 use super::request_files::Cursor;
 
-/// One question to the trail. It goes in rounds, each up to where the members were when it began.
+/// An audit log query. It runs in rounds, each of which reads up to the members' positions at its start.
 pub struct Query {
     trails: Trails,
     filter: Filter,
     roster: Roster,
     changes: Changes,
     requests: BTreeMap<NodeId, Requests>,
-    /// The members that have failed to answer in this round, and those whose gaps were told in the one before.
+    /// The members that failed in this round. `reported` has those whose gaps the previous round reported.
     silent: BTreeMap<NodeId, NoAnswer>,
     told: BTreeSet<NodeId>,
-    /// Gaps that members could not write. They end the round.
+    /// Gaps that members could not write, which are emitted at the end of the round.
     unwritten: Vec<(NodeId, String)>,
 }
 
-/// Lines that wait for their turn, with their times.
+/// Buffered records waiting to be merged, with their times.
 type Page = VecDeque<(u64, String)>;
 
 #[derive(Default)]
 struct Changes {
-    /// How many of the replaced clusters are done.
+    /// The number of replaced clusters that have been read completely.
     era: usize,
     after: u64,
     end: u64,
@@ -51,16 +51,16 @@ struct Requests {
 }
 
 impl Query {
-    /// A query before its first round.
+    /// Creates a query. No round has started yet.
     pub fn new(trails: Trails, filter: Filter) -> Query {
         let (roster, changes, requests, silent, told, unwritten) = Default::default();
         Query { trails, filter, roster, changes, requests, silent, told, unwritten }
     }
 
-    /// Begins a round, which goes on where the last one ended.
+    /// Starts a round, continuing where the previous one ended.
     ///
     /// # Errors
-    /// The state cannot be read.
+    /// Fails if the metadata store cannot be read.
     pub async fn begin(&mut self) -> Result<(), StateError> {
         self.roster = (self.trails.roster)()?;
         let Roster { members, cluster, .. } = &self.roster;
@@ -81,14 +81,14 @@ impl Query {
         Ok(())
     }
 
-    /// Does a bounded part of the round, and appends the lines that are due. Returns whether there is more to do.
+    /// Performs a bounded part of the round and appends the next records to `out`. Returns whether work remains.
     pub async fn step(&mut self, out: &mut Vec<u8>) -> bool {
         if self.lacks_changes() {
             self.fetch_changes().await;
         } else if let Some(node) = self.lacking_requests() {
             self.fetch_requests(node).await;
         }
-        // The earliest line is known only while every source that has more has a page here.
+        // The earliest record is known only while a page is buffered for every source that has more records.
         while !self.lacks_changes() && self.lacking_requests().is_none() {
             let pages = self.requests.values_mut().map(|requests| &mut requests.page);
             let pages = [&mut self.changes.page].into_iter().chain(pages).filter(|page| !page.is_empty());
@@ -144,7 +144,7 @@ impl Query {
                 self.changes.after = gap.through;
             }
             ChangePage::End if replaced.is_some() => (self.changes.era, self.changes.after) = (era + 1, 0),
-            // The only member that had more has fallen silent.
+            // The only member with later entries has become unreachable.
             ChangePage::End => self.changes.end = after,
         }
     }
@@ -174,7 +174,7 @@ impl Query {
         }
     }
 
-    /// Tells what is missing, once for as long as it lasts.
+    /// Reports missing records, once for as long as the condition lasts.
     fn end_round(&mut self, out: &mut Vec<u8>) {
         let mut gaps = std::mem::take(&mut self.unwritten);
         for (node, name) in &self.roster.members {

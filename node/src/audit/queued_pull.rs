@@ -1,7 +1,8 @@
-//! A pull in the queue, before it is a line. The request only copies its texts: the writer formats many in a row, while
-//! the code for that is in the processor's cache.
+//! The compact encoding of a queued pull. The request path only copies strings. The writer then formats many
+//! pulls in a row, while the formatting code is in the CPU cache.
 //!
-//! It is a zero, with which no line begins, three numbers, and each text after its length. It never leaves the process.
+//! A pull is encoded as a zero byte (which no JSON record starts with), three numbers and length-prefixed
+//! strings. The encoding never leaves the process.
 
 use std::net::IpAddr;
 
@@ -10,10 +11,10 @@ use trow_api_oci::audit::{RequestEvent, RequestKind};
 
 use super::request_queue::NAME_MAX;
 
-/// The cluster, the line's id and its time.
+/// The cluster ID, the record ID and the time.
 type Numbers = [u64; 3];
 
-/// Appends a pull. `request` is the id of its request.
+/// Appends an encoded pull. `request` is its request ID.
 pub(super) fn put(to: &mut Vec<u8>, numbers: Numbers, request: &str, event: &RequestEvent<'_>) {
     to.push(0);
     numbers.iter().for_each(|number| to.extend_from_slice(&number.to_ne_bytes()));
@@ -32,7 +33,7 @@ pub(super) fn put(to: &mut Vec<u8>, numbers: Numbers, request: &str, event: &Req
     }
 }
 
-/// Takes a pull off the front of `queued`, if one is there.
+/// Decodes and removes the pull at the front of `queued`, if there is one.
 pub(super) fn take<'a>(queued: &mut &'a [u8]) -> Option<(Numbers, &'a str, RequestEvent<'a>)> {
     let mut rest: &'a [u8] = queued.strip_prefix(&[0])?;
     let mut number = || Some(u64::from_ne_bytes(rest.split_off(..8)?.try_into().ok()?));

@@ -1,13 +1,13 @@
-//! Counts refusals that are repeated, so that a client in a loop takes two lines in ten seconds.
+//! Deduplicates repeated denials, so that a client in a retry loop produces two records per ten seconds.
 
 use std::collections::HashMap;
 
-/// How long after a refusal the same one is only counted, in milliseconds.
+/// The time in milliseconds after a denial during which identical ones are only counted.
 pub(super) const WINDOW: u64 = 10_000;
-/// The most refusals that are remembered, each with at most some KiB. Further ones get a line each.
+/// The maximum number of tracked denials, each of a few KiB at most. Further denials are not deduplicated.
 pub(super) const REMEMBERED: usize = 1024;
 
-/// Refusals by their line without id, time and request.
+/// Recent denials, keyed by their record without its ID, time and request ID.
 #[derive(Default)]
 pub(super) struct Repeats(HashMap<String, Window>);
 
@@ -17,7 +17,7 @@ struct Window {
 }
 
 impl Repeats {
-    /// Counts the refusal if it is a repeat, and says whether it is.
+    /// Counts the denial if it is a repeat, and returns whether it is.
     pub(super) fn count(&mut self, refusal: String, now: u64) -> bool {
         if let Some(window) = self.0.get_mut(&refusal) {
             window.repeats += 1;
@@ -29,7 +29,7 @@ impl Repeats {
         false
     }
 
-    /// Forgets those whose time is over. Returns the ones that were repeated, and how often.
+    /// Removes expired windows. Returns the denials that were repeated in them, with their counts.
     pub(super) fn end(&mut self, now: u64) -> Vec<(String, u64)> {
         // The clock may have been set back.
         let over = self.0.extract_if(|_, window| now.abs_diff(window.began) >= WINDOW);

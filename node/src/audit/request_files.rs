@@ -1,4 +1,4 @@
-//! Writes the lines of requests to their files, and reads them a page at a time.
+//! Writes request records to their files, and reads them in pages.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead as _};
@@ -13,30 +13,30 @@ use trow_raft_types::ClusterId;
 use super::change_page::PAGE;
 use super::files::{Files, Part, count_lines, read_between};
 
-/// How often lines are made durable, in milliseconds.
+/// The interval between fsyncs, in milliseconds.
 const SYNC_EVERY: u64 = 1000;
-/// This file is there from the first line of a run until the node stops in order.
+/// A marker file that exists from the first record of a run until a clean shutdown.
 const RUNNING: &str = "running";
 
-/// A place in the requests of one node.
+/// A position in one node's request records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Cursor {
     file: u64,
     offset: u64,
 }
 
-/// The wanted lines between a place and `next`.
+/// The matching records between a cursor and `next`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RequestPage {
-    /// In the order in which they were written.
+    /// The records, in the order in which they were written.
     pub lines: Vec<String>,
-    /// Where to go on.
+    /// The cursor for the next page.
     pub next: Cursor,
 }
 
 pub(super) struct RequestFiles {
     files: Files,
-    /// What is missing and has no gap in the files yet: why, and how many lines if that is known.
+    /// Losses not yet recorded as gaps: the reason, and the number of records if known.
     losses: Vec<(String, u64)>,
     synced_at: u64,
     is_marked: bool,
@@ -53,14 +53,14 @@ impl RequestFiles {
         RequestFiles { files, losses, synced_at: 0, is_marked: was_killed }
     }
 
-    /// Notes that the node has run before, which is a gap if it has no files from then.
+    /// Records a gap if a node that has run before has no files from earlier runs.
     pub(super) fn has_run_before(&mut self) {
         if self.files.parts.is_empty() {
             self.lose("the node has no request records from before this start".to_owned(), 0);
         }
     }
 
-    /// Writes `lines`, after which `dropped` ones found no room in the queue.
+    /// Writes `lines`. `dropped` is the number of later records that did not fit in the queue.
     pub(super) fn write(&mut self, lines: &[u8], dropped: u64, cluster: ClusterId, node: &str) {
         self.files.print(cluster, lines);
         let mut rest = lines;
@@ -85,7 +85,7 @@ impl RequestFiles {
         }
     }
 
-    /// The gaps that could not be written yet.
+    /// Returns the gaps that could not be written yet.
     pub(super) fn gaps<'a>(&'a self, cluster: ClusterId, node: &'a str) -> impl Iterator<Item = Line<'a>> {
         self.losses.iter().map(move |(why, count)| {
             let mut gap = Line::gap(cluster, node, clock::now(), why.clone());
@@ -117,7 +117,7 @@ impl RequestFiles {
         }
     }
 
-    /// Syncs when it is time, and drops old files.
+    /// Syncs the files if due, and deletes old ones.
     pub(super) fn tend(&mut self, now: u64) {
         if now.abs_diff(self.synced_at) >= SYNC_EVERY {
             self.sync();
@@ -129,7 +129,7 @@ impl RequestFiles {
         self.files.drop_old(now);
     }
 
-    /// Unless all is on the disk, the next start reports a gap.
+    /// Syncs the files. Unless everything was written, the next start reports a gap.
     pub(super) fn close(&mut self) {
         self.sync();
         if self.losses.is_empty() {
@@ -151,12 +151,12 @@ impl RequestFiles {
         }
     }
 
-    /// The place after the last line.
+    /// Returns the position after the last record.
     pub(super) fn end(&self) -> Cursor {
         self.files.parts.last().map(|part| Cursor { file: part.number, offset: part.len }).unwrap_or_default()
     }
 
-    /// Where the lines after `from` are. Files with nothing but lines before `since` are passed over.
+    /// Locates the records after `from`, skipping files whose records are all older than `since`.
     pub(super) fn source(&self, from: Cursor, since: u64) -> io::Result<Source> {
         let parts = &self.files.parts;
         let too_old = parts.iter().rfind(|part| part.began_before(since)).map_or(1, |part| part.number);
@@ -188,14 +188,15 @@ fn cut_torn_line(part: &mut Part) -> io::Result<()> {
     part.truncate(lines.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at as u64 + 1))
 }
 
-/// Whether a whole line is that of a pull. Nearly all are, and this takes much less time than to parse them.
+/// Returns whether `text` is a complete pull record. Nearly all records are, and this is much faster than
+/// parsing them.
 fn is_pull(text: &[u8]) -> bool {
-    // The type is the fourth field, and those before it have no quotes in them.
+    // The type is the fourth field, and the values before it contain no quotes.
     let mut parts = text.split(|byte| *byte == b'"');
     text.ends_with(b"}}\n") && parts.nth(13) == Some(b"type") && parts.nth(1) == Some(kind::PULLED.as_bytes())
 }
 
-/// Where a page comes from. It is read without holding up the writer.
+/// The source of a page, which can be read without blocking the writer.
 pub(super) enum Source {
     File { file: File, from: Cursor, len: u64 },
     Dropped { next: Cursor, time: u64, why: &'static str },
@@ -222,7 +223,7 @@ impl Source {
         let wants_pulls = filter.wants(kind::PULLED);
         while page.next.offset < len && page.next.offset - from.offset < PAGE {
             text.clear();
-            // A file that somebody has cut short ends early.
+            // A file that was truncated externally ends early.
             let read = reader.read_until(b'\n', &mut text)? as u64;
             page.next.offset = if read == 0 { len } else { page.next.offset + read };
             if !wants_pulls && is_pull(&text) {

@@ -1,4 +1,4 @@
-//! Makes the lines of requests, and keeps them until they are written. This is on the path of every pull.
+//! Builds request records and queues them until they are written. Every pull runs this code.
 
 use std::borrow::Cow;
 use std::sync::Mutex;
@@ -15,24 +15,24 @@ use trow_raft_types::ClusterId;
 use super::repeats::Repeats;
 use super::{lock, queued_pull};
 
-/// The longest texts of clients, in bytes.
+/// The length limits for client-supplied strings, in bytes.
 pub(super) const NAME_MAX: usize = 512;
 const HEADER_MAX: usize = 160;
 const REASON_MAX: usize = 512;
-/// The most bytes that wait: some 70,000 pulls. Their lines take about twice as much while they are written.
+/// The queue's capacity in bytes, about 70,000 pulls. Formatting them takes about twice as much memory.
 pub(super) const QUEUE_MAX: usize = 16 << 20;
-/// No line is longer.
+/// An upper bound on the length of a record.
 const LINE_ROOM: usize = 32 << 10;
-/// With so many the writer is woken.
+/// The number of queued bytes at which the writer is woken.
 const QUEUE_MUCH: usize = 256 << 10;
 
 pub(super) struct RequestQueue {
     node: String,
-    /// Begins at random, so that ids differ between nodes and between starts.
+    /// Starts at a random value, so that IDs differ between nodes and between restarts.
     next_id: AtomicU64,
-    /// The lines, and how many found no room.
+    /// The queued records, and the number dropped because the queue was full.
     queued: Mutex<(Vec<u8>, u64)>,
-    /// Both empty: room for the next lines, and for their text.
+    /// Empty buffers for reuse: one for the next queue, and one for its formatted text.
     spare: Mutex<(Vec<u8>, Vec<u8>)>,
     repeats: Mutex<Repeats>,
 }
@@ -53,7 +53,7 @@ impl RequestQueue {
         &self.node
     }
 
-    /// Returns whether the writer should be woken.
+    /// Queues a record for `event`. Returns whether the writer should be woken.
     pub(super) fn record(&self, cluster: ClusterId, event: &RequestEvent<'_>, now: u64) -> bool {
         let request = request_id::current().map(|id| id.to_header());
         let request = request.as_ref().and_then(|id| id.to_str().ok()).unwrap_or_default();
@@ -76,7 +76,7 @@ impl RequestQueue {
         self.push(&line)
     }
 
-    /// Adds a line with a `count` for each refusal that was repeated, and whose time is over at `now`.
+    /// Queues a record with a `count` for each repeated denial whose window has expired at `now`.
     pub(super) fn end_repeats(&self, cluster: ClusterId, now: u64) {
         let ended = lock(&self.repeats).end(now);
         for (refusal, count) in ended {
@@ -86,7 +86,7 @@ impl RequestQueue {
         }
     }
 
-    /// Returns whether the writer should be woken.
+    /// Queues a record. Returns whether the writer should be woken.
     pub(super) fn push(&self, line: &Line<'_>) -> bool {
         let mut text = Vec::with_capacity(640);
         line.write(&mut text);
@@ -104,7 +104,7 @@ impl RequestQueue {
         before < QUEUE_MUCH && lines.len() >= QUEUE_MUCH
     }
 
-    /// Gives `write` the lines, and how many were dropped after them. Their memory is used again.
+    /// Passes the queued records to `write`, with the number dropped after them. The buffers are reused.
     pub(super) fn take(&self, write: impl FnOnce(&[u8], u64)) {
         let (spare, text) = &mut *lock(&self.spare);
         let (mut lines, dropped) = std::mem::replace(&mut *lock(&self.queued), (std::mem::take(spare), 0));
@@ -117,7 +117,7 @@ impl RequestQueue {
         *spare = lines;
     }
 
-    /// Makes lines of the pulls in `queued`, which has all other lines as their text.
+    /// Formats the encoded pulls in `queued`, and copies the other records, which are already JSON.
     fn format(&self, mut queued: &[u8], text: &mut Vec<u8>) {
         while !queued.is_empty() {
             if let Some(([cluster, id, time], request, event)) = queued_pull::take(&mut queued) {
@@ -167,7 +167,7 @@ fn describe<'a>(event: &RequestEvent<'a>, node: &'a str) -> (&'static str, Data<
     (kind, data)
 }
 
-/// Adds what an API server asked about.
+/// Adds the details of an admission review.
 fn describe_review<'a>(line: &mut Line<'a>, reviewed: &DeniedObject<'a>) {
     let DeniedObject { kind, namespace, name, image: judged, .. } = *reviewed;
     let owned = |text: String| Cow::Owned(cut(&text, NAME_MAX).into_owned());

@@ -1,4 +1,4 @@
-//! Copies lines to standard output, on a thread of its own: a reader that stalls must not hold up the files.
+//! Copies records to standard output on a dedicated thread, so that a stalled reader cannot block the files.
 
 use std::io::{self, Write as _};
 use std::sync::atomic::Ordering::Relaxed;
@@ -12,12 +12,12 @@ use trow_raft_types::ClusterId;
 
 use super::files::count_lines;
 
-/// The most bytes that wait for the reader.
+/// The maximum number of bytes queued for the reader.
 const QUEUE_MAX: usize = 16 << 20;
-/// How long a node that stops waits for it.
+/// The time to wait for the reader at shutdown.
 const LAST_WAIT: Duration = Duration::from_secs(1);
 
-/// Clones share the thread, which ends with the last of them.
+/// A handle to the output thread, which exits when the last clone is dropped.
 #[derive(Clone)]
 pub(super) struct Stdout {
     jobs: mpsc::Sender<Job>,
@@ -55,7 +55,7 @@ impl Stdout {
         }
     }
 
-    /// Waits a moment until all is printed.
+    /// Waits briefly for all queued records to be printed.
     pub(super) fn finish(&self) {
         let (confirm, confirmed) = mpsc::channel();
         let _ = self.jobs.send(Job::Confirm(confirm));
@@ -75,8 +75,8 @@ fn run(queue: mpsc::Receiver<Job>, counts: &Counts, node: &str) {
                     gap.data.count = Some(count);
                     gap.write(&mut lines);
                 }
-                // One write for each line, which a pipe keeps whole if Trow's own log goes there too. If it is closed,
-                // there is nobody to tell.
+                // Write each record separately, so that a pipe shared with Trow's own log keeps it intact. If the
+                // output is closed, there is nowhere to report the error.
                 let mut out = io::stdout().lock();
                 let _ = lines.split_inclusive(|byte| *byte == b'\n').try_for_each(|line| out.write_all(line));
             }

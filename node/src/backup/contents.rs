@@ -1,4 +1,4 @@
-//! Which images and blobs a backup has, as its metadata says.
+//! The images and blobs in a backup, according to its metadata.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,10 +9,10 @@ use trow_raft_types::{BackupId, ClusterId, Digest, PushOrder, RepoName, Tag};
 use super::{Description, FORMAT};
 use crate::image_layout::{Blob, Entry, Layout, LayoutError};
 
-/// The contents of one backup. What is cached from other registries is left out: their blobs are in no backup.
+/// The contents of one backup. Cached upstream images are excluded, because their blobs are never backed up.
 #[derive(Debug, Default)]
 pub struct Contents {
-    /// The blobs that have bytes.
+    /// The blobs that the cluster had not lost.
     pub blobs: Vec<Blob>,
     /// The blobs that the cluster had lost. The directory may have them from an earlier backup.
     lost: BTreeMap<Digest, LostBlob>,
@@ -27,7 +27,7 @@ pub struct Contents {
     cluster: ClusterId,
     level: u32,
     index: u64,
-    /// When the cluster's last successful backup before this one ended; 0 if it has recorded none.
+    /// The end time of the cluster's previous successful backup, or 0 if none is recorded.
     pub(super) previous_backup_at: u64,
 }
 
@@ -40,12 +40,12 @@ struct StoredManifest {
     absent_layers: Vec<Digest>,
 }
 
-/// What a directory has of the blobs that the cluster had lost when a backup was made.
+/// The directory's coverage of the blobs that the cluster had lost at the time of a backup.
 #[derive(Debug)]
 pub struct LostBlobs {
-    /// Those with an intact file, which an earlier backup has left.
+    /// The lost blobs for which an earlier backup left an intact file.
     pub found: Vec<Blob>,
-    /// Those that it lacks and an undeleted image needs. A backup with any is incomplete.
+    /// The lost blobs that the directory lacks and an undeleted image needs. Any makes the backup incomplete.
     pub missing: Vec<Digest>,
 }
 
@@ -57,10 +57,10 @@ struct LostBlob {
 }
 
 impl Contents {
-    /// Reads and checks the file `metadata`. `on_manifest` gets each manifest once, with its bytes.
+    /// Reads and verifies the file `metadata`. Calls `on_manifest` once for each manifest, with its bytes.
     ///
     /// # Errors
-    /// The file is missing, damaged or of a later version, or `on_manifest` failed.
+    /// Fails if the file is missing, corrupt or from a later version, or if `on_manifest` fails.
     pub fn read(
         layout: &Layout,
         metadata: Blob,
@@ -128,17 +128,17 @@ impl Contents {
         }
     }
 
-    /// The files of the manifests. A restore does not need them, since the metadata has their bytes too.
+    /// Returns the manifest files. A restore does not need them, because the metadata also contains their bytes.
     pub fn manifest_files(&self) -> impl Iterator<Item = Blob> {
         self.manifest_sizes.iter().map(|(&digest, &size)| Blob { digest, size })
     }
 
-    /// The blobs that the cluster had lost.
+    /// Returns the blobs that the cluster had lost.
     pub fn lost_blobs(&self) -> impl Iterator<Item = Blob> {
         self.lost.iter().map(|(&digest, lost)| Blob { digest, size: lost.size })
     }
 
-    /// Looks for the lost blobs in `layout`, and reads those that are there.
+    /// Looks for the lost blobs in `layout`, and verifies those that it finds.
     pub fn find_lost(&self, layout: &Layout) -> LostBlobs {
         let (found, absent): (Vec<Blob>, _) =
             self.lost_blobs().partition(|blob| layout.check(*blob, |_| ()).is_ok());
@@ -146,12 +146,12 @@ impl Contents {
         LostBlobs { found, missing: missing.collect() }
     }
 
-    /// The files of all manifests, and of the blobs that the cluster had.
+    /// Returns the files of all manifests, and of all blobs that were not lost.
     pub fn files(&self) -> impl Iterator<Item = Blob> {
         self.blobs.iter().copied().chain(self.manifest_files())
     }
 
-    /// The index of the layout: an entry for each tag, and one for each manifest that has none.
+    /// Returns the layout's index: an entry for each tag, and one for each untagged manifest.
     pub(super) fn entries(&self) -> Vec<Entry> {
         let entry = |repo: &RepoName, tag: Option<&Tag>, digest: Digest, order: Option<PushOrder>| {
             let manifest = self.manifests.get(&(repo.clone(), digest))?;
@@ -175,7 +175,7 @@ impl Contents {
             .collect()
     }
 
-    /// The description of a backup with these contents.
+    /// Builds the description of a backup with these contents.
     pub fn describe(&self, id: BackupId, began_at: String, metadata: Blob, lost: &LostBlobs) -> Description {
         let blobs = || self.blobs.iter().chain(&lost.found);
         Description {

@@ -9,42 +9,44 @@ use trow_raft_types::{BackupId, ClusterId, Digest};
 
 use crate::image_layout::{Blob, LayoutError, read_json};
 
-/// The format of backups that this version writes.
+/// The backup format version that this binary writes.
 pub const FORMAT: u32 = 1;
 
-/// What a backup is. A restore goes by `format`, `id`, `metadata` and the policy in `documents`; the rest is for people.
+/// The description of a backup. A restore uses `format`, `id`, `metadata` and the policy in
+/// `documents`. The other
+/// fields are informational.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Description {
     /// See [`FORMAT`].
     pub format: u32,
-    /// Random.
+    /// The backup's random ID.
     pub id: BackupId,
-    /// It has everything that was acknowledged before this time, in RFC 3339.
+    /// The start time in RFC 3339. The backup contains everything acknowledged before this time.
     pub began_at: String,
-    /// The cluster that it is of.
+    /// The cluster that was backed up.
     pub cluster_id: ClusterId,
     /// That cluster's feature level.
     pub level: u32,
-    /// The last log entry that it has.
+    /// The last log entry included.
     pub log_id: u64,
-    /// The file with the rows of the state.
+    /// The file with the rows of the metadata store.
     pub metadata: Blob,
-    /// How many repositories have manifests.
+    /// The number of repositories with manifests.
     pub repositories: u64,
-    /// How many manifests these have.
+    /// The number of manifests.
     pub manifests: u64,
-    /// How many tags.
+    /// The number of tags.
     pub tags: u64,
-    /// How many blobs.
+    /// The number of blobs.
     pub blobs: u64,
-    /// Their bytes.
+    /// The total size of the blobs in bytes.
     pub bytes: u64,
-    /// The blobs that the cluster had lost already.
+    /// The blobs that the cluster had already lost.
     pub lost_blobs: Vec<Digest>,
     /// The earlier backups in the directory that have changes which the cluster lost in a rollback.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rolled_back: Vec<String>,
-    /// Copies of the documents that people wrote, such as `policy`.
+    /// Copies of the user-written policies, such as `policy`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub documents: BTreeMap<String, String>,
 }

@@ -1,9 +1,10 @@
-//! Deletes old backups and their files. As on a node, deleting a file needs evidence.
+//! Deletes old backups and their files. As on a node, deleting a file requires evidence.
 //!
-//! The evidence is that a backup lists the file and a later state of the same history does not, so the cluster has deleted
-//! it. Two things lack that evidence, and are kept for `gc.grace` of the cluster's time after they were first found:
+//! The evidence is that a backup lists the file and a later state of the same history does not, which shows that
+//! the cluster has deleted it. Two cases lack that evidence, and are kept for `gc.grace` of cluster time after
+//! they are first found:
 //!
-//! - a backup that no later state continues, as after a recovery from a stale survivor or a rollback;
+//! - a backup that no later state descends from, as after a recovery from a stale survivor or a rollback;
 //! - a file that no readable backup lists.
 //!
 //! The file of a blob that the cluster has lost is needed by every backup that lists the blob.
@@ -21,40 +22,41 @@ use trow_raft_types::{ClusterId, Digest};
 use super::{Backups, Contents, DESCRIPTIONS, Description};
 use crate::image_layout::{LayoutError, LayoutWriter, read_json};
 
-/// Beside the descriptions. Without it, every grace period starts again.
+/// The file of running grace periods, next to the descriptions. If it is lost, every grace period restarts.
 const PENDING: &str = "pending-deletion.json";
 
-/// What to prune by.
+/// The parameters for pruning.
 pub struct Pruning {
-    /// How many of the newest backups are kept.
+    /// The number of most recent backups to keep.
     pub keep: usize,
-    /// Of the cluster that is being backed up. A node of an earlier version does not report it, and then nothing is deleted
-    /// without evidence.
+    /// The history of the cluster being backed up. Earlier versions do not report it, in which case nothing is
+    /// deleted without evidence.
     pub history: Option<ClusterHistory>,
     /// The files that unfinished attempts of this run have listed.
     pub attempted: HashSet<Digest>,
     /// Whether this run has written its description. Until then it needs the files in `attempted`.
     pub is_finished: bool,
-    /// Backups are deleted only if that frees this many bytes.
+    /// Backups are deleted only if that frees at least this many bytes.
     pub must_free: u64,
 }
 
-/// What pruning has done.
+/// The result of pruning.
 #[derive(Debug, Default, Serialize)]
 pub struct Pruned {
     /// The backups that were deleted.
     pub removed: Vec<String>,
     /// The backups that are kept for the grace period, although they are not among the newest.
     pub retained: Vec<String>,
-    /// How many files that no backup lists are kept for the grace period.
+    /// The number of files that no backup lists and that are kept for the grace period.
     pub unknown_files: u64,
 }
 
 impl Backups {
-    /// Deletes the backups before the newest `keep`, and the files that no remaining backup needs.
+    /// Deletes all but the newest `keep` backups, and the files that no remaining backup needs.
     ///
     /// # Errors
-    /// The disk fails, or one of the newest backups cannot be read. Nothing is deleted then, since its files are unknown.
+    /// Fails on an I/O error, or if one of the newest backups is unreadable. In that case nothing is deleted,
+    /// because the files that it needs are unknown.
     pub fn prune(&self, _only_writer: &LayoutWriter, pruning: Pruning) -> Result<Pruned, LayoutError> {
         let (names, layout, descriptions) = (self.names()?, self.layout(), self.dir.join(DESCRIPTIONS));
         let (old, newest) = names.split_at(names.len().saturating_sub(pruning.keep));
@@ -63,7 +65,7 @@ impl Backups {
             true => deleted_by_cluster.extend(&pruning.attempted),
             false => needed.extend(&pruning.attempted),
         }
-        // Only a backup that can be read is evidence for those before it.
+        // Only a readable backup is evidence for earlier ones.
         let mut later = Vec::new();
         for name in newest {
             let (description, files) = self.read_files(name)?;
@@ -110,14 +112,14 @@ impl Backups {
         for path in deletable.iter().map(|digest| layout.path(digest)) {
             fs::remove_file(&path).map_err(LayoutError::disk(&path))?;
         }
-        // If this fails, as on a full disk, the grace periods that began now begin again with the next run.
+        // If this fails, as on a full disk, the grace periods restart with the next run.
         if grace.save(&descriptions).is_err() {
             let _ = atomic_file::remove(&descriptions, PENDING);
         }
         Ok(pruned)
     }
 
-    /// A backup's description, and every file that a restore of it would use if it is there.
+    /// Returns a backup's description, and every file that restoring it would use if present.
     fn read_files(&self, name: &str) -> Result<(Description, Vec<Digest>), LayoutError> {
         let description = self.read(name)?.description;
         let contents = Contents::read(&self.layout(), description.metadata, |_, _| Ok(()))?;
@@ -126,7 +128,7 @@ impl Backups {
     }
 }
 
-/// Whether one of the `later` backups, or the cluster itself, has every log entry that `backup` has.
+/// Returns whether one of the `later` backups, or the cluster itself, has every log entry that `backup` has.
 fn is_continued(
     name: &String,
     backup: &Description,
@@ -141,14 +143,14 @@ fn is_continued(
         || history.is_some_and(|history| history.restored_from == Some(backup.id))
 }
 
-/// When each backup or file was first found without evidence, by its name or digest, in the time of one cluster.
+/// The cluster time at which each backup or file was first found without evidence, by name or digest.
 #[derive(Default, Serialize, Deserialize)]
 struct Pending {
     cluster_id: ClusterId,
     since_ms: BTreeMap<String, u64>,
 }
 
-/// The grace periods that earlier runs began, and those that are still running after this one.
+/// The grace periods that earlier runs started, and those that are still running after this one.
 struct Grace<'h> {
     history: Option<&'h ClusterHistory>,
     earlier: BTreeMap<String, u64>,
@@ -163,7 +165,7 @@ impl<'h> Grace<'h> {
         Grace { history, earlier, running: BTreeMap::new() }
     }
 
-    /// Whether the grace period of `item` is over. It begins now if no earlier run has begun it.
+    /// Returns whether the grace period of `item` has expired. Starts it now if no earlier run has.
     fn is_over(&mut self, item: &str) -> bool {
         let Some(ClusterHistory { time_ms, grace_ms, .. }) = self.history else { return false };
         let since = self.earlier.get(item).copied();

@@ -1,13 +1,14 @@
-//! Detects that a cluster was rolled back to before one of its backups, as a restore of volume snapshots does.
+//! Detects that a cluster was rolled back to before one of its backups, as by a restore of volume snapshots.
 //!
-//! The cluster keeps its id, and its log index soon catches up. But it has forgotten that the backup succeeded.
+//! The cluster keeps its ID, and its log index soon catches up. However, it no longer has the record of that
+//! backup's success.
 
 use trow_raft_types::command::DATA_SAFETY_LEVEL;
 
 use super::{Backups, Contents, Description};
 
 impl Backups {
-    /// Those of the `earlier` backups, oldest first, that have changes which the cluster of the `new` one has lost.
+    /// Returns the `earlier` backups, oldest first, that have changes which the cluster of `new` has lost.
     pub(super) fn rolled_back(
         &self,
         earlier: &[String],
@@ -29,7 +30,7 @@ impl Backups {
         earlier.iter().filter(|name| found.contains(name)).cloned().collect()
     }
 
-    /// Whether the cluster, as of `now`, lacks the record of this backup's success or of an earlier one's.
+    /// Returns whether the cluster, as of `now`, lacks the record of this backup's success or of an earlier one's.
     fn is_forgotten(&self, backup: &Description, now: &Contents) -> bool {
         let Ok(then) = Contents::read(&self.layout(), backup.metadata, |_, _| Ok(())) else { return false };
         let was_recorded = backup.level >= DATA_SAFETY_LEVEL && backup.lost_blobs.is_empty();

@@ -1,7 +1,7 @@
-//! The state that the cluster agrees on, as the parts of a node that work with blobs use it.
+//! The interface through which the blob modules access the metadata.
 //!
-//! They do not use the handle [`Metadata`] itself, so that tests can run several nodes in one process without
-//! Raft, see `sim.rs`.
+//! They do not use [`Metadata`] directly, so that tests can run several nodes in one process without Raft. See
+//! `sim.rs`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,20 +20,20 @@ const READ_WAIT: Duration = Duration::from_secs(5);
 /// Proposes a command on behalf of the named actor.
 pub type Propose = dyn Fn(&str, Command) -> BoxFuture<'static, Result<Applied, ProposeError>> + Send + Sync;
 
-/// The agreed state through this node, and how to change it. Cheap to clone.
+/// A handle to read and change the metadata through this node. Cheap to clone.
 #[derive(Clone)]
 pub struct AgreedState {
     /// This node.
     pub me: NodeId,
-    /// The state as it is applied on this node now, which may be behind.
+    /// Returns the locally applied metadata, which may be stale.
     pub view: Arc<dyn Fn() -> Result<View, StateError> + Send + Sync>,
-    /// The state with everything that was acknowledged before the call, which takes a quorum.
+    /// Performs a linearizable read, which requires a quorum.
     pub confirmed: Arc<dyn Fn() -> BoxFuture<'static, Result<View, Unconfirmed>> + Send + Sync>,
-    /// Proposes, and waits for the outcome.
+    /// Proposes a command and waits for its outcome.
     pub propose: Arc<Propose>,
-    /// Changes whenever this node applied log entries.
+    /// Notified whenever this node applies log entries.
     pub applied: watch::Receiver<u64>,
-    /// What they changed.
+    /// The objects that those entries changed.
     pub changes: Arc<Changes>,
     /// The blobs that were garbage-collected, and whose files this node may still have.
     pub collected: Arc<Collected>,

@@ -1,8 +1,7 @@
-//! Which nodes to ask for a blob, and which to ask to hold one, in which order.
+//! Orders the nodes to read a blob from and to write a new replica to.
 //!
-//! Reads, repair and commits all use these orders. They follow from the agreed state and from which nodes are
-//! healthy, and nothing is asked here. Always holds: every member but this node is asked for a blob in the
-//! end, so that one that is anywhere is found.
+//! Reads, repair and commits all use these orders. They depend only on the metadata and on peer health, and
+//! need no requests. Invariant: the read order includes every other member, so any existing replica is found.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,46 +10,46 @@ use trow_raft_state::{StateError, View};
 use trow_raft_types::member::write_quorum_members;
 use trow_raft_types::{Member, MemberState, NodeId, Partition};
 
-/// A peer that was heard of within this time is taken for healthy. Status is polled every 500 ms.
+/// A peer is healthy if it was in contact within this time. Status is polled every 500 ms.
 pub const HEALTHY: Duration = Duration::from_millis(1600);
 
-/// The members, and which of them hold new blobs: not those that join or leave.
+/// The members, and the subset that stores new blobs, which excludes joining and leaving members.
 #[derive(Clone, Debug)]
 pub struct Members {
-    /// Everybody in the agreed table.
+    /// All members in the metadata.
     pub all: Vec<Member>,
-    /// Whose word counts as evidence.
+    /// The members whose evidence counts towards the write quorum.
     pub counted: BTreeSet<NodeId>,
 }
 
 impl Members {
-    /// As `view` has them.
+    /// Reads the members from `view`.
     pub fn of(view: &View) -> Result<Members, StateError> {
         Ok(Members::at(view.members()?, view.level()?))
     }
 
-    /// In a cluster at feature `level`.
+    /// Builds the members of a cluster at feature `level`.
     pub fn at(all: Vec<Member>, level: u32) -> Members {
         Members { counted: write_quorum_members(&all, level), all }
     }
 }
 
-/// How long each peer has been silent; `None` when it was never heard.
+/// Returns the time since the last contact with a peer, or `None` if there was none.
 pub type Silence<'a> = &'a dyn Fn(NodeId) -> Option<Duration>;
 
-/// Whether a node's disk is to be spared.
+/// Returns whether a node's disk is slow and should be avoided.
 pub type IsSlow<'a> = &'a dyn Fn(NodeId) -> bool;
 
-/// Whether the peer was heard of lately.
+/// Returns whether the peer was in contact recently.
 pub fn is_healthy(silence: Silence<'_>, node: NodeId) -> bool {
     silence(node).is_some_and(|quiet| quiet < HEALTHY)
 }
 
-/// The order in which the other members are asked for a blob's bytes.
+/// Returns the order in which to try the other members when reading a blob.
 ///
-/// Owners that are ready come first, then other owners, former owners (`sources`), nodes that hold it `away`
-/// from its owners, and all others. But every healthy node comes before every silent one: a dead owner costs
-/// a timeout, and a healthy node that does not have the blob only a round trip.
+/// Ready owners come first, then other owners, former owners (`sources`), nodes with an `away` replica, and
+/// the rest. However, every healthy node precedes every unreachable one: a dead owner costs a timeout, while a
+/// healthy node without the blob costs only a round trip.
 pub fn to_read(
     me: NodeId,
     partition: &Partition,
@@ -78,13 +77,13 @@ pub fn slow_last(order: &mut [NodeId], silence: Silence<'_>, is_slow: IsSlow<'_>
     order.sort_by_cached_key(|node| (!is_healthy(silence, *node), is_slow(*node)));
 }
 
-/// The order in which members are asked to hold a copy of a new blob, besides those in `taken`.
+/// Returns the order in which to ask members, other than `taken`, to store a replica of a new blob.
 ///
-/// Only members whose word counts as evidence are asked. Healthy ones in a zone that none of `taken` is in
-/// come first, so that the copies of a write quorum span two zones when two are up; then other healthy ones,
-/// then those not heard of lately. Among equals, slow disks come last: a second zone is worth more than speed.
-/// Then `preferred` (the blob's owners, once the digest is known) come first, and then
-/// the number `random` decides, so that the load spreads.
+/// Only members that count towards the write quorum are included. Healthy members in a zone not yet in `taken`
+/// come first, so that a write quorum spans two zones when two are up. Other healthy members follow, then
+/// unreachable ones. Within each group, slow disks come last, because a second zone matters more than speed.
+/// Remaining ties go to `preferred` (the blob's owners, once the digest is known), and are then broken by
+/// `random` to spread the load.
 pub fn to_hold(
     taken: &[NodeId],
     preferred: &[NodeId],

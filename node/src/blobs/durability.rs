@@ -1,10 +1,10 @@
-//! Makes a pushed blob durable: a write quorum of members holds it, and then the cluster commits it.
+//! Makes a pushed blob durable: a write quorum stores it, and then the cluster commits it.
 //!
-//! The node that takes an upload (its *home*) and those that write the same bytes (its *mirrors*) are such a quorum
-//! already. Other members are asked only if one of these failed (`missing_holders`).
+//! An upload's coordinator and its replicas already form a write quorum. Other members are involved only if one
+//! of them failed (`replicator`).
 //!
-//! A commit needs the evidence of W members, each in the current generation of its store. That is so even for a blob
-//! that the state knows: the copies just made may be the only ones left.
+//! A commit needs evidence from W members, each in its store's current generation. This applies even to a blob
+//! that the metadata already lists, because the new replicas may be the only ones left.
 
 mod evidence;
 mod local;
@@ -25,18 +25,17 @@ pub use local::LocalHolder;
 pub use missing_holders::MissingHolders;
 use missing_holders::Needed;
 
-/// How often evidence is gathered before the client is told to come back.
+/// The maximum number of commit attempts before the client is told to retry.
 const ATTEMPTS: u32 = 16;
-/// The wait before the second attempt. Each further one is twice as long, up to [`LONGEST`]. The evidence of
-/// a member that has just started does not count until its new generation is agreed on, which takes some
-/// commits of the log.
+/// The delay before the second attempt. It doubles with each attempt, up to [`MAX_BACKOFF`]. The evidence of a
+/// member that has just started counts only once its new generation is committed, which takes several entries.
 const PAUSE: Duration = Duration::from_millis(50);
 const LONGEST: Duration = Duration::from_secs(1);
-/// After this long no further attempt is begun.
+/// The time after which no further attempt starts.
 const PATIENCE: Duration = Duration::from_secs(15);
 
-/// Commits the blob into `repo`, on the evidence in `finished` and of as many further members as it takes.
-/// Evidence that went stale is gathered again as long as members can be reached.
+/// Commits the blob to `repo` with the evidence in `finished`, replicating it to more members if necessary.
+/// Stale evidence is collected again while members are reachable.
 pub async fn commit(
     agreed: &AgreedState,
     missing_holders: &MissingHolders,
@@ -91,8 +90,8 @@ pub async fn commit(
     }))
 }
 
-/// The commit of an upload that is gone, if the blob is in `repo`: the client repeats a request whose reply
-/// it did not see.
+/// Returns a successful commit if the blob is already in `repo`. This serves a client that retries its final
+/// request after the response was lost and the upload has ended.
 pub async fn committed_before(
     agreed: &AgreedState,
     repo: &RepoName,

@@ -1,4 +1,4 @@
-//! Errors of the store and of peers as faults, which nodes tell each other, and faults as errors for clients.
+//! Converts store and peer errors to the faults that nodes exchange, and faults to client errors.
 
 use std::error::Error;
 use std::io;
@@ -10,7 +10,7 @@ use crate::blobs::peers::PeerError;
 use crate::blobs::peers::wire::Fault;
 use crate::blobs::store::{HoldError, StoreError};
 
-/// A failure of the store, which is logged here.
+/// Converts a store error, and logs it unless the disk is full.
 pub(super) fn store_fault(error: StoreError) -> Fault {
     match error {
         StoreError::NoSpace => Fault::NoSpace,
@@ -21,7 +21,7 @@ pub(super) fn store_fault(error: StoreError) -> Fault {
     }
 }
 
-/// The reason why bytes cannot be held.
+/// Converts an error from persisting a staged blob.
 pub(super) fn hold_fault(error: HoldError) -> Fault {
     match error {
         HoldError::DigestMismatch { .. } => Fault::DigestMismatch,
@@ -29,7 +29,7 @@ pub(super) fn hold_fault(error: HoldError) -> Fault {
     }
 }
 
-/// What a peer answered, or that it cannot be reached.
+/// Returns the peer's fault, or `Unavailable` if the peer is unreachable.
 pub(super) fn peer_fault(error: PeerError) -> Fault {
     match error {
         PeerError::Fault(fault) => fault,
@@ -37,7 +37,7 @@ pub(super) fn peer_fault(error: PeerError) -> Fault {
     }
 }
 
-/// What the client is told.
+/// Converts a fault to the error that the client receives.
 pub(super) fn upload_error(fault: Fault) -> UploadError {
     match fault {
         Fault::Unknown | Fault::Stale { .. } => UploadError::Unknown,

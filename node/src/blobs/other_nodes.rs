@@ -1,6 +1,6 @@
-//! The other nodes, as repair and removal use them: to fetch blobs, and to ask who holds them.
+//! The peer operations that repair and removal use: fetching, confirming and verifying blobs.
 //!
-//! Tests have their own, see `sim.rs`.
+//! Tests provide their own implementation. See `sim.rs`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,35 +10,36 @@ use trow_api_oci::ByteStream;
 use trow_raft_consensus::SinceContact;
 use trow_raft_types::{Digest, Evidence, NodeId};
 
-/// Gets all bytes of a blob from a node. The caller verifies them.
+/// Fetches a whole blob from a node. The caller must verify it.
 pub type FetchFn =
     Arc<dyn Fn(NodeId, Digest) -> BoxFuture<'static, Result<ByteStream, String>> + Send + Sync>;
 
-/// Asks a node to acknowledge blobs. The answers are in the order of the digests, and `None` where the node does not hold
-/// the blob. After an error it is not known what it holds.
+/// Requests a node's evidence for blobs. The results are in the order of the digests, with `None` for blobs
+/// that the node does not store. After an error, it is unknown which blobs it stores.
 pub type ConfirmFn = Arc<
     dyn Fn(NodeId, Vec<Digest>) -> BoxFuture<'static, Result<Vec<Option<Evidence>>, String>> + Send + Sync,
 >;
 
-/// Asks a node whether its file of a blob is intact. It reads the whole file, unless it has verified it within the given time.
+/// Asks a node whether its replica is intact. The node reads the whole file, unless it has verified it within
+/// the given time.
 pub type VerifyFn =
     Arc<dyn Fn(NodeId, Digest, Duration) -> BoxFuture<'static, Result<bool, String>> + Send + Sync>;
 
-/// The other nodes. Every call ends within a bounded time.
+/// Operations on peers. Every call completes within a bounded time.
 #[derive(Clone)]
 pub struct OtherNodes {
-    /// Gets a blob.
+    /// Fetches a blob.
     pub fetch: FetchFn,
-    /// Asks for evidence.
+    /// Requests evidence.
     pub confirm: ConfirmFn,
-    /// Asks for a complete check.
+    /// Requests a full verification.
     pub verify: VerifyFn,
-    /// How long each has been silent.
+    /// Returns the time since the last contact with a peer.
     pub silence: SinceContact,
 }
 
 impl OtherNodes {
-    /// Asks several nodes at once, each about its digests. A node that does not answer has no answers in the result.
+    /// Requests evidence from several nodes concurrently. The result list of a node that fails is empty.
     pub async fn confirm_all(
         &self,
         questions: impl IntoIterator<Item = (NodeId, Vec<Digest>)>,

@@ -1,9 +1,8 @@
-//! What nodes ask each other about blobs, over HTTP/1.1 with certificates on both sides.
+//! The client side of the blob protocol between nodes, over HTTP/1.1 with mutual TLS.
 //!
-//! [`PeerBlobs`] asks: a file here for each kind of question. What a node answers is in [`crate::blobs`] and
-//! in [`crate::proxy::cache`], which use this module and not the other way round. [`wire`] has the forms of
-//! both. Whom to ask is the caller's choice, and so is the check of digests: nothing that arrives is trusted
-//! here.
+//! [`PeerBlobs`] is the client, with one file for each kind of request. The handlers are in [`crate::blobs`]
+//! and [`crate::proxy::cache`], which depend on this module. [`wire`] defines the messages. The caller chooses
+//! the peer and verifies digests: this module trusts nothing that it receives.
 
 pub(crate) mod answer;
 mod blobs;
@@ -26,24 +25,23 @@ pub use client::Call;
 pub use client::{LONG, PeerBlobs, QUICK};
 use wire::Fault;
 
-/// Why a peer did not do what it was asked.
+/// The reason why a request to a peer failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum PeerError {
-    /// It did not answer, so that it may have done it or not.
+    /// The peer did not respond, so the outcome is unknown.
     #[error("{node} did not respond: {why}")]
     Unreachable {
-        /// Who.
+        /// The peer.
         node: NodeId,
-        /// For the log.
+        /// The cause, for logging.
         why: String,
     },
-    /// It said no, and why.
+    /// The peer responded with an error.
     #[error(transparent)]
     Fault(#[from] Fault),
 }
 
-/// A body of what `stream` yields. An error in it breaks the connection off, so that nobody takes the part
-/// for the whole.
+/// Wraps `stream` in a body. An error aborts the connection, so that partial data is never taken as complete.
 pub(crate) fn body_of(stream: impl Stream<Item = std::io::Result<bytes::Bytes>> + Send + 'static) -> Body {
     Body::from_stream(stream)
 }

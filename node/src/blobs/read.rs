@@ -1,8 +1,7 @@
-//! Reading a blob of the cluster through this node, wherever its bytes are.
+//! Reads a blob through this node, from whichever node stores it.
 //!
-//! The copy on this disk comes first, then other nodes in the order of [`candidates::to_read`]; slow disks
-//! come last, also this one. What others send is not kept on this disk; small blobs are read whole and stay
-//! in memory for the next reader.
+//! The local replica is tried first, then the peers in [`candidates::read_order`]. Slow disks, including this
+//! node's, come last. Data from peers is not written to disk. Small blobs are read whole and cached in memory.
 
 pub mod resuming;
 
@@ -23,16 +22,16 @@ use crate::blobs::peers::PeerBlobs;
 use crate::blobs::store::{ReadError, SMALL, Store};
 use resuming::{Broken, ResumingReader, Source, Sources};
 
-/// Every node is asked this often before the bytes are given up: a copy may move from one node to another
-/// while they are asked, so that each of them says no.
+/// The number of times that every node is tried. A replica may move between nodes during a round, so that each
+/// of them reports a miss.
 const ROUNDS: u32 = 4;
-/// The wait before each further round, times its number.
+/// The delay before each further round, multiplied by the round's number.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Opens `range` of the blob of `size` bytes.
+/// Opens `range` of a blob of `size` bytes.
 ///
 /// # Errors
-/// [`ReadBlobError::NotHere`] when no node gives its first byte.
+/// [`ReadBlobError::NotHere`] if no node provides the first byte.
 pub(super) async fn open(
     (me, store, agreed, peers): (NodeId, &Store, &AgreedState, &PeerBlobs),
     digest: &Digest,
@@ -52,13 +51,12 @@ pub(super) async fn open(
         queue: VecDeque::new(),
         round: 0,
     };
-    // Boxed, or each read from memory would copy a future that has room for this.
+    // Boxed, because otherwise every read from memory would copy this large future.
     Box::pin(first_byte_and_rest(ResumingReader::new(holders, *digest, size, range))).await
 }
 
 async fn first_byte_and_rest(mut reader: ResumingReader<Holders>) -> Result<ByteStream, ReadBlobError> {
-    // The first byte is fetched before anything is promised: until then the client can try another node as
-    // well.
+    // Fetch the first byte before committing to a response. Until then, the client can still try another node.
     match reader.next().await {
         Ok(first) => Ok(Box::pin(stream::iter(first.map(Ok)).chain(reader.into_stream()))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Err(ReadBlobError::NotHere),
@@ -66,17 +64,17 @@ async fn first_byte_and_rest(mut reader: ResumingReader<Holders>) -> Result<Byte
     }
 }
 
-/// The bytes `range` of a small blob that is in memory.
+/// Returns `range` of a small blob if it is cached in memory.
 pub fn from_memory(store: &Store, digest: &Digest, size: u64, range: &Range<u64>) -> Option<ByteStream> {
     let bytes = if size <= SMALL { store.small().get(digest) } else { None };
     let bytes = bytes.filter(|bytes| bytes.len() as u64 == size)?;
     Some(once(bytes.slice(range.start.min(size) as usize..range.end.min(size) as usize)))
 }
 
-/// The bytes `range` of the copy on this disk, each chunk of which is checked as it is read.
+/// Opens `range` of the local replica. Each chunk is verified as it is read.
 ///
 /// # Errors
-/// There is none, or it is damaged or cannot be read.
+/// The replica is missing, corrupt or unreadable.
 pub async fn from_disk(
     store: &Store,
     digest: &Digest,
@@ -95,7 +93,7 @@ fn once(bytes: Bytes) -> ByteStream {
     Box::pin(stream::iter((!bytes.is_empty()).then_some(Ok(bytes))))
 }
 
-/// The nodes that may hold a blob, this one included.
+/// The nodes that may store a blob, including this one.
 struct Holders {
     me: NodeId,
     store: Store,
@@ -103,7 +101,7 @@ struct Holders {
     peers: PeerBlobs,
     digest: Digest,
     size: u64,
-    /// Those that are still to be asked in this round.
+    /// The nodes not yet tried in this round.
     queue: VecDeque<NodeId>,
     round: u32,
 }
@@ -119,7 +117,7 @@ impl Sources for Holders {
             if self.round == ROUNDS {
                 return Err(io::Error::new(io::ErrorKind::NotFound, "no replica can serve the blob"));
             }
-            // Even a sleep of no time lasts until the timer's next tick, a millisecond or two.
+            // Even a zero-length sleep lasts until the next timer tick, a millisecond or two.
             if self.round > 0 {
                 tokio::time::sleep(PAUSE * self.round).await;
             }
@@ -131,7 +129,7 @@ impl Sources for Holders {
     fn broke_off(&mut self, Broken { node, at, gave_bytes, why }: Broken) -> io::Result<()> {
         warn!(%node, digest = %self.digest, at, error = why, "blob transfer from peer interrupted, resuming from another replica");
         if gave_bytes {
-            // A source that gave bytes earns the others all rounds again.
+            // Progress resets the round counter.
             self.round = 0;
         }
         Ok(())
@@ -143,7 +141,7 @@ impl Sources for Holders {
 }
 
 impl Holders {
-    /// The bytes from one node, if it has them.
+    /// Opens `range` on `node`, or returns `None` if that fails.
     async fn ask(&self, node: NodeId, range: Range<u64>) -> Option<ByteStream> {
         let digest = &self.digest;
         if node == self.me {
@@ -175,7 +173,7 @@ impl Holders {
         }
     }
 
-    /// This node, then its peers in the order to ask them.
+    /// Returns this node and its peers, in the order to try them.
     fn in_order(&self) -> Result<Vec<NodeId>, StateError> {
         let view = (self.agreed.view)()?;
         let away = view.blob(&self.digest)?.map(|blob| blob.away).unwrap_or_default();
@@ -183,7 +181,7 @@ impl Holders {
         let silence = |node| if node == self.me { Some(Duration::ZERO) } else { self.peers.silence(node) };
         let peers = candidates::to_read(self.me, &partition, &away, &view.members()?, &silence);
         let mut order: Vec<NodeId> = std::iter::once(self.me).chain(peers).collect();
-        // A copy on this disk saves the network, so it takes more to pass it over.
+        // The local replica saves a network transfer, so it is passed over only if its disk is slow, not just behind.
         let disks = self.peers.disks();
         let is_slow = |node| if node == self.me { disks.is_slow(node) } else { disks.is_behind(node) };
         candidates::slow_last(&mut order, &silence, &is_slow);

@@ -1,14 +1,15 @@
-//! Deletes the blob files that this node need not keep. `store/delete.rs` has the evidence that each deletion needs.
+//! Deletes the blob files that this node no longer needs. `store/delete.rs` defines the required evidence.
 //!
 //! Collected blobs and surplus replicas are deleted in three steps:
 //!
-//! 1. `search.rs` finds candidates, after each change of the state and every hour in the whole store.
-//! 2. `fence.rs` begins a new generation of the store, which invalidates earlier confirmations. They may have been given for
+//! 1. `search.rs` finds candidates after each metadata change, and in a full scan every hour.
+//! 2. `fence.rs` starts a new store generation. This invalidates earlier confirmations, which may belong to
 //!    blobs that are about to be committed.
-//! 3. `unlink.rs` asks the owners whether they have the blobs, and deletes each under its lock, with the state of that moment.
+//! 3. `unlink.rs` requests the owners' confirmations, and deletes each blob under its lock after checking the
+//!    current metadata.
 //!
-//! `unknown.rs` handles files that the metadata does not list, `purged.rs` purges, and `recheck.rs` quarantined and unreadable
-//! files. `report.rs` and `peers.rs` serve `trow gc`. Cached blobs are for `proxy/eviction.rs`.
+//! `unknown.rs` handles files that the metadata does not list, `purged.rs` purges, and `recheck.rs` quarantined
+//! and unreadable files. `report.rs` and `peers.rs` serve `trow gc`. Cache eviction handles cached blobs.
 
 mod error;
 mod fence;
@@ -50,22 +51,22 @@ use trow_api_admin::text::with_causes;
 use unlink::Unlinker;
 use worklist::{Portion, Worklist};
 
-/// How often the whole store is searched.
+/// The interval between full scans of the store.
 const FULL: Duration = Duration::from_secs(3600);
-/// The least time between two passes. Each may fence the store, which voids evidence that uploads are about to use.
+/// The minimum interval between passes. Each may fence the store, which invalidates the evidence of uploads.
 const PAUSE: Duration = Duration::from_secs(3);
-/// After a quiet time, how long to wait for more to remove before the first fence.
+/// After an idle period, how long to batch candidates before the first fence.
 const GATHER: Duration = Duration::from_millis(300);
-/// First and longest pause before blobs that could not be unlinked are tried again.
+/// The initial and maximum backoff for blobs that could not be unlinked.
 const RETRY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(30));
-/// The longest pause after a portion of the worklist, which leaves the disk to the log and to clients.
+/// The maximum pause after a batch of the worklist, which leaves disk time for the log and for clients.
 const REST: Duration = Duration::from_millis(200);
-/// After some reclaimed blobs it rests so many times as long as they took.
+/// The pause after a batch of collected blobs, as a multiple of the time that it took.
 const RESTS: u32 = 4;
-/// How many blobs are confirmed and unlinked at a time. Confirmations should be used while they are fresh.
+/// The number of blobs confirmed and unlinked at a time, small enough to keep the confirmations fresh.
 const BATCH: usize = 256;
 
-/// What a pass did.
+/// The result of a pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Removed {
     /// Blobs unlinked.
@@ -74,7 +75,7 @@ pub struct Removed {
     pub left: usize,
 }
 
-/// A pass under way.
+/// The state of a running pass.
 #[derive(Default)]
 struct Pass {
     /// The store was fenced since the pass began.
@@ -88,7 +89,7 @@ struct Pass {
     removed: Removed,
 }
 
-/// Removes blobs from one store.
+/// Removes unneeded blobs from one store.
 #[derive(Clone)]
 pub struct Removal {
     store: Store,
@@ -105,7 +106,7 @@ pub struct Removal {
 }
 
 impl Removal {
-    /// For the store of this node. Unknown and quarantined files are kept for `grace`.
+    /// Creates the removal task for this node's store. Unknown and quarantined files are kept for `grace`.
     pub fn new(
         store: Store,
         state: AgreedState,
@@ -127,7 +128,7 @@ impl Removal {
         }
     }
 
-    /// A purge is reported as done only after `forget`.
+    /// Sets a hook that must succeed before a purge is reported as done.
     pub fn forgetting(self, forget: Forget) -> Removal {
         Removal { forget: Some(forget), ..self }
     }
@@ -137,13 +138,13 @@ impl Removal {
         Removal { problems, ..self }
     }
 
-    /// Removes what need not be here, again and again. Never returns.
+    /// Runs all removal tasks. Never returns.
     pub async fn run(self) {
         let purges = purged::run(&self.store, &self.state, &self.fence, self.forget.as_ref());
         tokio::join!(purges, self.follow(), self.expire_unknown(), self.recheck(), self.expire_quarantined());
     }
 
-    /// Whether it is known which files are cached, and which cluster the list of unknown files belongs to.
+    /// Returns whether the cache index is loaded and the list of unknown files belongs to this cluster.
     fn is_ready(&self) -> bool {
         let has_joined = (self.state.view)().is_ok_and(|view| self.store.unknown().belongs_to(&view));
         has_joined && self.store.cached().is_complete()
@@ -157,8 +158,8 @@ impl Removal {
         let mut full_at = Instant::now();
         let mut next = Instant::now();
         let mut retry = RETRY.0;
-        // Nothing can be removed before the index says which blobs are cached. But a new member must be fenced soon, since
-        // its evidence does not count before.
+        // Nothing can be removed until the index shows which blobs are cached. A new member must still be fenced
+        // promptly, because its evidence does not count until then.
         while !self.is_ready() {
             if next <= Instant::now() && self.fence.is_needed() {
                 if let Err(err) = self.fence.raise().await {
@@ -208,7 +209,7 @@ impl Removal {
                     }
                 }
                 self.note_outcome(Task::Removal, removed.as_ref().err());
-                // After an error, the worklist has the buckets that are left.
+                // After an error, the worklist still contains the remaining buckets.
                 if full && !matches!(removed, Err(RemovalError::NotMember)) {
                     full_at = Instant::now() + FULL;
                 }
@@ -223,18 +224,18 @@ impl Removal {
             } else {
                 let _ = timeout_at(full_at, applied.changed()).await;
                 next = next.max(Instant::now() + GATHER);
-                // Nothing is removed before then, so the changes until then are looked at together.
+                // Nothing is removed before then, so batch the changes that arrive in the meantime.
                 sleep(GATHER).await;
             }
         }
     }
 
-    /// The collected blobs that were not dealt with yet.
+    /// Returns the collected blobs that have not been processed yet.
     fn collected(&self) -> Vec<CollectedBlob> {
         (self.state.view)().map(|view| self.state.collected.all(&view)).unwrap_or_default()
     }
 
-    /// One pass, followed by the deletion of unknown files whose grace has expired.
+    /// Runs one pass, then deletes the unknown files whose grace period has expired.
     #[cfg(test)]
     pub async fn pass(&self, worklist: &mut Worklist, full: bool) -> Result<Removed, RemovalError> {
         let removed = self.pass_with(worklist, &self.collected(), full).await?;
@@ -242,12 +243,12 @@ impl Removal {
         Ok(removed)
     }
 
-    /// Deletes the `collected` blobs, and what may be deleted of those in `worklist`, or of the whole store if `full`.
+    /// Deletes the `collected` blobs and the removable blobs in `worklist`, or in the whole store if `full`.
     ///
-    /// If collected blobs are kept only by acknowledgements, it fences the store, so that a later pass can delete them.
+    /// If only acknowledgements keep collected blobs, it fences the store so that a later pass can delete them.
     ///
     /// # Errors
-    /// See [`RemovalError`]. The worklist has what was not deleted.
+    /// See [`RemovalError`]. The worklist retains the blobs that were not deleted.
     async fn pass_with(
         &self,
         worklist: &mut Worklist,
@@ -308,8 +309,7 @@ impl Removal {
         Ok(())
     }
 
-    /// Removes what may go of a portion. The store is fenced before the first blob is unlinked. Returns the blobs that
-    /// have to be tried again.
+    /// Deletes the removable blobs of a batch, fencing the store first. Returns the blobs to retry.
     async fn remove(&self, portion: &Portion, pass: &mut Pass) -> Result<Vec<Digest>, RemovalError> {
         let (search, looked_at) = (self.search.clone(), portion.clone());
         let found = blocking(move || search.look(&looked_at)).await?;

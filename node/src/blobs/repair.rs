@@ -1,12 +1,13 @@
-//! Brings missing copies back: fetches the blobs that this node should hold and does not have.
+//! Restores missing replicas by fetching the blobs that this node should store but does not.
 //!
-//! The node compares the partitions that it owns with its files: all of them at the start and every hour, and in
-//! between whatever a change of the state touched. So a new blob gets its last copies right after its commit, and
-//! the copies of a lost node come back as soon as its partitions have new owners.
+//! The node compares the partitions that it owns with its files: all of them at startup and every hour, and
+//! those affected by each metadata change in between. A new blob therefore gets its remaining replicas right
+//! after its commit, and a lost node's replicas are restored as soon as its partitions have new owners.
 //!
-//! It tells the cluster three things: that a partition is complete here, that a blob has reached its owners so that
-//! others need not keep it (*settling*), and that no member has a blob (*lost*). A partition is reported complete
-//! only for a change that was applied before the comparison began. Nothing is removed here.
+//! Repair reports three things to the cluster: that a partition is complete on this node, that a blob has
+//! reached its owners so that other nodes need not keep it (*settling*), and that no member has a blob (*lost*).
+//! A partition is reported complete only for an assignment applied before the comparison began. Repair never
+//! deletes anything.
 
 mod compare;
 mod fetch;
@@ -42,14 +43,14 @@ pub use limit::Limit;
 pub use meter::Meter;
 use work::{RETRY, Work};
 
-/// How often everything is compared, whatever was heard.
+/// The interval between full comparisons.
 const FULL: Duration = Duration::from_secs(3600);
-/// Partitions compared before other work gets its turn.
+/// The number of partitions compared before yielding to other work.
 const PARTITIONS: usize = 32;
-/// The least time between two comparisons of single blobs. The first after a pause begins at once, and those of a burst
-/// share a change of thread.
+/// The minimum interval between comparisons of individual blobs. The first after an idle period starts
+/// immediately, and a burst shares one switch to a blocking thread.
 const GATHER: Duration = Duration::from_millis(10);
-/// How long each further owner leaves it to the ones before it to settle a blob.
+/// The delay per rank for which an owner lets the owners before it settle a blob.
 const SETTLE_TURN: Duration = Duration::from_secs(2);
 
 /// Repairs one store.
@@ -61,11 +62,11 @@ pub struct Repair {
     meter: Meter,
     work: Work,
     tasks: JoinSet<TaskDone>,
-    /// Questions about what holds partitions up.
+    /// The channel for queries about blocked partitions.
     questions: (mpsc::Sender<held_up::Question>, mpsc::Receiver<held_up::Question>),
 }
 
-/// What a task did.
+/// The result of a task.
 enum TaskDone {
     Fetch(Digest, FetchOutcome),
     Settle { asked: Vec<Digest>, left: Vec<Digest> },
@@ -74,7 +75,7 @@ enum TaskDone {
 }
 
 impl Repair {
-    /// Of this store of this node; fetches at most `rate` bytes per second (0: no bound).
+    /// Creates the repair task for this node's store. It fetches at most `rate` bytes per second; 0 is unlimited.
     pub fn new(store: Store, agreed: AgreedState, others: OtherNodes, rate: u64) -> Repair {
         let limit = Arc::new(limit::Limit::new(rate));
         let meter = Meter::new(Arc::clone(&limit));
@@ -82,17 +83,17 @@ impl Repair {
         Repair { store, agreed, others, limit, meter, work, tasks, questions }
     }
 
-    /// Asks this repair, once it runs, what holds partitions up.
+    /// Returns a handle for querying the blocked partitions once repair is running.
     pub fn held_up(&self) -> AskHeldUp {
         AskHeldUp::new(self.questions.0.clone())
     }
 
-    /// Its counters.
+    /// Returns the repair metrics.
     pub fn meter(&self) -> &Meter {
         &self.meter
     }
 
-    /// Repairs for as long as the node runs.
+    /// Runs repair until the node stops.
     pub async fn run(mut self) {
         let mut applied = self.agreed.applied.clone();
         let mut damaged = self.store.damaged();
@@ -133,7 +134,7 @@ impl Repair {
                         Err(_) => return,
                     }
                 }
-                // The channel never closes, since this repair has a sender itself.
+                // The channel never closes, because `self` owns a sender.
                 Some(question) = self.questions.1.recv() => {
                     let _ = question.send(held_up::of(&self.work));
                 }
@@ -142,7 +143,7 @@ impl Repair {
         }
     }
 
-    /// Notes what the state's last changes touched.
+    /// Queues the blobs and partitions affected by recent metadata changes.
     fn note_changes(&mut self) {
         let (touched, position) = self.agreed.changes.since(self.work.position);
         self.work.position = position;
@@ -154,7 +155,7 @@ impl Repair {
         }
     }
 
-    /// Compares what was touched, the single blobs first.
+    /// Compares the queued blobs, and then the queued partitions.
     async fn compare(&mut self) {
         if self.work.blobs.is_empty() && self.work.partitions.is_empty() {
             return;
@@ -214,7 +215,7 @@ impl Repair {
         });
     }
 
-    /// Reports the partitions of which nothing is missing.
+    /// Reports the complete partitions.
     fn start_reporting(&mut self) {
         let Some(partitions) = self.work.start_reporting() else { return };
         let (agreed, generation) = (self.agreed.clone(), self.store.generation());
@@ -241,7 +242,7 @@ impl Repair {
         }
     }
 
-    /// Records that nobody has the blob, as of the log index `seen`.
+    /// Marks the blob as lost, as of the log index `seen`.
     fn record_lost(&mut self, digest: Digest, seen: u64) {
         tracing::error!(%digest, "blob has no replicas, marking it as lost");
         let propose = Arc::clone(&self.agreed.propose);
@@ -252,7 +253,7 @@ impl Repair {
     }
 }
 
-/// How long this node leaves settling a blob to the owners before it.
+/// Returns how long this node lets the owners before it settle the blob.
 fn turn(agreed: &AgreedState, digest: &Digest) -> Duration {
     let partition = (agreed.view)().and_then(|view| view.partition(digest.partition()));
     let rank = partition

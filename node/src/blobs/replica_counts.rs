@@ -1,8 +1,8 @@
-//! How many replicas are missing on this node, and how many it has that it need not have.
+//! Counts this node's missing and surplus replicas.
 //!
-//! After the start the files are compared with the agreed state once, bucket by bucket and beside other work. From then on
-//! only blobs that changed are looked at, so the counts are cheap however many blobs there are. They are for the status and
-//! the metrics: repair and removal look for themselves.
+//! After startup, the files are compared with the metadata once, bucket by bucket in the background. After
+//! that, only changed blobs are checked, so the cost is independent of the number of blobs. The counts serve
+//! only the status and the metrics. Repair and removal do their own comparisons.
 
 #[cfg(test)]
 pub mod audit;
@@ -25,42 +25,42 @@ use crate::blobs::AgreedState;
 use crate::blobs::store::{Store, StoreError, blocking};
 use comparison::Comparison;
 
-/// How long to count before others see the result.
+/// How long to count before publishing the result.
 const TURN: Duration = Duration::from_millis(50);
-/// The least pause between two turns while clients push.
+/// The minimum pause between two time slices while clients push.
 const REST: Duration = Duration::from_millis(50);
-/// How often to look for files that changed without a change of the state. Old rows of the state are let go of then, too.
+/// The interval for checking files that changed without a metadata change. The old view is also released then.
 const LOOK: Duration = Duration::from_secs(1);
-/// When to try again after an error.
+/// The retry delay after an error.
 const RETRY: Duration = Duration::from_secs(30);
 /// The number of blobs of a partition that was not counted yet.
 const UNKNOWN: u64 = u64::MAX;
-/// The counts, and what they cover.
+/// The counts, and the changes that they cover.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaCounts {
-    /// They cover all log entries up to this index.
+    /// The log index up to which all entries are covered.
     pub index: u64,
-    /// They cover all changes of files up to this position.
+    /// The position up to which all file changes are covered.
     files: u64,
-    /// How many partitions are not counted yet, and so are not in `sum`.
+    /// The number of partitions that are not counted yet, and are therefore excluded from `sum`.
     pub uncounted: u64,
-    /// The counts of the others.
+    /// The totals of the counted partitions.
     pub sum: Sum,
-    /// How long it takes until no replica is missing, going by the last minute.
+    /// The estimated time until no replica is missing, based on the last minute.
     pub done_in: Option<Duration>,
 }
 
-/// Replicas that are not as they should be.
+/// Totals of missing and surplus replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sum {
     /// Blobs that this node owns and does not have.
     pub missing: u64,
-    /// Their bytes.
+    /// The total size of the missing blobs, in bytes.
     pub missing_bytes: u64,
-    /// Blobs that this node has and does not own, or that are away here.
+    /// Blobs that this node stores but does not own, or for which it is an away replica.
     pub strays: u64,
-    /// The log index since which the oldest of these exists, or an earlier one. It is 0 after a change of owners, which
-    /// concerns blobs of any age.
+    /// The log index at or before which the oldest of these differences arose. It is 0 after a change of owners,
+    /// which affects blobs of any age.
     pub oldest: Option<u64>,
 }
 
@@ -83,14 +83,14 @@ struct Inner {
     store: Store,
     state: AgreedState,
     latest: watch::Sender<ReplicaCounts>,
-    /// How many blobs each partition has in the whole cluster.
+    /// The cluster-wide number of blobs in each partition.
     blobs: Arc<[AtomicU64]>,
-    /// Notified when somebody waits for new counts.
+    /// Notified when a caller waits for fresh counts.
     asked: Notify,
 }
 
 impl ReplicaCounter {
-    /// For the store of this node. Nothing is counted before [`ReplicaCounter::run`].
+    /// Creates the counter for this node's store. Nothing is counted before [`ReplicaCounter::run`].
     pub fn new(store: Store, state: AgreedState) -> ReplicaCounter {
         let uncounted = u64::from(PartitionId::COUNT);
         let latest = watch::Sender::new(ReplicaCounts { uncounted, ..ReplicaCounts::default() });
@@ -98,12 +98,12 @@ impl ReplicaCounter {
         ReplicaCounter { inner: Arc::new(Inner { store, state, latest, blobs, asked: Notify::new() }) }
     }
 
-    /// The latest counts.
+    /// Returns the latest counts.
     pub fn latest(&self) -> ReplicaCounts {
         *self.inner.latest.borrow()
     }
 
-    /// Counts that cover everything that changed before this call; the latest ones if that takes longer than `limit`.
+    /// Returns counts that cover all changes before this call, or the latest counts after `limit`.
     pub async fn now(&self, limit: Duration) -> ReplicaCounts {
         let inner = &self.inner;
         let index = (inner.state.view)().and_then(|view| view.applied()).unwrap_or_default();
@@ -118,13 +118,13 @@ impl ReplicaCounter {
         self.latest()
     }
 
-    /// How many blobs a partition has in the whole cluster; none if they are not counted yet.
+    /// Returns the cluster-wide number of blobs in a partition, or `None` if it is not counted yet.
     pub fn blobs_in(&self, id: PartitionId) -> Option<u64> {
         let blobs = self.inner.blobs[usize::from(id.index())].load(Ordering::Relaxed);
         (blobs != UNKNOWN).then_some(blobs)
     }
 
-    /// Counts again and again. Never returns.
+    /// Keeps the counts up to date. Never returns.
     pub async fn run(self) {
         let inner = &self.inner;
         let mut applied = inner.state.applied.clone();
@@ -152,7 +152,7 @@ impl ReplicaCounter {
                 }
             };
             if uncounted > 0 {
-                // As long as it took, since the log and clients need the disk too.
+                // Pause for as long as counting took, because the log and clients need the disk too.
                 sleep(begun.elapsed().min(TURN * 4)).await;
                 continue;
             }

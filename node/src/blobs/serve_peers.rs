@@ -1,8 +1,7 @@
-//! What other nodes ask about the blobs of this one, over the peer listener: the other side of
-//! [`crate::blobs::peers`].
+//! Serves peers' requests for this node's blobs. This is the server side of [`crate::blobs::peers`].
 //!
-//! Only peers are answered. No third node is asked on their behalf, unless this one is to hold a blob that it
-//! lacks, or to become the home of an upload.
+//! Only peers are served. A request involves a third node only if this node must store a blob that it lacks, or
+//! become the coordinator of an upload.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +24,7 @@ use crate::blobs::store::ReadError;
 
 const OCTETS: &str = "application/octet-stream";
 
-/// The router for the peer listener's HTTP/1.1 side.
+/// Returns the router for the peer listener's HTTP/1.1 side.
 pub fn router(blobs: LocalHolder, uploads: Arc<Uploads>) -> Router {
     Router::new()
         .route("/blob/{digest}", get(blob))
@@ -38,7 +37,7 @@ pub fn router(blobs: LocalHolder, uploads: Arc<Uploads>) -> Router {
         .layer(middleware::from_fn(only_peers))
 }
 
-/// `GET` and `HEAD`. Only the latter says when the blob was last checked.
+/// Handles `GET` and `HEAD`. Only `HEAD` returns the time of the last verification.
 async fn blob(
     State(LocalHolder { store, .. }): State<LocalHolder>,
     Path(digest): Path<Digest>,
@@ -58,7 +57,7 @@ async fn blob(
         Some(range) => {
             let range = range.to_str().ok().and_then(|text| range::parse(text, size));
             reply = reply.status(StatusCode::PARTIAL_CONTENT);
-            // The protocol has no fault for a range outside of the blob; this one says how long the blob is.
+            // The protocol has no fault for a range outside the blob. This one at least reports the blob's size.
             range.ok_or(Fault::OutOfOrder { have: size })?
         }
     };
@@ -69,7 +68,7 @@ async fn blob(
         return reply.body(Body::empty()).map_err(|error| Fault::unavailable(error).into());
     }
     let length = range.end - range.start;
-    // A node that passes a pull on always names a range.
+    // A node that relays a pull always sends a range.
     let body = match headers.contains_key(header::RANGE) {
         true => store.open_blob(&digest, Some(range)).await,
         false => store.open_to_copy(&digest).await,

@@ -1,7 +1,7 @@
-//! A simulated cluster for tests: several stores in one process, without network and Raft.
+//! A simulated cluster for tests: several stores in one process, without a network or Raft.
 //!
-//! There is one log, and each node has a state of its own. A test chooses when a node applies the log and whether it can be
-//! reached, and so produces any order of events.
+//! The nodes share one log, and each has its own metadata store. A test controls when a node applies the log and
+//! whether it is reachable, and can therefore produce any order of events.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -41,13 +41,13 @@ struct SimNode {
     collected: Arc<Collected>,
     applied: watch::Sender<u64>,
     store: Mutex<Store>,
-    /// It applies commands as soon as they are committed.
+    /// Whether the node applies commands as soon as they are committed.
     follows: AtomicBool,
     reachable: AtomicBool,
 }
 
 impl Sim {
-    /// Nodes numbered from 1, all members; `owners` own every partition.
+    /// Creates a cluster of members numbered from 1, in which `owners` own every partition.
     pub fn new(nodes: u64, rf: u32, owners: &[u64], planted: Planted) -> Arc<Sim> {
         let make = |number| {
             // In memory if possible, since opening a store syncs the whole file system.
@@ -102,21 +102,21 @@ impl Sim {
         self.node(number).store.lock().unwrap().clone()
     }
 
-    /// The node's applied state.
+    /// Returns the node's applied metadata.
     pub fn view(&self, number: u64) -> View {
         self.node(number).state.view().unwrap()
     }
 
-    /// Gives every partition to `owners`.
+    /// Assigns every partition to `owners`.
     pub fn own(&self, owners: &[u64]) {
         let owners: Vec<NodeId> = owners.iter().copied().map(NodeId).collect();
-        // Node 1's state, since tests never hold it back when they move partitions.
+        // Use node 1's metadata, because tests never pause that node when they move partitions.
         let base = self.view(1).partitions_base().unwrap();
         let owners = PartitionId::all().map(|id| (id, owners.clone())).collect();
         self.commit(Command::SetPartitions { owners, base });
     }
 
-    /// Appends a command to the log, which the nodes that follow apply at once. None if no node follows.
+    /// Appends a command to the log. Following nodes apply it immediately. Returns `None` if no node follows.
     pub fn commit(&self, command: Command) -> Option<Outcome> {
         self.commit_as(NodeId(1), command).map(|applied| applied.outcome)
     }
@@ -142,7 +142,7 @@ impl Sim {
         applied
     }
 
-    /// Lets a node apply the log, or stops it.
+    /// Sets whether the node applies the log.
     pub fn follow(&self, number: u64, follows: bool) {
         let log: MutexGuard<'_, Vec<Envelope>> = self.log.lock().unwrap();
         self.node(number).follows.store(follows, Ordering::Relaxed);
@@ -151,7 +151,7 @@ impl Sim {
         }
     }
 
-    /// Whether other nodes can reach the node.
+    /// Sets whether other nodes can reach the node.
     pub fn reach(&self, number: u64, reachable: bool) {
         self.node(number).reachable.store(reachable, Ordering::Relaxed);
     }
@@ -165,7 +165,7 @@ impl Sim {
         store.clone()
     }
 
-    /// The node's access to the state.
+    /// Returns the node's metadata handle.
     pub fn agreed(&self, number: u64) -> AgreedState {
         let node = self.node(number);
         let (sim, id) = (self.me.clone(), node.id);
@@ -195,7 +195,7 @@ impl Sim {
         }
     }
 
-    /// Access to the stores of all nodes.
+    /// Returns peer operations backed by the stores of all nodes.
     pub fn others(&self) -> OtherNodes {
         let sim = self.me.clone();
         let fetch = move |node: NodeId, digest| {
@@ -241,14 +241,14 @@ impl Sim {
         reachable.then(|| node.store.lock().unwrap().clone()).ok_or_else(|| "unreachable".to_owned())
     }
 
-    /// Holds `bytes` on the node.
+    /// Persists `bytes` on the node.
     pub async fn hold(&self, number: u64, bytes: &Bytes) -> Held {
         let mut staged = self.store(number).stage(None).unwrap();
         staged.write(bytes.clone()).await.unwrap();
         staged.hold(&Digest::sha256(bytes)).await.unwrap()
     }
 
-    /// Commits a blob with evidence of `holders`, each with a generation.
+    /// Commits a blob with evidence from `holders`, each given with a generation.
     pub fn commit_blob(&self, bytes: &Bytes, holders: &[(u64, Generation)]) -> Option<Outcome> {
         let evidence = holders
             .iter()
@@ -261,7 +261,7 @@ impl Sim {
         })
     }
 
-    /// Holds a blob on `holders` and commits it. If a store was fenced meanwhile, it tries again.
+    /// Persists a blob on `holders` and commits it. Retries if a store was fenced in the meantime.
     pub async fn push(&self, bytes: &Bytes, holders: &[u64]) {
         for _ in 0..5 {
             let mut evidence = Vec::new();
@@ -284,7 +284,7 @@ impl Sim {
         blobs.join(digest.algorithm().as_str()).join(&hex[..2]).join(hex)
     }
 
-    /// The nodes that have the blob's file.
+    /// Returns the nodes that have the blob's file.
     pub fn holders(&self, digest: &Digest) -> BTreeSet<u64> {
         let has = |node: &&SimNode| node.store.lock().unwrap().has(digest).is_some();
         self.nodes.iter().filter(has).map(|node| node.id.0).collect()
@@ -312,7 +312,7 @@ impl SimNode {
     }
 }
 
-/// Waits until `holds`, at most `limit`.
+/// Waits until `holds` returns true, and panics after `limit`.
 pub async fn until(what: &str, limit: Duration, mut holds: impl FnMut() -> bool) {
     let deadline = tokio::time::Instant::now() + limit;
     while !holds() {

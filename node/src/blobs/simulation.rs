@@ -1,7 +1,8 @@
-//! A deterministic simulation of placement, repair, reclaim and removal; see `chaos-tests/SIMULATION.md`.
+//! A deterministic simulation of placement, repair, garbage collection and removal. See
+//! `chaos-tests/SIMULATION.md`.
 //!
-//! One seed is one cluster on one thread, in simulated time. It suffers faults while clients work, is healed, and must
-//! come to rest. Always holds: what happens depends on the seed alone.
+//! Each seed runs one cluster on one thread, in simulated time. Faults are injected while clients run. The
+//! cluster is then healed and must converge. Invariant: a run depends only on its seed.
 
 mod clients;
 pub(super) mod clock;
@@ -27,18 +28,18 @@ use clock::sleep;
 use trace::Trace;
 use world::{Phase, World};
 
-/// For how long there are faults and clients.
+/// The duration of the phase with faults and clients.
 const FAULTS: Duration = Duration::from_secs(50);
-/// How many clients work at once.
+/// The number of concurrent clients.
 const CLIENTS: usize = 3;
-/// How often tasks may be polled before the run counts as endless.
+/// The number of task polls after which a run counts as not terminating.
 const STEPS_MAX: usize = 1_000_000;
 
-/// Simulates one cluster. The trace has the first broken promise, if there is one.
+/// Simulates one cluster. The trace contains the first violated guarantee, if any.
 fn run(seed: u64, planted: Planted) -> Trace {
     // In memory if possible, since opening a store syncs the whole file system.
     let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
-    // It runs no task, and only lends the thread on which stores write staged files.
+    // The runtime runs no tasks. It only provides the thread on which stores write staged files.
     let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
     let _entered = runtime.enter();
     let scheduler = scheduler::begin(seed);
@@ -55,7 +56,7 @@ fn run(seed: u64, planted: Planted) -> Trace {
     if world.phase() != Phase::Over {
         world.fail(format!("there is no end after {STEPS_MAX} steps"));
     }
-    // Processes refer to the world, which would never be freed.
+    // Break the reference cycle between the processes and the world.
     world.machines().clear();
     drop(scheduler);
     world.take_trace()

@@ -1,10 +1,10 @@
-//! Which members have a disk that is much slower than the others', so that pushes and pulls need not wait for it.
+//! Tracks the members whose disk is much slower than the others', so that pushes and pulls can avoid them.
 //!
-//! Each node judges its own disk (`judge`) and says so in its status; `watch` keeps this table of all of them. A disk is
-//! *behind* from the moment that it is seen to be slower, and *slow* when that has lasted for seconds. For one that is behind
-//! only choices change that cost nothing.
+//! Each node evaluates its own disk (`detector`) and reports the result in its status. `watch` maintains the
+//! table of all members. A disk is *behind* as soon as it is measured to be slower, and *slow* once that has
+//! lasted for seconds. A disk that is only behind affects only choices that cost nothing.
 //!
-//! Always holds: this decides who is asked first, and never how many copies are needed or in which zones.
+//! Invariant: this affects only the order in which nodes are tried, never the number of replicas or their zones.
 
 mod judge;
 mod watch;
@@ -18,36 +18,37 @@ use trow_api_admin::types::node::PeerSpeed;
 use trow_raft_types::NodeId;
 pub use watch::DiskWatch;
 
-/// How often disks are judged, and how often those look who wait for one.
+/// The interval at which disks are evaluated, and at which waiting tasks poll the table.
 pub(super) const LOOK: Duration = Duration::from_millis(100);
-/// What the members say of their disks, this node included. Clones share it.
+/// The disk speeds that the members report, including this node's. Clones share the table.
 #[derive(Clone, Default)]
 pub struct SlowDisks(Arc<ArcSwap<BTreeMap<NodeId, PeerSpeed>>>);
 
 impl SlowDisks {
-    /// What `node` says; nothing if it is silent or of an earlier version.
+    /// Returns the speed that `node` reports, or `None` if it is unreachable or runs an earlier version.
     pub fn speed(&self, node: NodeId) -> Option<PeerSpeed> {
         self.0.load().get(&node).copied()
     }
 
-    /// Whether its disk is behind, or slow.
+    /// Returns whether the node's disk is behind or slow.
     pub fn is_behind(&self, node: NodeId) -> bool {
         self.speed(node).is_some_and(|speed| speed.behind)
     }
 
-    /// Whether its disk is slow.
+    /// Returns whether the node's disk is slow.
     pub fn is_slow(&self, node: NodeId) -> bool {
         self.speed(node).is_some_and(|speed| speed.slow)
     }
 
-    /// Waits until its disk is slow.
+    /// Waits until the node's disk is slow.
     pub async fn until_slow(&self, node: NodeId) {
         while !self.is_slow(node) {
             tokio::time::sleep(LOOK).await;
         }
     }
 
-    /// Why clients should go to other nodes than `me`: it falls behind the log, and cannot answer by name.
+    /// Returns the reason why clients should use another node than `me`, if its disk has stalled. The node then
+    /// falls behind the log and cannot serve reads by name.
     pub fn refusal(&self, me: NodeId) -> Option<String> {
         let has_stalled = self.speed(me).is_some_and(PeerSpeed::has_stalled);
         has_stalled.then(|| "disk writes have stalled on this node".to_owned())

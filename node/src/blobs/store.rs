@@ -1,15 +1,17 @@
-//! The blobs on this disk, as files that are named by their digest.
+//! The local blob store, with one file per blob, named after its digest.
 //!
-//! The store owns these paths in the data directory: `blobs/`, `checksums/`, `staging/`, `quarantine/`, `store.gen`,
-//! `unknown.*` and `index.sled`. Other parts decide which blobs should be here.
+//! The store owns these paths in the data directory: `blobs/`, `checksums/`, `staging/`, `quarantine/`,
+//! `store.gen`, `unknown.*` and `index.sled`. Other modules decide which blobs it should contain.
 //!
-//! A blob comes here as a [`Staged`] file. It is *held* if this node has promised to keep it (`hold.rs`, `ledger.rs`), and
-//! *cached* if it was fetched from another registry and may be evicted (`cached.rs`).
+//! A blob arrives as a [`Staged`] file. It is *persisted* if this node has promised to keep it (`persist.rs`,
+//! `ledger.rs`), and *cached* if it came from an upstream registry and may be evicted (`cached.rs`).
 //!
-//! - **Invariant:** a file in `blobs/` was verified against its digest and fsynced before it was renamed there.
-//! - **Invariant:** every chunk is checked before it is returned (`read.rs`), a small blob by its digest (`check.rs`).
-//! - **Invariant:** holding, caching, acknowledging and deleting a blob happen under its digest's lock.
-//! - **Invariant:** a blob file is deleted only with evidence (`delete.rs`).
+//! Invariants:
+//!
+//! - A file in `blobs/` was verified against its digest and fsynced before it was renamed into place.
+//! - Every chunk is verified before it is returned (`read.rs`), and a small blob by its digest (`check.rs`).
+//! - Persisting, caching, acknowledging and deleting a blob happen under its digest's lock.
+//! - A blob file is deleted only with evidence (`delete.rs`).
 
 mod blocking;
 mod buffer;
@@ -78,16 +80,15 @@ pub use unreadable::Unreadable;
 
 use opening::OpeningStage;
 
-/// How many bytes one checksum covers, and the most that is read at once.
+/// The number of bytes that one checksum covers, and the maximum size of a read.
 pub const CHUNK: usize = 256 << 10;
 
-/// The store. Cheap to clone; all clones are the same store.
+/// The local blob store. Cheap to clone; clones share the store.
 #[derive(Clone)]
 pub struct Store {
     inner: Arc<Inner>,
 }
 
-/// The parts of the store.
 struct Inner {
     layout: Arc<layout::Layout>,
     locks: Arc<locks::Locks>,
@@ -99,22 +100,22 @@ struct Inner {
     small: SmallBlobs,
     hot_chunks: HotChunks,
     bytes: byte_count::ByteCount,
-    /// Which blobs came, went or changed.
+    /// The feed of added, removed and changed blobs.
     changes: Arc<Changes>,
     opening: opening::Opening,
-    /// Blobs that repair should look at, because they were found corrupt or unreadable, or are usable again.
+    /// Blobs that repair should check, because they were found corrupt or unreadable, or are usable again.
     damaged: broadcast::Sender<Digest>,
     quarantine: Quarantine,
     unknown: UnknownFiles,
     unreadable: Unreadable,
     write_failures: writable::WriteFailures,
-    /// Whether there were no blobs at the start.
+    /// Whether the store had no blobs at startup.
     was_empty: bool,
-    /// See [`Store::keep_everything`].
+    /// See [`Store::suspend_deletions`].
     keeps_everything: AtomicBool,
     /// See [`Store::keep_collected`].
     keeps_collected: AtomicBool,
-    /// Of the steps by which a blob comes here.
+    /// The latencies of blob writes.
     write_times: WriteTimes,
     planted: Planted,
 }
@@ -122,14 +123,14 @@ struct Inner {
 impl Inner {
     fn notify_repair(&self, digest: &Digest) {
         self.changes.touch_blob(digest);
-        // Repair also compares all files regularly, so it does not matter if nobody listens.
+        // Repair also compares all files periodically, so a missing receiver is harmless.
         let _ = self.damaged.send(*digest);
     }
 }
 
 impl Store {
-    /// Opens the store in the data directory `dir`, or makes it. Blobs can be read at once. Holding,
-    /// caching and confirming them wait for [`Store::finish_opening`]. Blocks.
+    /// Opens or creates the store in the data directory `dir`. Blobs are readable immediately. Persisting, caching
+    /// and confirming them wait for [`Store::finish_opening`]. Blocks.
     ///
     /// # Errors
     /// The directory cannot be read or written.
@@ -174,12 +175,12 @@ impl Store {
         Ok(Store { inner: Arc::new(inner) })
     }
 
-    /// Does the rest of opening the store. To be called once. Blocks.
+    /// Completes the opening of the store. Call it only once. Blocks.
     pub fn finish_opening(&self) {
         opening::finish(&self.inner);
     }
 
-    /// Waits until it is known which blobs are cached.
+    /// Waits until the index of cached blobs is loaded.
     pub async fn indexed(&self) {
         self.inner.opening.wait(OpeningStage::Indexed).await;
     }
@@ -187,7 +188,7 @@ impl Store {
     /// Opens the store completely and counts all blobs. Blocks.
     ///
     /// # Errors
-    /// As [`Store::begin`].
+    /// See [`Store::begin_opening`].
     #[cfg(test)]
     pub fn open(dir: &Path, planted: Planted) -> Result<Store, StoreError> {
         let store = Store::begin(dir, planted)?;
@@ -198,20 +199,20 @@ impl Store {
         Ok(store)
     }
 
-    /// Begins a blob. `expected` is the algorithm of its digest, if that is known. If it is wrong or missing, the file may
-    /// have to be read once more.
+    /// Starts staging a blob. `expected` is the digest algorithm, if known. If it is wrong or missing, the file may
+    /// have to be read again.
     ///
     /// # Errors
-    /// [`StoreError::NoSpace`] when the disk is full up to the headroom.
+    /// [`StoreError::NoSpace`] if only the headroom is free.
     pub fn stage(&self, expected: Option<Algorithm>) -> Result<Staged, StoreError> {
         Staged::new(Arc::clone(&self.inner), expected, None)
     }
 
-    /// As [`Store::stage`], for a blob that will be cached. `size` is its size in bytes, if that is known. Room is made for
-    /// it if need be.
+    /// Like [`Store::stage`], for a blob that will be cached. `size` is its size in bytes, if known. Frees space
+    /// for it if necessary.
     ///
     /// # Errors
-    /// [`StoreError::NoSpace`] when no room can be made, even if there is room for a push.
+    /// [`StoreError::NoSpace`] if no space can be freed, even if a push would still fit.
     pub async fn stage_cached(
         &self,
         expected: Option<Algorithm>,
@@ -221,63 +222,63 @@ impl Store {
         Staged::new(Arc::clone(&self.inner), expected, reserved)
     }
 
-    /// Opens a blob for reading `range`, cut to its size, or all of it.
+    /// Opens `range` of a blob, clamped to its size, or the whole blob.
     ///
     /// # Errors
-    /// [`ReadError::NotHere`] if it is not here or damaged.
+    /// [`ReadError::NotFound`] if the blob is missing or corrupt.
     pub async fn open_blob(&self, digest: &Digest, range: Option<Range<u64>>) -> Result<BlobBody, ReadError> {
         self.inner.cached.touch(digest);
         read::open(Arc::clone(&self.inner), *digest, range, read::Purpose::Pull).await
     }
 
-    /// As [`Store::open_blob`], for all of a blob of which another node makes a copy.
+    /// Like [`Store::open_blob`], for a whole blob that another node replicates.
     ///
     /// # Errors
-    /// As [`Store::open_blob`].
+    /// See [`Store::open_blob`].
     pub async fn open_to_copy(&self, digest: &Digest) -> Result<BlobBody, ReadError> {
         self.inner.cached.touch(digest);
         read::open(Arc::clone(&self.inner), *digest, None, read::Purpose::Copy).await
     }
 
-    /// The bytes of a blob of `size` bytes, at most [`SMALL`], from disk. From then on it is in [`Store::small`].
+    /// Reads a blob of `size` bytes, at most [`SMALL`], from disk and adds it to [`Store::small`].
     ///
     /// # Errors
-    /// As [`Store::open_blob`]; [`ReadError::NotHere`] also if it has another size.
+    /// See [`Store::open_blob`]. Also [`ReadError::NotFound`] if the blob has a different size.
     pub async fn read_small(&self, digest: &Digest, size: u64) -> Result<Bytes, ReadError> {
         self.inner.cached.touch(digest);
         let (inner, digest) = (Arc::clone(&self.inner), *digest);
         blocking(move || read::small(&inner, &digest, size)).await
     }
 
-    /// The small blobs in memory.
+    /// Returns the in-memory cache of small blobs.
     pub fn small(&self) -> &SmallBlobs {
         &self.inner.small
     }
 
-    /// The chunks of longer blobs in memory.
+    /// Returns the in-memory cache of chunks of larger blobs.
     pub fn hot_chunks(&self) -> &HotChunks {
         &self.inner.hot_chunks
     }
 
-    /// The blobs that are only cached.
+    /// Returns the list of blobs that are only cached.
     pub fn cached(&self) -> &CachedBlobs {
         &self.inner.cached
     }
 
-    /// The size of a blob, if it is here. It may be unlinked the next moment, in contrast to one that is
-    /// [confirmed](Store::confirm).
+    /// Returns the size of a blob, if it is present. Unlike a [confirmed](Store::confirm) blob, it may be unlinked
+    /// at any time.
     pub fn has(&self, digest: &Digest) -> Option<u64> {
         self.inner.layout.blob_size(digest)
     }
 
-    /// As [`Store::has`], but waits if the blob is just being unlinked. Blocks.
+    /// Like [`Store::size_of`], but waits for a concurrent unlink. Blocks.
     pub fn present(&self, digest: &Digest) -> Option<u64> {
         let _lock = self.inner.locks.lock(digest);
         let file = fs::metadata(self.inner.layout.blob(digest));
         file.map_err(|err| unreadable::failed(&self.inner, digest, "stat", err)).ok().map(|file| file.len())
     }
 
-    /// Acknowledges a blob that is here, so that it is not unlinked in this generation.
+    /// Acknowledges a stored blob, so that it is not unlinked in this generation.
     ///
     /// # Errors
     /// The file cannot be read.
@@ -287,8 +288,8 @@ impl Store {
         blocking(move || check::confirm(&inner, &digest)).await
     }
 
-    /// Checks all bytes of a blob against its digest, and quarantines it if they differ. None if it is not here.
-    /// `pace` is given the length of each chunk that was read, and is waited for.
+    /// Verifies a whole blob against its digest, and quarantines it on a mismatch. Returns `None` if it is missing.
+    /// `pace` is called with the length of each chunk read, and awaited.
     ///
     /// # Errors
     /// The file cannot be read.
@@ -300,13 +301,13 @@ impl Store {
         verify::verify(Arc::clone(&self.inner), *digest, pace).await
     }
 
-    /// As [`Store::verify_paced`], at full speed.
+    /// Like [`Store::verify_paced`], without throttling.
     #[cfg(test)]
     pub async fn verify(&self, digest: &Digest) -> Result<Option<bool>, StoreError> {
         self.verify_paced(digest, |_| async {}).await
     }
 
-    /// Whether the blob is here and intact. The whole file is read, unless it was verified within `max_age`.
+    /// Returns whether the blob is present and intact. Reads the whole file unless it was verified within `max_age`.
     pub async fn is_intact(&self, digest: &Digest, max_age: Duration) -> bool {
         let now = index::millis(std::time::SystemTime::now());
         let age = self.verified_at(digest).and_then(|at| now.checked_sub(at)).map(Duration::from_millis);
@@ -316,7 +317,7 @@ impl Store {
         matches!(self.verify_paced(digest, |_| async {}).await, Ok(Some(true)))
     }
 
-    /// When all bytes of a blob were last checked against the digest, in ms since 1970.
+    /// Returns the time of the blob's last full verification, in milliseconds since the Unix epoch.
     pub fn verified_at(&self, digest: &Digest) -> Option<u64> {
         let written = fs::metadata(self.inner.layout.blob(digest)).ok()?.modified().ok()?;
         Some(self.inner.index.verified_at(digest).unwrap_or_else(|| index::millis(written)))
@@ -342,7 +343,7 @@ impl Store {
         blocking(move || quarantine::restore(&inner, &digest)).await
     }
 
-    /// Deletes the files of a blob that the proof covers, if `prove` returns one. It is called under the digest's lock.
+    /// Deletes the blob's files that the proof covers, if `prove` returns one. `prove` runs under the digest's lock.
     ///
     /// # Errors
     /// A file cannot be deleted.
@@ -355,7 +356,7 @@ impl Store {
         blocking(move || delete::delete(&inner, &digest, prove)).await
     }
 
-    /// Deletes a blob without evidence if `decide` says so. True if its file was here and is gone.
+    /// Deletes a blob without evidence if `decide` returns true. Returns whether a file was deleted.
     #[cfg(test)]
     pub async fn unlink(
         &self,
@@ -366,7 +367,7 @@ impl Store {
         Ok(deleted.blob.is_some())
     }
 
-    /// Drops a blob from memory, and makes the deletion of its files durable. True if none of them is left.
+    /// Evicts a blob from memory and makes the deletion of its files durable. Returns whether no file remains.
     ///
     /// # Errors
     /// A directory cannot be read.
@@ -385,7 +386,7 @@ impl Store {
         .await
     }
 
-    /// The quarantined files.
+    /// Returns the quarantined files.
     pub fn quarantine(&self) -> &Quarantine {
         &self.inner.quarantine
     }
@@ -398,7 +399,7 @@ impl Store {
         self.inner.quarantine.reload(&self.inner.layout)
     }
 
-    /// The files that the metadata does not list.
+    /// Returns the files that the metadata does not list.
     pub fn unknown(&self) -> &UnknownFiles {
         &self.inner.unknown
     }
@@ -408,22 +409,23 @@ impl Store {
         self.inner.unknown.count(&self.inner.ledger.recent())
     }
 
-    /// The blobs that the disk failed to read.
+    /// Returns the blobs that the disk failed to read.
     pub fn unreadable(&self) -> &Unreadable {
         &self.inner.unreadable
     }
 
-    /// Whether the store had no blobs when it was opened.
+    /// Returns whether the store had no blobs when it was opened.
     pub fn was_empty(&self) -> bool {
         self.inner.was_empty
     }
 
-    /// While this is set, [`Store::delete`] deletes nothing: the state by which its callers decide is known to be wrong.
+    /// Suspends or resumes [`Store::delete`]. Used while the metadata that its callers rely on is known to be wrong.
     pub fn keep_everything(&self, keep: bool) {
         self.inner.keeps_everything.store(keep, Ordering::Relaxed);
     }
 
-    /// While this is set, the files of collected blobs are treated as unknown: metadata of a previous cluster may need them.
+    /// Sets whether the files of collected blobs are treated as unknown, because a previous cluster's metadata may
+    /// need them.
     pub fn keep_collected(&self, keep: bool) {
         self.inner.keeps_collected.store(keep, Ordering::Relaxed);
     }
@@ -433,18 +435,17 @@ impl Store {
         self.inner.keeps_collected.load(Ordering::Relaxed)
     }
 
-    /// Which blobs this store has acknowledged.
+    /// Returns the ledger of acknowledged blobs.
     pub fn ledger(&self) -> &Ledger {
         &self.inner.ledger
     }
 
-    /// The generation that evidence of this store has now.
+    /// Returns the store's current generation, which its evidence includes.
     pub fn generation(&self) -> Generation {
         self.inner.ledger.generation()
     }
 
-    /// Durably reserves a generation that this store never used, for one `FenceStore`. `agreed` is the one in the agreed
-    /// state.
+    /// Durably reserves an unused generation for one `FenceStore`. `agreed` is the generation in the metadata.
     ///
     /// # Errors
     /// The generation cannot be written.
@@ -453,7 +454,7 @@ impl Store {
         blocking(move || inner.ledger.reserve(agreed)).await
     }
 
-    /// The blobs in a bucket, unordered. Blocks.
+    /// Lists the blobs in a bucket, in no particular order. Blocks.
     ///
     /// # Errors
     /// The directory cannot be read.
@@ -462,8 +463,8 @@ impl Store {
         listed.map_err(|err| StoreError::io("list blobs in", self.inner.layout.root(), err))
     }
 
-    /// As [`Store::list`], and counts the blobs' bytes. `size` gives the size of a blob if it is known without looking at
-    /// the file. Blocks.
+    /// Like [`Store::list`], and also counts the blobs' bytes. `size` returns a blob's size if it is known without
+    /// accessing the file. Blocks.
     ///
     /// # Errors
     /// The directory cannot be read.
@@ -480,44 +481,44 @@ impl Store {
         listed
     }
 
-    /// Whether the bytes of a bucket were counted.
+    /// Returns whether the bytes of a bucket have been counted.
     pub fn is_counted(&self, bucket: u8) -> bool {
         self.inner.bytes.is_counted(bucket)
     }
 
-    /// The state of the disk; zeros if the operating system does not say.
+    /// Returns the disk usage. The file system's figures are zero if they are unavailable.
     pub fn disk(&self) -> DiskUsage {
         let blobs = self.inner.bytes.total();
         let (total, free) = self.inner.space.total_and_free().unwrap_or_default();
         DiskUsage { total, free, blobs }
     }
 
-    /// How long the steps take by which blobs come here.
+    /// Returns the latencies of blob writes.
     pub fn write_times(&self) -> &WriteTimes {
         &self.inner.write_times
     }
 
-    /// The room on the disk.
+    /// Returns the free space manager.
     pub fn space(&self) -> &Space {
         &self.inner.space
     }
 
-    /// Which blobs came, went or changed.
+    /// Returns the feed of added, removed and changed blobs.
     pub fn changes(&self) -> &Arc<Changes> {
         &self.inner.changes
     }
 
-    /// Has repair check a blob whose file was expected here and not found.
+    /// Notifies repair that a blob's file was expected but not found.
     pub fn report_missing(&self, digest: &Digest) {
         self.inner.notify_repair(digest);
     }
 
-    /// Blobs that are found missing, corrupt or unreadable from now on, or become usable again.
+    /// Subscribes to blobs that are found missing, corrupt or unreadable, or become usable again.
     pub fn damaged(&self) -> broadcast::Receiver<Digest> {
         self.inner.damaged.subscribe()
     }
 
-    /// How many damaged blobs this process has found.
+    /// Returns the number of corrupt blobs that this process has quarantined.
     pub fn quarantined(&self) -> u64 {
         self.inner.quarantine.moved()
     }

@@ -10,7 +10,7 @@ use crate::problems::Problems;
 const STORE_FAILED: &str = "store_failed";
 const POLL: Duration = Duration::from_secs(5);
 
-/// Keeps the problem up to date. Never returns.
+/// Periodically sets or clears the `store_failed` problem. Never returns.
 pub async fn watch(store: Store, problems: Problems) {
     let mut was_unwritable = false;
     loop {

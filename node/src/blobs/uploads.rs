@@ -1,14 +1,14 @@
-//! Uploads: bytes on their way into the cluster, until enough nodes hold them under their digest.
+//! Blob uploads, from the first byte until a write quorum stores the blob under its digest.
 //!
-//! Each upload has a session on one node, its home. A push goes through these files:
+//! Each upload has a session on one node, its coordinator. A push passes through these modules:
 //!
-//! - `forward`: the node that the client talks to finds the home and passes each request on to it.
-//! - `home`: takes the bytes, has mirrors write the same, and at the end holds the blob together with them.
-//! - `mirror`: writes what a home sends.
-//! - `hand_over`: a mirror becomes the home.
+//! - `forward`: the node that the client contacts finds the coordinator and forwards each request to it.
+//! - `coordinator`: receives the data, streams it to the upload replicas, and finally persists it with them.
+//! - `replica`: writes the data that a coordinator sends.
+//! - `failover`: promotes a replica to coordinator.
 //!
-//! `sessions` are the uploads that are open on this node, and the `ticket` in the client's `Location` says
-//! where a session is. What follows is [`crate::blobs::durability`]: the blob is committed.
+//! `sessions` contains the open uploads on this node, and the `ticket` in the client's `Location` locates a
+//! session. [`crate::blobs::durability`] then commits the blob.
 
 mod body;
 mod forward;
@@ -41,27 +41,27 @@ pub use serve::router;
 use sessions::Sessions;
 pub use sessions::{Limits, UploadStats};
 
-/// How often expired sessions are looked for; more often when they expire sooner.
+/// The interval between checks for expired sessions. It is shorter if sessions expire sooner.
 const EXPIRE_EVERY: Duration = Duration::from_secs(15);
 
-/// The parts that this node plays in uploads.
+/// This node's roles in uploads.
 pub struct Uploads {
-    /// Carries out the requests of clients.
+    /// Executes client requests.
     pub forwarder: Forwarder,
-    /// As the home of uploads.
+    /// The coordinator role.
     pub home: Arc<Home>,
-    /// As a mirror of uploads whose home is another node.
+    /// The replica role, for uploads that another node coordinates.
     pub mirror: Arc<Mirror>,
-    /// Moves uploads to another home.
+    /// Moves uploads to another coordinator.
     pub hand_over: Arc<HandOver>,
-    /// Makes and reads tickets.
+    /// Issues and verifies tickets.
     pub issuer: TicketIssuer,
     sessions: Arc<Sessions>,
 }
 
 impl Uploads {
-    /// None yet. `secret` is what all nodes of the cluster derived for uploads, and seals their tickets.
-    /// Needs a Tokio runtime.
+    /// Creates the upload subsystem. `secret` is the upload key, which all nodes of the cluster derive and which
+    /// seals the tickets. Requires a Tokio runtime.
     pub fn new(
         me: NodeId,
         store: Store,
@@ -115,13 +115,13 @@ impl Uploads {
         }
     }
 
-    /// What is open and staged here.
+    /// Returns the open sessions and staged bytes on this node.
     pub fn stats(&self) -> UploadStats {
         self.sessions.stats(self.home.me)
     }
 }
 
-/// Ends expired sessions for as long as there is a table.
+/// Removes expired sessions until the session table is dropped.
 async fn expire(sessions: Weak<Sessions>, every: Duration) {
     loop {
         tokio::time::sleep(every).await;

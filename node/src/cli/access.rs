@@ -1,4 +1,4 @@
-//! `trow access`: who may do what.
+//! `trow access`: manages and tests the access policy.
 
 mod shown;
 
@@ -124,7 +124,7 @@ struct LoginReply {
 #[derive(Serialize)]
 struct Password {
     password: String,
-    /// Seconds.
+    /// The remaining lifetime in seconds.
     expires_in: u64,
 }
 
@@ -249,7 +249,7 @@ fn read_token(path: &Path) -> Result<String, Failure> {
 
 fn login(common: &Common) -> Result<(), Failure> {
     let (token, client) = (read_token(Path::new("-"))?, common.server.client()?);
-    // The token says who it is; no user can have this name.
+    // The token identifies the caller. No user can have this name.
     let form = [
         ("grant_type", "password"),
         ("username", "anonymous"),

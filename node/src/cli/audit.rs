@@ -1,4 +1,4 @@
-//! `trow audit`: who did what.
+//! `trow audit`: queries the audit log.
 
 use std::borrow::Cow;
 
@@ -74,7 +74,7 @@ impl Audit {
 
 const HEAD: [&str; 6] = ["TIME", "TYPE", "ACTOR", "SOURCE", "NODE", "DETAILS"];
 
-/// The widths are fixed, because rows are printed as they come.
+/// Formats a row. Column widths are fixed, because rows are printed as they arrive.
 fn row(cells: [&str; 6]) -> String {
     let [time, kind, who, from, node, what] =
         cells.map(|cell| if cell.is_empty() { "-".into() } else { harmless(cell) });
@@ -100,7 +100,8 @@ fn describe(text: &[u8]) -> Result<String, Failure> {
     Ok(row([&line.time, line.kind.strip_prefix(PREFIX).unwrap_or(&line.kind), who, from, node, &what]))
 }
 
-/// Escapes all but printable ASCII. Other characters can steer a terminal, turn text around, or look like another name.
+/// Escapes everything but printable ASCII. Other characters can control a terminal, reverse text or
+/// impersonate another name.
 fn harmless(text: &str) -> Cow<'_, str> {
     let is_plain = |c: char| (' '..='~').contains(&c) && c != '\\';
     if text.chars().all(is_plain) {

@@ -1,4 +1,4 @@
-//! `trow backup`: a consistent copy of a running cluster, added to a directory of backups.
+//! `trow backup`: adds a consistent copy of a running cluster to a backup directory.
 
 mod copy;
 pub mod hold;
@@ -44,7 +44,7 @@ tools can read. See docs/operations/backup.md.
 Exit code 4 means that the backup is incomplete: the cluster has lost blobs that no earlier backup in the directory \
 contains. Everything else is backed up, and no older backup is deleted.";
 
-/// How often a backup begins, if a purge ends it each time.
+/// The maximum number of attempts, if a purge ends the hold each time.
 const ATTEMPTS: usize = 3;
 
 /// `trow backup`.
@@ -70,18 +70,18 @@ struct Report {
     #[serde(flatten)]
     description: Description,
     copied: Amount,
-    /// Whether it has every blob that an image needs.
+    /// Whether the backup has every blob that an image references.
     complete: bool,
-    /// The blobs that images need and it lacks.
+    /// The referenced blobs that are missing from the backup.
     missing_blobs: Vec<Digest>,
     #[serde(flatten)]
     pruned: Pruned,
-    /// How many of the blobs that the cluster has lost are in the directory.
+    /// The number of the cluster's lost blobs that the directory contains.
     #[serde(skip)]
     repairable: usize,
 }
 
-/// The files that the attempts of one run have listed, while they were of the same cluster.
+/// The files listed by this run's attempts. Reset if the cluster ID changes.
 #[derive(Default)]
 struct Attempts {
     cluster: Option<ClusterId>,
@@ -132,7 +132,7 @@ impl Backup {
         Err(Failure::Incomplete(why).after(printed))
     }
 
-    /// None if the hold ended too early.
+    /// Runs one backup attempt. Returns `None` if the hold ended early.
     async fn attempt(&self, client: &Client, attempts: &mut Attempts) -> Result<Option<Report>, Failure> {
         let began_at = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
         let begun: BackupDocument = client.ask(Method::POST, "backups").await?;
@@ -169,7 +169,7 @@ impl Backup {
             () = renew(client, &hold) => return Ok(None),
             () = interrupted() => Err(Failure::Failed("interrupted: run the backup again to resume it".to_owned())),
         };
-        // A hold that has lasted shows that the copy has nothing that was purged. If the answer is lost, it ends by itself.
+        // An intact hold proves that the copy contains nothing purged. If releasing it fails, it expires.
         let renewed = async || Ok(lasts(client.ask(Method::PUT, &hold).await)?);
         let has_lasted =
             if copied.is_ok() { with_retries(renewed).await? } else { renewed().await.unwrap_or(true) };
@@ -198,8 +198,8 @@ impl Backup {
         Ok(Some(Report { name, description, copied, complete, missing_blobs, pruned, repairable }))
     }
 
-    /// Copies everything. If the disk runs full, `make_space` may delete backups to free a number of bytes; this also
-    /// returns their names.
+    /// Copies everything. If the disk fills up, `make_space` may delete backups to free a number of bytes. Also
+    /// returns the names of those backups.
     async fn copy(
         &self,
         copier: &Copier<'_>,
@@ -246,7 +246,7 @@ impl Backup {
         Ok((copied.map_err(with_outcome(&outcome))?, removed))
     }
 
-    /// A failure to prune does not fail the backup.
+    /// Prunes older backups. A failure does not fail the backup.
     async fn prune(&self, writer: &Arc<LayoutWriter>, pruning: Pruning) -> Pruned {
         let (backups, writer) = (Backups::at(&self.dir), writer.clone());
         in_background(move || backups.prune(&writer, pruning)).await.unwrap_or_else(|why| {
@@ -286,7 +286,7 @@ impl Report {
     }
 }
 
-/// What a backup has, for people.
+/// Describes the contents of a backup.
 pub(super) fn summary(backup: &Description) -> String {
     let repositories = if backup.repositories == 1 {
         "1 repository".to_owned()
@@ -302,7 +302,7 @@ pub(super) fn summary(backup: &Description) -> String {
     )
 }
 
-/// Returns at Ctrl-C or SIGTERM, so that the hold can be ended.
+/// Waits for SIGINT or SIGTERM, so that the hold can be released.
 async fn interrupted() {
     let (Ok(mut interrupt), Ok(mut terminate)) =
         (signal(SignalKind::interrupt()), signal(SignalKind::terminate()))

@@ -1,6 +1,6 @@
-//! `trow bench`: measures a registry from outside, fills one, and measures reads of what was filled.
+//! `trow bench`: benchmarks a registry as a client, fills it with manifests, and benchmarks reading them.
 //!
-//! It works with every registry; only the counters of an ops listener are Trow's own.
+//! It works with any registry. Only the ops listener's counters are specific to Trow.
 
 mod address;
 mod case;
@@ -146,14 +146,14 @@ impl Bench {
     }
 }
 
-/// The size of the big blob. It has an upper limit since the blob is kept in memory.
+/// Parses the size of the big blob, which is limited because the blob is kept in memory.
 fn big_size(text: &str) -> Result<usize, String> {
     let size = trow_api_policy::size::bytes(text).filter(|size| (1 << 20..=4 << 30).contains(size));
     size.and_then(|size| usize::try_from(size).ok())
         .ok_or_else(|| "expected a size from 1MiB to 4GiB".to_owned())
 }
 
-/// With a single thread the client could be slower than the server, and the result would be the client's speed.
+/// Runs `work` on a multi-threaded runtime, so that the client is not the bottleneck.
 fn on_all_cores<T>(work: impl Future<Output = Result<T, BenchError>>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::Failed(format!("start the runtime: {error}")))?;
@@ -186,7 +186,7 @@ fn print_fill_report(output: Output, report: &FillReport) -> Result<(), Failure>
     check_errors(report.figures.errors, report.first_error.as_deref())
 }
 
-/// Fails if any operation did, since the figures are wrong then.
+/// Fails if any operation failed, since that invalidates the results.
 fn check_errors(errors: u64, first: Option<&str>) -> Result<(), Failure> {
     match errors {
         0 => Ok(()),

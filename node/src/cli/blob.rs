@@ -1,4 +1,4 @@
-//! `trow blob`: where blobs are.
+//! `trow blob`: locates the replicas of a blob.
 
 use clap::Subcommand;
 use reqwest::Method;

@@ -1,4 +1,4 @@
-//! `trow cache`: the images that are cached from other registries.
+//! `trow cache`: manages the pull-through cache.
 
 use clap::{Args, Subcommand};
 use reqwest::{Method, Url};
@@ -83,7 +83,7 @@ impl Cache {
     }
 }
 
-/// `path` with a query of the pairs that have a value.
+/// Appends the pairs that have a value to `path` as a query string.
 fn with_query(path: &str, pairs: &[(&str, Option<String>)]) -> String {
     let pairs = pairs.iter().filter_map(|(name, value)| Some((*name, value.as_ref()?)));
     // Only the query of this URL is used.
@@ -142,7 +142,7 @@ fn purge(images: &Selection, common: &Common) -> Result<(), Failure> {
     }
 }
 
-/// Calls the server until all is purged: each call purges a limited number of manifests.
+/// Repeats the request until the purge is complete, since each one purges a limited number of manifests.
 async fn purge_all(client: &Client, images: &Selection) -> Result<PurgedDocument, Failure> {
     let mut all = PurgedDocument::default();
     loop {
@@ -193,7 +193,7 @@ fn shown(all: &CacheDocument) -> String {
     text
 }
 
-/// The names of the nodes that have the image, with a size where a node has only a part.
+/// Lists the nodes that cache the image, with a size for those that have only part of it.
 fn nodes(image: &CachedDocument) -> String {
     let nodes = image.nodes.iter().map(|node| {
         let name = node.node.as_deref().unwrap_or("(unknown)");

@@ -1,6 +1,6 @@
-//! The client with which the commands call the admin API of a node.
+//! The CLI's client for the admin API.
 //!
-//! Always holds: the token goes only to the server that the user named. Redirects are not followed.
+//! The token is sent only to the server that the user specified. Redirects are not followed.
 
 pub mod registry;
 
@@ -21,13 +21,13 @@ use super::failure::Failure;
 use crate::server::admin::error::{NO_QUORUM, POLICY_INVALID};
 use crate::tls::{server_certificate, trusted_certificates};
 
-/// Where the admin token is looked for by default: in the directories of `trow serve`, `trow dev` and the Debian package.
+/// The default locations of the admin token, for `trow serve`, `trow dev` and the Debian package.
 const TOKEN_FILES: [&str; 3] =
     ["./data/cluster/admin.token", "./trow-dev/cluster/admin.token", "/var/lib/trow/cluster/admin.token"];
 
-/// A server that sends nothing for this long in the middle of an answer is taken to be gone.
+/// The read timeout for a streamed response.
 const SILENCE: Duration = Duration::from_secs(60);
-/// The time limit of an answer that comes line by line, longer than any of them takes.
+/// The overall timeout for a streamed response, chosen to be longer than any takes.
 const STREAM_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The flags that say which server to call, and with which token.
@@ -52,30 +52,30 @@ fn server_name(text: &str) -> Result<ServerName<'static>, &'static str> {
     ServerName::try_from(text.to_owned()).map_err(|_| "expected a host name or an address, without a port")
 }
 
-/// Runs the calls of a command to their end.
+/// Runs a command's async work to completion.
 pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(|error| Failure::Failed(format!("start the runtime: {error}")))?.block_on(work)
 }
 
-/// Why a call failed.
+/// An error from an admin API request.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// No server answers, or the connection broke.
+    /// The server is unreachable, or the connection failed.
     #[error("no response from {url}: {why}")]
     NoServer {
         /// The server's address.
         url: String,
-        /// Why.
+        /// The cause.
         why: String,
     },
-    /// The server has no quorum, which this call needs.
+    /// The request requires a quorum, and there is none.
     #[error("{0}")]
     NoQuorum(String),
-    /// The server refused.
+    /// The server rejected the request.
     #[error("{0}")]
     Refused(String),
-    /// The server refused a policy that is wrong in these places.
+    /// The server rejected a policy with these errors.
     #[error("{}", .0.iter().map(Invalid::to_string).collect::<Vec<_>>().join("\n"))]
     Invalid(Vec<Invalid>),
 }
@@ -97,7 +97,7 @@ pub struct Client {
     token: Option<Token>,
 }
 
-/// What the token file has, and that file.
+/// The credentials from a token file, and its path.
 #[derive(Debug)]
 struct Token {
     text: String,
@@ -118,10 +118,10 @@ impl Token {
 }
 
 impl Server {
-    /// A client of the server.
+    /// Creates a client for the server.
     ///
     /// # Errors
-    /// The address, the token file or the CA file is unusable.
+    /// Fails if the address, the token file or the CA file is unusable.
     pub fn client(&self) -> Result<Client, Failure> {
         let usage = |why: String| Failure::Usage(why);
         let base = Url::parse(&self.server).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
@@ -153,8 +153,8 @@ impl Server {
         Ok(Client { http, base, token: self.token()? })
     }
 
-    /// Reads the admin token. If there is none the server is called all the same: that no server answers is more
-    /// useful to know than that there is no token.
+    /// Reads the token file. A missing default token is not an error, because an unreachable server is the more
+    /// useful failure to report.
     fn token(&self) -> Result<Option<Token>, Failure> {
         let read = |file: PathBuf| {
             let text = std::fs::read_to_string(&file)
@@ -172,7 +172,7 @@ impl Server {
 }
 
 impl Client {
-    /// Calls `path` of the admin API.
+    /// Sends a request without a body to `path` of the admin API.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -206,7 +206,7 @@ impl Client {
         let (status, body) = (reply.status(), self.in_time(reply.bytes()).await?);
         match status {
             StatusCode::OK => serde_json::from_slice(&body).map_err(not_understood),
-            // Here it does not mean that the admin token is missing.
+            // Here, 401 does not mean that the admin token is missing.
             StatusCode::UNAUTHORIZED => Err(self.refusal(StatusCode::FORBIDDEN, &body)),
             _ => Err(self.refusal(status, &body)),
         }
@@ -223,10 +223,10 @@ impl Client {
         serde_json::from_slice(&body).map_err(not_understood)
     }
 
-    /// Posts `question` to `path` of the admin API and passes each line of the answer to `on_line` when it comes.
+    /// Posts `question` to `path` of the admin API, and passes each response line to `on_line` as it arrives.
     ///
     /// # Errors
-    /// See [`ClientError`]. A server that sends nothing for [`SILENCE`] counts as gone.
+    /// See [`ClientError`]. Fails if the server sends nothing for [`READ_TIMEOUT`].
     pub async fn lines<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -244,7 +244,7 @@ impl Client {
         Ok(())
     }
 
-    /// Sends `body` to `path` of the admin API, and waits for the answer however long the work takes.
+    /// Sends `body` to `path` of the admin API, and waits for a long-running operation to respond.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -257,10 +257,10 @@ impl Client {
         self.answer(self.request(method, path).body(body).timeout(STREAM_MAX)).await
     }
 
-    /// Gets `path` of the admin API, and gives the answer to `on_piece` as it comes.
+    /// Gets `path` of the admin API, and streams the response to `on_piece`.
     ///
     /// # Errors
-    /// See [`ClientError`], or `on_piece` failed. A server that sends nothing for [`SILENCE`] counts as gone.
+    /// See [`ClientError`]. Also fails if `on_piece` does, or the server sends nothing for [`READ_TIMEOUT`].
     pub async fn download(
         &self,
         path: &str,
@@ -302,7 +302,7 @@ impl Client {
         ClientError::NoServer { url: self.base.to_string(), why: connect_error::why(&self.base, error) }
     }
 
-    /// The error in an answer without success.
+    /// Converts an error response.
     fn refusal(&self, status: StatusCode, body: &[u8]) -> ClientError {
         let answer = serde_json::from_slice::<serde_json::Value>(body).ok();
         if let Some(invalid) = answer.as_ref().and_then(wrong_places) {
@@ -310,7 +310,7 @@ impl Client {
         }
         match (status, answer.as_ref().and_then(messages)) {
             (StatusCode::UNAUTHORIZED, why) => ClientError::Refused(match &self.token {
-                // Neither is an admin token that Trow made.
+                // These are not in the format of a generated admin token.
                 Some(token) if token.text.contains([':', '.']) || token.text.starts_with("trow_") => format!(
                     "the server rejected the credentials in {}: {}",
                     token.file.display(),
@@ -331,7 +331,7 @@ impl Client {
                 ClientError::NoQuorum(message.unwrap_or_else(|| NO_QUORUM.to_owned()))
             }
             (_, Some(message)) => ClientError::Refused(message),
-            // It is the ops listener, or no Trow at all.
+            // This is the ops listener, or not Trow at all.
             (StatusCode::NOT_FOUND, None) => ClientError::Refused(format!(
                 "{} is not a Trow client listener: use the server.listen address, such as http://127.0.0.1:5000",
                 self.base.as_str().trim_end_matches('/')
@@ -341,14 +341,14 @@ impl Client {
     }
 }
 
-/// The messages of an answer's errors, a line each.
+/// Returns the error messages in a response, one per line.
 fn messages(answer: &serde_json::Value) -> Option<String> {
     let errors = answer.get("errors")?.as_array()?.iter();
     let messages: Option<Vec<&str>> = errors.map(|error| error.get("message")?.as_str()).collect();
     messages.filter(|messages| !messages.is_empty()).map(|messages| messages.join("\n"))
 }
 
-/// The wrong places of a policy, if that is what an answer is about.
+/// Returns the policy errors, if the response reports an invalid policy.
 fn wrong_places(answer: &serde_json::Value) -> Option<Vec<Invalid>> {
     let errors = answer.get("errors")?.as_array()?.iter();
     let places: Option<Vec<Invalid>> = errors

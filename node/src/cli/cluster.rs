@@ -1,4 +1,4 @@
-//! `trow cluster`: the state and the members of a cluster.
+//! `trow cluster`: cluster status and membership.
 
 mod wait;
 
@@ -136,10 +136,10 @@ async fn print_status(client: &Client, output: Output) -> Result<(), Failure> {
     if status.stale { Err(Failure::Stale.after(printed)) } else { printed }
 }
 
-/// Prints the status again and again, until the output is closed. That no server answers is printed too, and tried again.
+/// Prints the status repeatedly until the output is closed. Connection errors are printed and retried.
 async fn repeat_status(client: &Client, output: Output, interval: Duration) -> Result<(), Failure> {
     let clear = output == Output::Table && std::io::IsTerminal::is_terminal(&std::io::stdout());
-    // In a file or a pipe the reports stand below each other, with an empty line between them.
+    // In a file or pipe, reports are separated by an empty line.
     let mut printed_before = false;
     loop {
         let answer: Result<StatusDocument, ClientError> = client.ask(Method::GET, "status").await;
@@ -202,7 +202,7 @@ fn init(out: &std::path::Path) -> Result<(), Failure> {
     ))
 }
 
-/// A member's name or id, percent-encoded for a path.
+/// Percent-encodes a member's name or ID for a path.
 fn encoded(node: &str) -> String {
     let plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_');
     node.bytes().map(|b| if plain(b) { char::from(b).to_string() } else { format!("%{b:02X}") }).collect()

@@ -1,4 +1,4 @@
-//! What the commands that call a server have in common.
+//! Flags and helpers shared by the commands that call a server.
 
 use clap::Args;
 use reqwest::Method;
@@ -39,7 +39,7 @@ impl Common {
         block_on(async { Ok(client.send(method, path, body).await?) })
     }
 
-    /// Prints a result as JSON, or as `text` makes it.
+    /// Prints a result as JSON, or as formatted by `text`.
     pub(super) fn print<T: Serialize>(
         &self,
         result: &T,

@@ -8,7 +8,7 @@ use std::io;
 use reqwest::Url;
 use rustls::{CertificateError, InvalidMessage};
 
-/// Why a request to `base` got no answer.
+/// Describes why a request to `base` received no response.
 pub(super) fn why(base: &Url, error: &(dyn Error + 'static)) -> String {
     let cause = chain(error).last().map(ToString::to_string).unwrap_or_default();
     let advice = match chain(error).find_map(tls) {
@@ -28,7 +28,7 @@ pub(super) fn why(base: &Url, error: &(dyn Error + 'static)) -> String {
     }
 }
 
-/// The error and its causes, outermost first.
+/// Iterates over the error and its sources, outermost first.
 fn chain<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
     let mut next = Some(error);
     std::iter::from_fn(move || {
@@ -38,7 +38,8 @@ fn chain<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn 
     })
 }
 
-/// The TLS error in `error`. An [`io::Error`] does not show what it wraps as its source, and may wrap another one.
+/// Finds the TLS error in `error`. An [`io::Error`] does not expose its inner error as its source, and may be
+/// nested.
 fn tls<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
     match error.downcast_ref::<io::Error>() {
         Some(outer) => tls(outer.get_ref()?),

@@ -1,7 +1,7 @@
-//! `trow credential-provider`: the kubelet's plugin that makes a Pod's token its password (KEP-4412).
+//! `trow credential-provider`: a kubelet plugin that uses a Pod's token as the password (KEP-4412).
 //!
-//! It asks no server and reads no file. No message repeats the request, which has a token: kubelets log what a plugin
-//! writes to standard error.
+//! It contacts no server and reads no file. No message quotes the request, which contains a token, because the
+//! kubelet logs a plugin's standard error.
 
 use std::io::{IsTerminal as _, Read as _};
 
@@ -13,9 +13,9 @@ use super::output::print_json;
 
 /// The only version whose requests have a token.
 const API_VERSION: &str = "credentialprovider.kubelet.k8s.io/v1";
-/// A token counts under any name that is no user's, and no user can have this one.
+/// A token is accepted under any name that is not a user's, and no user can have this one.
 const USER: &str = "anonymous";
-/// A request has a token and some annotations, of which an object has at most 256 KiB.
+/// The maximum request size. A request has a token and annotations, which are limited to 256 KiB per object.
 const LENGTH_MAX: u64 = 1 << 20;
 const NO_REQUEST: &str = "expected a JSON CredentialProviderRequest with an image on standard input: this command \
     is run by the kubelet, see `trow credential-provider --help`";
@@ -43,7 +43,7 @@ struct Request {
 }
 
 impl CredentialProvider {
-    /// Answers the request on standard input.
+    /// Responds to the request on standard input.
     pub fn run(self) -> Result<(), Failure> {
         let (input, mut request) = (std::io::stdin(), Vec::new());
         if !input.is_terminal() {
@@ -61,7 +61,7 @@ fn answer(request: &[u8]) -> Result<Value, String> {
     if api_version != API_VERSION {
         return Err(format!("unsupported request version: set `apiVersion: {API_VERSION}` for the provider"));
     }
-    // Without credentials too, a kubelet wants a `cacheKeyType`. It keeps nothing, since it renews tokens by itself.
+    // The kubelet requires `cacheKeyType` even without credentials. Caching is off, since it renews tokens itself.
     let mut response = json!({
         "apiVersion": API_VERSION,
         "kind": "CredentialProviderResponse",
@@ -69,7 +69,7 @@ fn answer(request: &[u8]) -> Result<Value, String> {
         "cacheDuration": "0s",
     });
     if let Some(token) = service_account_token.filter(|token| !token.is_empty()) {
-        // Not the whole name: a kubelet drops `/v1` and `/v2` from the start of a key's path, which then matches nothing.
+        // Use only the host: the kubelet strips a leading `/v1` or `/v2` from a key's path, which then never matches.
         let registry = image.split('/').next().unwrap_or_default();
         response["auth"] = json!({ registry: { "username": USER, "password": token } });
     }

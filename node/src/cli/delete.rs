@@ -14,7 +14,7 @@ use super::failure::Failure;
 use super::output::note;
 use super::spinner::spinner;
 
-/// How often it is asked who still has purged files.
+/// The interval for polling which members still have purged files.
 const POLL: Duration = Duration::from_millis(250);
 
 /// `trow delete`.
@@ -137,7 +137,7 @@ impl Undelete {
     }
 }
 
-/// Sends the request again until all is done.
+/// Repeats the request until the operation is complete.
 fn to_the_end(common: &Common, method: &Method, path: &str) -> Result<ChangedDocument, Failure> {
     let (bar, mut all) = (spinner(String::new()), ChangedDocument::default());
     while !all.done {

@@ -1,7 +1,7 @@
-//! `trow dev`: a cluster on loopback, with a process for each node.
+//! `trow dev`: a cluster on loopback, with one process per node.
 //!
-//! Always holds: the nodes end with this process, even if it is killed. Each node is only a `trow serve` with the printed
-//! command. A node that ends is not restarted.
+//! The nodes exit with this process, even if it is killed. Each node is a plain `trow serve` with the printed
+//! command, and is not restarted if it exits.
 
 mod plan;
 mod process;
@@ -20,9 +20,9 @@ use super::table::Table;
 use plan::{Plan, PlannedNode};
 use process::Process;
 
-/// The pause between two looks at the nodes.
+/// The interval at which the nodes are checked.
 const POLL: Duration = Duration::from_millis(100);
-/// After this time a message names the nodes that are not ready yet.
+/// After this long, a message lists the nodes that are not ready yet.
 const PATIENCE: Duration = Duration::from_secs(15);
 
 /// `trow dev`.
@@ -60,7 +60,7 @@ impl Dev {
         let stop_within = plan.check_config()?;
         plan.check_ports()?;
         plan.prepare()?;
-        // The kernel ends the nodes when the thread that started them ends, so that must be this one.
+        // The kernel signals the nodes when the thread that spawned them exits, so spawn them from this one.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| Failure::Failed(format!("start the runtime: {error}")))?;
         runtime.block_on(self.supervise(&plan, stop_within))
@@ -147,7 +147,7 @@ impl Signals {
     }
 }
 
-/// Waits until all nodes are ready. It fails if one of them ends before that.
+/// Waits until all nodes are ready. Fails if one exits first.
 async fn until_ready(nodes: &mut [Process]) -> Result<(), Failure> {
     let http = reqwest::Client::builder().no_proxy().timeout(Duration::from_secs(2)).build();
     let http = http.map_err(|error| Failure::Failed(format!("create the HTTP client: {error}")))?;
@@ -175,7 +175,7 @@ async fn until_ready(nodes: &mut [Process]) -> Result<(), Failure> {
     }
 }
 
-/// Waits for a signal. When a node ends it prints how to start it again.
+/// Waits for a signal. If a node exits, prints the command that restarts it.
 async fn watch(nodes: &mut [Process], signals: &mut Signals) {
     loop {
         tokio::select! {

@@ -1,4 +1,4 @@
-//! `trow discard`: deletes a directory that a recovery or a salvage has left. The container image has no `rm`.
+//! `trow discard`: deletes a directory left by a recovery or a salvage. The container image has no `rm`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -59,7 +59,7 @@ fn discard(named: &Path) -> Result<(), Failure> {
     fs::remove_dir_all(&dir).map_err(failed)
 }
 
-/// Includes the temporary files of an interrupted run.
+/// Returns whether `trow salvage` writes this name, including the temporary files of an interrupted run.
 fn is_salvage_output(name: &str) -> bool {
     let prefixes = ["oci-layout", "index.json", "trow-", ".tmp"];
     name == "blobs" || (name != "trow-backups" && prefixes.iter().any(|prefix| name.starts_with(prefix)))

@@ -1,4 +1,4 @@
-//! `get`, `set` and `diff` of a document that the cluster agrees on: the policy, the rules of retention, or the access document.
+//! The `get`, `set` and `diff` commands shared by the image, retention and access policies.
 
 pub(super) mod errors;
 pub(super) mod file;
@@ -15,20 +15,20 @@ use super::failure::Failure;
 use super::output::{Output, note, print, print_json, print_line};
 use file::REVISION;
 
-/// One of the documents.
+/// The route and messages of one kind of policy.
 pub(super) struct Document {
-    /// Its path in the admin API.
+    /// The path in the admin API.
     pub route: &'static str,
-    /// What it is called in a sentence.
+    /// The name used in messages.
     pub name: &'static str,
-    /// What is said while none is set.
+    /// The message if no policy is set.
     pub none: &'static str,
-    /// What is said beside an answer that no quorum confirmed.
+    /// The message for a response that no quorum confirmed.
     pub stale: &'static str,
 }
 
 impl Document {
-    /// The result of a command that has printed its answer: a failure if that is stale.
+    /// Returns the result of a command that has printed its output: a failure if that was stale.
     pub(super) fn finish(&self, printed: Result<(), Failure>, stale: bool) -> Result<(), Failure> {
         if stale { Err(Failure::Unanswered(self.stale.to_owned()).after(printed)) } else { printed }
     }
@@ -54,7 +54,7 @@ impl Document {
         self.set_with(path, revision, false, common)
     }
 
-    /// As [`Document::set`]. With `force` the server sets what it would refuse to protect the caller.
+    /// Like [`PolicyKind::set`]. `force` overrides the server's lockout protection.
     pub(super) fn set_with(
         &self,
         path: &Path,
@@ -87,7 +87,7 @@ impl Document {
         }
     }
 
-    /// Prints the lines in which `text` differs from it.
+    /// Prints a diff between the current policy and `text`.
     pub(super) fn diff(&self, text: &str, common: &Common) -> Result<(), Failure> {
         let current: PolicyDocument = common.ask(Method::GET, self.route)?;
         let lines = diff::lines(current.document.as_deref().unwrap_or_default(), text);

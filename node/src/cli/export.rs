@@ -1,6 +1,6 @@
-//! `trow export`: repositories into an OCI image layout, or a list of their blobs.
+//! `trow export`: writes repositories to an OCI image layout, or lists their blobs.
 //!
-//! All names are resolved before anything is written. The registry is only read.
+//! All names are resolved before anything is written. The registry is not modified.
 
 mod check;
 mod discover;
@@ -93,7 +93,8 @@ impl Export {
     }
 }
 
-/// A damaged blob is replaced. But what a damaged index has named cannot be known, so the user must give it up.
+/// Adds advice to a layout error. A corrupt blob is replaced automatically, but the entries of a corrupt index
+/// are unknown, so the user must discard it.
 fn with_remedy(error: LayoutError) -> Failure {
     match error {
         LayoutError::Invalid(ref file, _) if !file.ends_with("oci-layout") => Failure::Failed(format!(

@@ -1,4 +1,4 @@
-//! `trow gc`: the space of blobs that nothing refers to.
+//! `trow gc`: inspects and runs garbage collection.
 
 mod files;
 
@@ -61,7 +61,7 @@ struct Run {
     collected: Reclaimed,
     /// The files that `--now` deleted on all nodes, other than those of collected blobs.
     deleted: DeletedFiles,
-    /// What is left on each node.
+    /// The files remaining on each node.
     nodes: Vec<MemberFiles>,
 }
 
@@ -72,7 +72,7 @@ fn run(common: &Common, dry_run: bool, now: bool) -> Result<(), Failure> {
         (Reclaimed { blobs: due.blobs, bytes: due.bytes, done: false }, "gc/run".to_owned());
     if now && !(dry_run && gc.report.migration_pending) {
         (expected.blobs, expected.bytes) = (due.blobs + undo.blobs, due.bytes + undo.bytes);
-        // What is deleted after it was named here is kept.
+        // Anything deleted after this listing remains restorable.
         path = format!("{path}?give_up={log_id}");
         if !gc.report.undoable.is_empty() {
             note(&format_args!("--now permanently deletes the following:\n{}", undoable(&gc.report)));
@@ -216,11 +216,11 @@ fn untagged(untagged: Option<Untagged>) -> String {
     }
 }
 
-/// What `trow cluster status` adds when a disk is 80 % full.
+/// Returns the advice that `trow cluster status` adds when a disk is at least 80% full.
 pub(super) async fn advice(client: &Client, status: &StatusDocument) -> String {
     if !status.members.iter().filter_map(|member| member.disk).any(|disk| disk.free <= disk.total / 5) {
         return String::new();
     }
-    // A node of an earlier version does not know this.
+    // A node of an earlier version does not have this route.
     client.ask(Method::GET, "gc/untagged").await.map(untagged).unwrap_or_default()
 }

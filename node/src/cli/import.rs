@@ -1,7 +1,7 @@
-//! `trow import`: an OCI image layout into the registry, by the requests of an ordinary push.
+//! `trow import`: pushes an OCI image layout to the registry through the distribution API.
 //!
-//! Always holds: nothing is pushed before every byte is checked, and no tag is set before all content is there.
-//! It keeps no record of its own: a second run asks the registry what the first one has brought.
+//! Nothing is pushed until all data is verified, and no tag is set until all content is pushed. The import
+//! keeps no state: a second run queries the registry for what the first one pushed.
 
 mod check;
 mod plan;

@@ -47,11 +47,11 @@ pub enum Lost {
     },
 }
 
-/// What `trow lost repair` has done.
+/// The result of `trow lost repair`.
 #[derive(Serialize)]
 struct Repaired {
     repaired: Vec<Digest>,
-    /// The directory has these, but their upload failed.
+    /// The blobs that the directory contains, but that failed to upload.
     failed: Vec<Digest>,
     still_lost: LostDocument,
 }
@@ -94,7 +94,7 @@ impl Lost {
 }
 
 async fn repair(dir: &Path, common: &Common) -> Result<Repaired, Failure> {
-    // The index is not needed, so the directory of an interrupted backup will do.
+    // The index is not needed, so the directory of an interrupted backup works too.
     if !dir.join("blobs").is_dir() {
         return Err(LayoutError::NoLayout(dir.to_owned()).into());
     }

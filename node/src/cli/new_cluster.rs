@@ -1,4 +1,4 @@
-//! Waits until the nodes have changed over to the cluster that a recovery or a restore began.
+//! Waits for the nodes to switch to the new cluster after a recovery or restore.
 
 use std::time::Duration;
 
@@ -12,17 +12,17 @@ use super::client::Client;
 use super::failure::Failure;
 use super::spinner::spinner;
 
-/// Each node is sent the whole state.
+/// The timeout, which allows for sending each node a full snapshot.
 const LIMIT: Duration = Duration::from_secs(600);
 const LOOK: Duration = Duration::from_millis(250);
 
-/// Returns when `cluster` has a quorum, and the members with these names have its state and their votes.
+/// Waits until `cluster` has a quorum, and the named members have its metadata and their voting roles.
 pub(super) async fn wait(client: &Client, cluster: ClusterId, names: &[String]) -> Result<(), Failure> {
     let (_at_work, until) =
         (spinner("waiting for the nodes to switch to the new cluster".to_owned()), Instant::now() + LIMIT);
     let mut late = names.join(", ");
     while Instant::now() < until {
-        // The node stops answering for a moment.
+        // The node is briefly unreachable during the switch.
         if let Ok(status) = client.ask::<StatusDocument>(Method::GET, "status").await
             && status.cluster_id == Some(cluster.to_string())
             && status.quorum

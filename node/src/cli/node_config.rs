@@ -1,7 +1,7 @@
-//! `trow node-config`: the files that make container runtimes pull through this registry.
+//! `trow node-config`: generates the files that make container runtimes pull through this registry.
 //!
-//! It restarts nothing, and calls no server but the Kubernetes API at the end of `--follow --daemonset`. What it prints
-//! without `--write` is what it would write.
+//! It restarts nothing, and contacts no server except the Kubernetes API when `--follow --daemonset` exits.
+//! Without `--write`, it prints the files that it would write.
 
 mod arguments;
 mod config_file;
@@ -27,7 +27,7 @@ use config_file::{ConfigFile, Settings};
 use follow::Follow;
 use write::{Foreign, WrittenFile};
 
-/// The upstreams by default: those that most clusters pull from.
+/// The default upstream registries, which most clusters pull from.
 const UPSTREAMS: [&str; 7] =
     ["docker.io", "quay.io", "ghcr.io", "registry.k8s.io", "gcr.io", "mcr.microsoft.com", "public.ecr.aws"];
 
@@ -103,7 +103,7 @@ enum Runtime {
 }
 
 impl Runtime {
-    /// The directory in which it looks for its files.
+    /// Returns the runtime's configuration directory.
     fn directory(self) -> &'static Path {
         Path::new(match self {
             Runtime::Containerd => containerd::DIRECTORY,
@@ -120,7 +120,7 @@ impl Runtime {
         }
     }
 
-    /// What the user still has to do, or should know.
+    /// Returns the remaining manual steps and caveats.
     fn to_do(self) -> &'static [&'static str] {
         match self {
             Runtime::Containerd => &containerd::TO_DO,
@@ -130,7 +130,7 @@ impl Runtime {
     }
 }
 
-/// The answer as JSON.
+/// The JSON output.
 #[derive(Debug, Serialize)]
 struct ConfigReport {
     files: Vec<FileDocument>,
@@ -230,7 +230,7 @@ impl NodeConfig {
     }
 }
 
-/// Drops repeated registries, in the order of their first mention.
+/// Removes duplicates, keeping the first occurrence.
 fn without_repeats<T: PartialEq>(registries: Vec<T>) -> Vec<T> {
     let mut seen = Vec::new();
     for registry in registries {
@@ -241,8 +241,8 @@ fn without_repeats<T: PartialEq>(registries: Vec<T>) -> Vec<T> {
     seen
 }
 
-/// Docker has mirrors only for docker.io, so the others are dropped from the default list. Those that the user typed are
-/// kept, and are an error later.
+/// Reduces the default list to docker.io for Docker, which mirrors nothing else. Explicit upstreams are kept,
+/// and cause an error later.
 fn for_runtime(runtime: Runtime, mut upstreams: Vec<Upstream>, by_default: bool) -> Vec<Upstream> {
     if runtime == Runtime::Docker && by_default {
         upstreams.retain(Upstream::is_docker);
@@ -250,7 +250,7 @@ fn for_runtime(runtime: Runtime, mut upstreams: Vec<Upstream>, by_default: bool)
     upstreams
 }
 
-/// Prints the files. If there is only one, standard output holds exactly its content, so that it can be redirected.
+/// Prints the files. For a single file, standard output is exactly its content, so that it can be redirected.
 fn show(
     output: Output,
     files: Vec<(PathBuf, String, Option<bool>)>,

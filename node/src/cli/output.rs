@@ -39,7 +39,7 @@ pub fn print(bytes: &[u8]) -> Result<(), Failure> {
     })
 }
 
-/// Writes a message to standard error. It is lost if nobody reads that.
+/// Writes a message to standard error, ignoring write errors.
 pub fn note(message: &dyn Display) {
     let _ = writeln!(std::io::stderr(), "trow: {message}");
 }

@@ -1,6 +1,6 @@
-//! `trow policy`: which images may run.
+//! `trow policy`: manages and tests the image policy.
 //!
-//! Always holds: `set` accepts what `get` prints. An answer that no quorum confirmed is marked as stale, and the exit code
+//! `set` accepts the output of `get`. A response that no quorum confirmed is marked as stale, and the exit code
 //! is 3.
 
 mod offline;
@@ -28,7 +28,7 @@ const POLICY: Document = Document {
     stale: STALE,
 };
 
-/// The message beside an answer that no quorum confirmed.
+/// The message for a response that no quorum confirmed.
 const STALE: &str = "no quorum: this is the last known policy and may be stale; see `trow cluster status`";
 
 /// `trow policy`.
@@ -114,7 +114,7 @@ quorum. A script that expects a denial should check for exactly 1.")]
     Schema,
 }
 
-/// The help of the commands that only read.
+/// The help text of the read-only commands.
 const WITHOUT_QUORUM: &str = "\
 Without a quorum, the result is based on the last known policy. It is marked as stale, and the exit code is 3. The \
 webhook uses that policy for webhook.max_staleness (5 minutes by default) and then denies images.";
@@ -131,7 +131,7 @@ pub struct Namespace {
 }
 
 impl Namespace {
-    /// The labels, if any are given.
+    /// Returns the labels, if any were given.
     fn labels(&self) -> Option<Labels> {
         let given = self.namespace_labels.iter().cloned();
         (!self.namespace_labels.is_empty()).then(|| given.map(|Label { key, value }| (key, value)).collect())
@@ -205,7 +205,7 @@ fn test(
         Output::Table => print_line(&table(&decided.decisions).to_string())?,
     }
     match verdict(&decided) {
-        // The stale answer decides the exit code, so the denials are only a message.
+        // Staleness determines the exit code, so denials are only printed.
         Err(denied) if decided.stale => {
             note(&denied);
             POLICY.finish(Ok(()), true)
@@ -214,7 +214,7 @@ fn test(
     }
 }
 
-/// A failure that names the denied images, if there are any.
+/// Fails with the names of the denied images, if there are any.
 fn verdict(decided: &ExplainDocument) -> Result<(), Failure> {
     let denied: Vec<&str> = decided
         .decisions

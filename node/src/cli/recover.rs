@@ -1,4 +1,4 @@
-//! `trow recover`: the way out when a majority of the nodes is gone for good.
+//! `trow recover`: recovers from the permanent loss of a majority of nodes.
 
 use clap::Args;
 use reqwest::Method;

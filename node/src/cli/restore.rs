@@ -1,6 +1,6 @@
-//! `trow restore`: gives a new cluster everything that a backup has.
+//! `trow restore`: restores a backup into a new cluster.
 //!
-//! All files are checked before the cluster is changed. The backup is only read.
+//! All files are verified before the cluster is changed. The backup is not modified.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -44,9 +44,9 @@ restored, and `trow lost list` shows the images that cannot be pulled.";
 const UNCHANGED: &str = "Nothing was changed.";
 const UNFINISHED: &str =
     "The restore is unfinished. Run it again to resume, or abort it with `trow restore --cancel`.";
-/// How long nodes that have no cluster yet are waited for.
+/// The timeout for the cluster to bootstrap.
 const FOUNDING: Duration = Duration::from_secs(120);
-/// How many damaged files are named.
+/// The maximum number of corrupt files listed.
 const NAMED: usize = 10;
 
 /// `trow restore`.
@@ -72,20 +72,20 @@ pub struct Restore {
     common: Common,
 }
 
-/// What was restored or checked.
+/// The result of a restore or a check.
 #[derive(Serialize)]
 struct Report {
     name: String,
     backup: Description,
-    /// The cluster that has it; null after a check.
+    /// The ID of the restored cluster. Null after a check.
     cluster_id: Option<ClusterId>,
-    /// The blobs that were left out.
+    /// The corrupt blobs that were skipped.
     damaged: Vec<Digest>,
-    /// The blobs that images need and that the cluster had lost before the backup.
+    /// The referenced blobs that the cluster had lost before the backup.
     missing_blobs: Vec<Digest>,
-    /// Whether no blob is left out or missing; null if an earlier run had ended the restore.
+    /// Whether no blob was skipped or missing. Null if an earlier run had finished the restore.
     complete: Option<bool>,
-    /// An earlier run had ended the restore, so this one changed nothing.
+    /// Whether an earlier run had finished the restore, so that this one changed nothing.
     was_restored_before: bool,
 }
 
@@ -158,7 +158,7 @@ impl Restore {
             return self.whole_blobs(&layout, &mut report).await.map(|_| report);
         }
         let client = self.common.server.client()?;
-        // Before the files are read, which may take hours.
+        // Check this before reading the files, which may take hours.
         let looked = client.ask(Method::GET, &path).await.map_err(|why| unchanged(why.into()))?;
         if let RestoreDocument::Done { cluster_id } = looked {
             return Ok(Report { cluster_id: Some(cluster_id), was_restored_before: true, ..report });
@@ -180,7 +180,7 @@ impl Restore {
         Ok(Report { cluster_id: Some(cluster), ..report })
     }
 
-    /// Reads all files, and returns the blobs that are right.
+    /// Verifies all files, and returns the intact blobs.
     async fn whole_blobs(&self, layout: &Layout, report: &mut Report) -> Result<Vec<Blob>, Failure> {
         let (files, metadata) = (layout.clone(), report.backup.metadata);
         let read = move || {
@@ -224,7 +224,7 @@ impl Restore {
         let bar = progress::of_bytes("blobs", &blobs);
         let pushed = concurrently(blobs, async |blob| {
             let mut on_progress = progress::of_one_file(&bar);
-            // One that an earlier run pushed is mounted.
+            // A blob that an earlier run pushed is mounted.
             registry.push_blob(&staging, blob, &layout.path(&blob.digest), &mut on_progress).await?;
             on_progress(blob.size);
             Ok(())
@@ -246,7 +246,8 @@ async fn begin(client: &Client, path: &str, backup: &Description) -> Result<(), 
         let _: IgnoredAny = with_retries(async || Ok(client.ask(Method::POST, "restore").await?)).await?;
         sleep(Duration::from_millis(500)).await;
     }
-    // First, or every image could run for as long as the blobs take. It is refused if the cluster has a policy.
+    // Set the policy first, or every image would be allowed during the upload. This is rejected if the cluster
+    // already has one.
     if let Some(policy) = backup.documents.get("policy") {
         let set = async || match client
             .send::<IgnoredAny>(Method::PUT, "policy?revision=0", policy.clone())

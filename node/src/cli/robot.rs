@@ -1,4 +1,4 @@
-//! `trow robot`: accounts for programs.
+//! `trow robot`: manages robot accounts.
 
 use clap::Subcommand;
 use reqwest::Method;
@@ -89,7 +89,7 @@ impl Robot {
     }
 }
 
-/// The secret alone goes to standard output, for pipes.
+/// Prints only the secret to standard output, so that it can be piped.
 fn print_secret(new: &RobotSecretDocument, common: &Common) -> Result<(), Failure> {
     if common.output == Output::Table {
         let robot = &new.robot;

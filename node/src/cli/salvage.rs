@@ -1,4 +1,4 @@
-//! `trow salvage`: images from a node's disk into an OCI image layout, without a running cluster.
+//! `trow salvage`: extracts images from a node's disk into an OCI image layout, without a running cluster.
 
 use std::path::PathBuf;
 

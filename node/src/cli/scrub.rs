@@ -1,4 +1,4 @@
-//! `trow scrub`: has every member check what it keeps, and follows them to the end.
+//! `trow scrub`: starts a scrub on every member and follows it to completion.
 
 mod report;
 
@@ -20,9 +20,9 @@ follow its progress.
 
 Exit codes: 0 all data is intact or was repaired; 1 corruption remains, or a node was not checked.";
 
-/// How often the members are asked how far they are.
+/// The interval at which progress is polled.
 const POLL: Duration = Duration::from_millis(250);
-/// A member that falls silent is waited for so long, since it goes on after a restart.
+/// How long to wait for an unreachable member, which resumes its pass after a restart.
 const SILENCE: Duration = Duration::from_secs(60);
 
 /// `trow scrub`.
@@ -83,7 +83,7 @@ async fn follow(client: &Client, bar: &ProgressBar) -> Result<Report, Failure> {
     }
 }
 
-/// A member, and the last that it said of its pass.
+/// A member and its last reported progress.
 struct Followed {
     report: MemberReport,
     heard: Instant,

@@ -55,17 +55,17 @@ pub struct Collector {
 }
 
 impl Collector {
-    /// The collector of this program alone. An empty one turns off the collector of the `OTEL_…` variables.
+    /// Returns the `--otlp-endpoint` value. An empty one disables the collector from the `OTEL_…` variables.
     pub fn endpoint(&self) -> Option<&str> {
         self.otlp_endpoint.as_deref()
     }
 
-    /// The error message for a wrong endpoint, which names the flag and the variable.
+    /// Returns the error message for an invalid endpoint, which names the flag and the variable.
     pub fn invalid(why: &str) -> String {
         format!("--otlp-endpoint (TROW_OTLP_ENDPOINT): {why}")
     }
 
-    /// The collector as flags of `trow serve`.
+    /// Returns the collector as `trow serve` arguments.
     pub fn arguments(&self) -> Vec<String> {
         let flag = |url: &str| ["--otlp-endpoint".to_owned(), url.to_owned()];
         self.endpoint().map(flag).into_iter().flatten().collect()
@@ -123,7 +123,7 @@ pub struct ServeFlags {
 }
 
 impl ServeFlags {
-    /// The flags that were given, as settings.
+    /// Returns the given flags as settings.
     pub fn values(&self) -> Vec<FlagValue> {
         let one = |key, flag, value: &Option<String>| FlagValue {
             key,
@@ -149,7 +149,7 @@ impl ServeFlags {
         ]
     }
 
-    /// The flags as they are typed: each value after its flag.
+    /// Returns the flags as command-line arguments.
     pub fn arguments(&self) -> Vec<String> {
         let pairs = self
             .values()
@@ -183,13 +183,13 @@ impl Serve {
     }
 }
 
-/// Lets the kernel send SIGTERM to this process when its parent ends, also when that is killed.
+/// Asks the kernel to send SIGTERM to this process when its parent exits, even if the parent is killed.
 fn stop_with_parent() -> Result<(), Failure> {
     use rustix::process::{Signal, getppid, set_parent_process_death_signal};
     let before = getppid();
     set_parent_process_death_signal(Some(Signal::TERM))
         .map_err(|error| Failure::Failed(format!("watch the parent process: {error}")))?;
-    // The parent may have ended just before that call.
+    // The parent may have exited just before that call.
     if getppid() != before {
         return Err(Failure::Failed("the parent process has exited".to_owned()));
     }

@@ -1,10 +1,10 @@
-//! Shows on a terminal that a command is at work.
+//! A progress spinner for terminals.
 
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-/// It goes when it is dropped.
+/// Starts a spinner, which disappears when dropped.
 pub(super) fn spinner(message: String) -> ProgressBar {
     let bar = ProgressBar::new_spinner().with_message(message);
     if let Ok(style) = ProgressStyle::with_template("{spinner} {msg} ({elapsed})") {

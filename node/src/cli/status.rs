@@ -1,7 +1,7 @@
-//! The text of `trow cluster status`: first the verdict and what to do, then the figures.
+//! The text output of `trow cluster status`: the health summary and recommended actions, then the details.
 //!
-//! The first line says whether anything is wrong, as the console does. For everything that is wrong there is advice, even if only that nothing
-//! needs to be done.
+//! As in the console, the first line says whether anything is wrong. Every finding has a recommended action,
+//! even if it is to do nothing.
 
 mod scrub;
 #[cfg(test)]
@@ -14,12 +14,12 @@ use trow_api_admin::zones::SharedZones;
 
 use super::table::Table;
 
-/// The verdict in one line.
+/// Formats the health summary on one line.
 pub(super) fn summary(status: &StatusDocument) -> String {
     Verdict::of(status).summary(status)
 }
 
-/// The whole text.
+/// Formats the full status.
 pub(super) fn report(status: &StatusDocument) -> String {
     let blobs = &status.blobs;
     let quorum = if status.quorum { "yes" } else { "NO" };
@@ -100,7 +100,7 @@ fn members(status: &StatusDocument) -> Table {
     members
 }
 
-/// The blobs that a member still has to fetch, and how long that will take.
+/// Formats the replicas that a member has yet to fetch, with the estimated time.
 fn missing(missing: MissingDocument) -> String {
     let MissingDocument { blobs, bytes, done_in_ms } = missing;
     let rest = done_in_ms.map_or_else(String::new, |ms| format!(", about {}", human_duration(ms)));
@@ -110,7 +110,7 @@ fn missing(missing: MissingDocument) -> String {
     }
 }
 
-/// When the feature level rises, and which members keep it from rising further.
+/// Describes the pending feature level increase, and the members that block a further one.
 pub(super) fn level(status: &StatusDocument) -> Vec<String> {
     let rises = status.level_rise.map(|LevelRiseDocument { level, in_ms }| {
         let left = human_duration(in_ms);

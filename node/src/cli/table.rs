@@ -1,12 +1,12 @@
 //! Text tables: every column is as wide as its widest cell.
 
-/// A head and the rows under it.
+/// A header and its rows.
 pub struct Table {
     rows: Vec<Vec<String>>,
 }
 
 impl Table {
-    /// An empty table with these columns.
+    /// Creates an empty table with these columns.
     pub fn new<const N: usize>(head: [&str; N]) -> Self {
         Table { rows: vec![head.map(str::to_owned).to_vec()] }
     }

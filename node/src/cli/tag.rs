@@ -1,4 +1,4 @@
-//! `trow tag`: where a tag was.
+//! `trow tag`: shows the history of a tag and rolls it back.
 
 use clap::Subcommand;
 use reqwest::Method;

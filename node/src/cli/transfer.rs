@@ -1,4 +1,4 @@
-//! What export, import, backup and restore share: the contents of a repository, progress bars, and the report.
+//! Code shared by export, import, backup and restore: repository contents, progress bars and reports.
 
 pub mod contents;
 pub mod progress;
@@ -13,12 +13,12 @@ use super::failure::Failure;
 use crate::backup::BackupError;
 use crate::image_layout::{Blob, LayoutError, LayoutWriter, PartialBlob};
 
-/// How many requests or files are worked on at once.
+/// The number of concurrent requests or files.
 const AT_ONCE: usize = 4;
-/// How many problems are named.
+/// The maximum number of problems listed.
 const NAMED_MAX: usize = 20;
 
-/// Does `work` for a few items at a time, until the first failure. The results come in any order.
+/// Runs `work` on the items with limited concurrency, until the first failure. Results are unordered.
 pub async fn concurrently<I, T>(
     items: impl IntoIterator<Item = I>,
     work: impl AsyncFn(I) -> Result<T, Failure>,
@@ -26,13 +26,13 @@ pub async fn concurrently<I, T>(
     stream::iter(items).map(|item| work(item)).buffer_unordered(AT_ONCE).try_collect().await
 }
 
-/// Does long work on a disk without holding up the connections.
+/// Runs disk work in a blocking thread, so that it does not stall connections.
 pub async fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     tokio::task::spawn_blocking(work).await.expect("a panic ends the process")
 }
 
-/// Brings a file into the layout, and returns how many bytes that took. None if the layout had it. `fetch_rest` adds what it
-/// still lacks.
+/// Downloads a file into the layout. `fetch_rest` appends the missing part. Returns the bytes transferred, or
+/// `None` if the layout already had the file.
 pub async fn download_file(
     writer: &Arc<LayoutWriter>,
     blob: Blob,
@@ -47,14 +47,14 @@ pub async fn download_file(
         }
         match in_background(move || partial.finish()).await {
             Ok(()) => return Ok(Some(blob.size - kept)),
-            // What an earlier run left may have been wrong. It is gone now, so this happens once.
+            // The partial file from an earlier run may have been corrupt. It is deleted now, so this retries only once.
             Err(LayoutError::Damaged(..)) if kept > 0 => {}
             Err(error) => return Err(error.into()),
         }
     }
 }
 
-/// Fails with the first of the `problems`, if there are any.
+/// Fails with the first few `problems`, if there are any.
 pub fn refuse(mut problems: Vec<String>) -> Result<(), Failure> {
     problems.sort();
     if problems.len() > NAMED_MAX {
@@ -64,7 +64,7 @@ pub fn refuse(mut problems: Vec<String>) -> Result<(), Failure> {
     if problems.is_empty() { Ok(()) } else { Err(Failure::Failed(problems.join("\n"))) }
 }
 
-/// Adds to a failure in which state it leaves things.
+/// Returns a function that appends `outcome`, the resulting state, to a failure's message.
 pub fn with_outcome(outcome: &str) -> impl Fn(Failure) -> Failure {
     move |failure| match failure {
         Failure::Failed(why) => Failure::Failed(format!("{why}\n{outcome}")),

@@ -1,4 +1,4 @@
-//! `trow warm`: pulling images into the cluster before they are needed.
+//! `trow warm`: prefetches images into the pull-through cache.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -52,7 +52,7 @@ struct Row {
     digest: Option<String>,
     blobs: u64,
     bytes: u64,
-    /// Why the image may be older than the upstream's.
+    /// The reason that the image may be older than the upstream one.
     stale: Option<String>,
     error: Option<String>,
 }
@@ -64,7 +64,7 @@ struct WarmReport<'a> {
 
 struct Progress {
     bar: ProgressBar,
-    /// By image: the bytes that came, and all of them.
+    /// The received and total bytes of each image.
     images: BTreeMap<String, (u64, u64)>,
 }
 
@@ -112,7 +112,7 @@ impl Warm {
         let ended = block_on(async { Ok(client.lines("cache/warm", &request, on_event).await?) });
         progress.bar.finish_and_clear();
         ended?;
-        // The answer can end early, when the server stops.
+        // The response ends early if the server stops.
         for row in rows.iter_mut().filter(|row| row.digest.is_none() && row.error.is_none()) {
             row.error = Some("the server closed the connection".to_owned());
         }
@@ -130,7 +130,7 @@ impl Warm {
     }
 }
 
-/// Notes the end of an image in its row.
+/// Records the final result of an image in its row.
 fn record(rows: &mut [Row], event: Event) {
     let (name, done) = match event {
         Event::Done { image, digest, blobs, bytes, stale } => {
@@ -139,7 +139,7 @@ fn record(rows: &mut [Row], event: Event) {
         Event::Failed { image, error } => (image, Row { error: Some(error), ..Row::default() }),
         Event::Found { .. } | Event::Progress { .. } => return,
     };
-    // An image that was named twice has two rows and two ends.
+    // An image that was specified twice has two rows and two results.
     let open = |row: &&mut Row| row.image == name && row.digest.is_none() && row.error.is_none();
     if let Some(row) = rows.iter_mut().find(open) {
         *row = Row { image: name, ..done };

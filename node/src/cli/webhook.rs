@@ -1,4 +1,4 @@
-//! `trow webhook`: what the API server needs to trust the webhook.
+//! `trow webhook`: manages the CA bundle that the API server needs to trust the webhook.
 
 use clap::Subcommand;
 use reqwest::Method;

@@ -1,8 +1,8 @@
-//! How a node becomes a member of a cluster: it founds one together with other nodes, or joins one.
+//! Makes this node a cluster member, by bootstrapping a new cluster with other nodes or joining one.
 //!
-//! The node says hello to its peers again and again, and does what [`mod@decide`] says of their answers. It never gives
-//! up: a node that cannot found a cluster safely waits, and logs what for. What it promises to others is on disk before
-//! they hear of it.
+//! The node sends hello requests to its peers in rounds and passes the responses to [`mod@decide`]. It never
+//! gives up: a node that cannot bootstrap safely waits and logs the reason. Every commitment is durable before
+//! other nodes learn of it.
 
 mod commitment;
 pub mod decide;
@@ -34,42 +34,42 @@ pub use orphaned_blobs::has_blobs;
 pub use overseer::{Denied, Overseer};
 use wait_log::WaitLog;
 
-/// The pause between two rounds of hellos.
+/// The delay between two rounds of hello requests.
 const ROUND: Duration = Duration::from_millis(200);
 
-/// The further pause after nodes were told that they may not found a cluster.
+/// The additional delay after the [`BootstrapGuard`] has denied the bootstrap.
 const DENIED: Duration = Duration::from_secs(2);
 
-/// Settings of a node that is to become a member.
+/// Settings for bootstrapping or joining a cluster.
 pub struct Bootstrap {
-    /// Where promises to other nodes are written down.
+    /// The directory in which commitments are persisted.
     pub data_dir: PathBuf,
-    /// How many nodes found the cluster, this one included. `None` means that this node only joins one.
+    /// The number of initial members, including this node. `None` if this node may only join a cluster.
     pub expect: Option<usize>,
-    /// Decides that instead, and who may found a cluster at all.
+    /// Overrides `expect`, and decides which nodes may bootstrap a cluster.
     pub overseer: Option<Arc<dyn Overseer>>,
     /// The replication factor of a new cluster.
     pub rf: u32,
-    /// Where it is noted that this node has asked to join.
+    /// The marker that records that this node has requested to join.
     pub newcomer: Newcomer,
     /// The data directory has blobs, and the operator has not allowed a new cluster on it.
     pub has_orphaned_blobs: bool,
     /// The cluster to join if the join addresses lead to several.
     pub preferred: Option<ClusterId>,
-    /// The wrong rule in force, in a test build.
+    /// The deliberate protocol violation that is enabled in a test build.
     pub planted: Planted,
 }
 
-/// This node cannot become a member.
+/// An error that prevents this node from becoming a member.
 #[derive(Debug, thiserror::Error)]
 pub enum BootstrapError {
-    /// This node was removed: call [`forget`] and start again.
+    /// This node was removed. Call [`reset_node`] and restart.
     #[error("{by} reports that this node was removed from the cluster")]
     Removed {
-        /// The member that says so.
+        /// The member that reported the removal.
         by: NodeId,
     },
-    /// The cluster is at a feature level that this program does not support.
+    /// The cluster is at a feature level that this version does not support.
     #[error(
         "the cluster rejected this node: its feature level is above {supported}, the highest that this version \
          supports; run the same version as the other nodes",
@@ -79,16 +79,16 @@ pub enum BootstrapError {
     /// This data directory has blobs, and a new cluster would delete them.
     #[error("{}", orphaned_blobs::advice(.0))]
     OrphanedBlobs(PathBuf),
-    /// A promise cannot be written down.
+    /// The commitment cannot be read or persisted.
     #[error(transparent)]
     Commitment(#[from] CommitmentError),
-    /// It cannot be noted that this node is about to join.
+    /// The join marker cannot be written.
     #[error("record the join in the data directory")]
     Note(#[source] io::Error),
 }
 
-/// Returns once this node is a member of a cluster and knows its id; the state may still be on its way. Waits without
-/// limit. The peer listener must be open, since the other nodes need answers from this one.
+/// Waits, without a timeout, until this node is a cluster member, and returns the cluster ID. The metadata may
+/// not have arrived yet. The peer listener must be running, because the other nodes query this one.
 ///
 /// # Errors
 /// See [`BootstrapError`].
@@ -108,8 +108,8 @@ pub async fn run(
         log: WaitLog::default(),
     };
     candidate.restore();
-    // Gives the cluster its id and its first members, once consensus has started. That takes several log entries, so it
-    // goes on when the id is there already, and after a restart in the middle.
+    // Commits the cluster ID and the initial members once Raft has started. This takes several log entries, so
+    // it continues after the ID is known, and resumes after a restart.
     let mut naming = JoinSet::new();
     loop {
         candidate.ask_how_many();
@@ -142,28 +142,28 @@ pub async fn run(
     }
 }
 
-/// What follows a round.
+/// The next step after a round.
 enum Next {
     Member(ClusterId),
     AtOnce,
     Later,
 }
 
-/// A node that is no member yet.
+/// A node that is not a member yet.
 struct Candidate<'a> {
     peers: &'a Peers,
     metadata: &'a Metadata,
     settings: Bootstrap,
     commitment: Commitment,
-    /// The founders that this node would agree to.
+    /// The initial members that this node proposes.
     proposal: Option<NodeSet>,
-    /// What it waits for, if the overseer says that it only joins.
+    /// The reason for waiting, if the guard only allows this node to join.
     joins: Option<String>,
     log: WaitLog,
 }
 
 impl Candidate<'_> {
-    /// Takes up what an earlier process of this node has promised.
+    /// Restores the commitment persisted by an earlier process.
     fn restore(&self) {
         self.peers.expect_members(&self.commitment.set);
         if let Some(joined) = &self.commitment.joined {
@@ -172,7 +172,7 @@ impl Candidate<'_> {
         }
     }
 
-    /// Asks the overseer, if there is one, with how many nodes this one founds the cluster.
+    /// Updates the expected number of initial members from the guard, if there is one.
     fn ask_how_many(&mut self) {
         let Some(overseer) = &self.settings.overseer else { return };
         let expect = overseer.expect();
@@ -180,7 +180,7 @@ impl Candidate<'_> {
         self.joins = expect.err();
     }
 
-    /// Logs why these nodes may not found the cluster, if the overseer says so.
+    /// Returns whether the guard denied the bootstrap, and logs the reason if so.
     async fn is_denied(&mut self, answer: Result<(), Denied>, failures: &[HelloFailure]) -> bool {
         match answer {
             Ok(()) => return false,
@@ -198,7 +198,7 @@ impl Candidate<'_> {
         self.settings.has_orphaned_blobs && !self.metadata.has_log()
     }
 
-    /// Lets other nodes see how far this one is.
+    /// Publishes this node's bootstrap state to its peers.
     fn present(&self) {
         if self.only_joins() {
             return self.peers.present(BootstrapState::default());
@@ -211,13 +211,13 @@ impl Candidate<'_> {
         });
     }
 
-    /// Whether this node has agreed to found a cluster.
+    /// Returns whether this node has committed to bootstrapping a cluster.
     fn is_founder(&self) -> bool {
         !self.commitment.set.is_empty()
     }
 
-    /// Whether this node has asked to join, and neither a member nor the state has said yes. To have the state proves
-    /// nothing: a request that is refused only when it is applied has made the node a learner all the same.
+    /// Returns whether this node has requested to join, and neither a member nor the metadata has confirmed it.
+    /// Having the metadata is no proof: a request that is rejected when applied has still made the node a learner.
     fn is_still_asking(&self) -> bool {
         let (view, me) = (self.metadata.local(), self.peers.id());
         self.settings.newcomer.waits().is_some()
@@ -225,7 +225,7 @@ impl Candidate<'_> {
             && matches!((view.member(me), view.removed(me)), (Ok(None), Ok(false)))
     }
 
-    /// Asks all peers once, and acts on their answers.
+    /// Queries all peers once and acts on their responses.
     async fn round(&mut self) -> Result<Next, BootstrapError> {
         let (mut answers, failures) = discovery::hello_all(self.peers).await;
         let is_preferred =
@@ -235,7 +235,7 @@ impl Candidate<'_> {
         }
         let own = OwnState {
             id: self.peers.id(),
-            // A node that has a cluster waits for its state, also one that once founded a cluster alone.
+            // A node that belongs to a cluster waits for its metadata, even if it once bootstrapped a cluster alone.
             expect: self.settings.expect.filter(|_| self.commitment.joined.is_none() && !self.only_joins()),
             ever_member: self.metadata.has_log(),
             committed: self.commitment.founders(),
@@ -247,13 +247,13 @@ impl Candidate<'_> {
             Decision::Removed { by } => Err(BootstrapError::Removed { by }),
             Decision::Member { cluster, by } => self.admitted(cluster, by, &answers),
             Decision::Join { cluster, through } => {
-                // The leader may speak to this node before the answer to its request arrives.
+                // The leader may contact this node before the join response arrives.
                 let members = answers.iter().filter(|answer| answer.cluster == Some(cluster));
                 members.for_each(|answer| self.peers.expect_members(&answer.members));
                 self.join(cluster, through, &answers, &failures).await
             }
             Decision::Commit(founders) => {
-                // If this node is denied, the others must still get so far, to be told the same.
+                // Propose even if this node is denied, so that the others reach this step and learn of the denial too.
                 self.proposal = Some(founders.clone());
                 if let Some(overseer) = self.settings.overseer.clone()
                     && self.is_denied(overseer.may_found(&founders).await, &failures).await
@@ -268,7 +268,7 @@ impl Candidate<'_> {
             }
             Decision::Initialize(founders) => {
                 if self.commitment.set.is_empty() {
-                    // Only a planted rule comes here without a commitment.
+                    // Only a planted protocol violation gets here without a commitment.
                     self.commitment.set = as_presented(&founders, self.peers.me(), &answers);
                     self.peers.expect_members(&self.commitment.set);
                 }
@@ -277,7 +277,7 @@ impl Candidate<'_> {
                 {
                     return Ok(Next::Later);
                 }
-                // Another founder may have been faster and may have reached this node's log already.
+                // Another initial member may have initialized first and already replicated to this node's log.
                 if let Err(error) = self.metadata.initialize(founders).await
                     && !self.metadata.has_log()
                 {
@@ -297,7 +297,7 @@ impl Candidate<'_> {
                         "a response to its join request; if this persists, check that --join points to a running node"
                             .to_owned()
                     }
-                    // A founder was never a member before.
+                    // An initial member was never a member before.
                     (WaitReason::Consensus, 1) => {
                         "its first election, as the only node of a new cluster".to_owned()
                     }
@@ -319,7 +319,7 @@ impl Candidate<'_> {
         }
     }
 
-    /// Whether this node has no log, and would bootstrap a cluster but for what an earlier one left in its data directory.
+    /// Returns whether this node has no log, and only data left by an earlier cluster prevents a bootstrap.
     fn is_stranded(&self, failures: &[HelloFailure]) -> bool {
         (self.only_joins() || self.commitment.joined.is_some())
             && !failures.iter().any(|failure| failure.other_directory)
@@ -370,8 +370,8 @@ impl Candidate<'_> {
         }
     }
 
-    /// The cluster counts this node as a member. A node that joined writes that down until the state says it. A founder
-    /// has written down more, and first helps to give the cluster its id and members.
+    /// Handles the confirmation that this node is a member. A node that joined persists this until the metadata
+    /// records it. An initial member has its commitment already, and first helps to commit the ID and the members.
     fn admitted(
         &mut self,
         cluster: ClusterId,
@@ -391,7 +391,7 @@ impl Candidate<'_> {
     }
 }
 
-/// The founders as they presented themselves, ordered by id. They are full members from the start.
+/// Returns the initial members as they advertised themselves, ordered by ID. They are active from the start.
 fn as_presented(founders: &NodeSet, me: &Member, answers: &[HelloAnswer]) -> Vec<Member> {
     let nodes = answers.iter().map(|answer| &answer.node).chain([me]);
     let nodes = nodes.filter(|node| founders.contains(&node.id));
@@ -401,8 +401,8 @@ fn as_presented(founders: &NodeSet, me: &Member, answers: &[HelloAnswer]) -> Vec
     members
 }
 
-/// Tells the administrator what this node waits for. One that reaches only nodes of other clusters has the wrong cluster
-/// directory, and is not to be told how to found a cluster.
+/// Describes the wait reason for the operator. A node that reaches only nodes of other clusters has the wrong
+/// cluster directory, so it must not be advised to bootstrap a cluster.
 fn describe(why: &WaitReason, failures: &[HelloFailure]) -> String {
     if *why == WaitReason::NoCluster && failures.iter().any(|failure| failure.other_directory) {
         return "no reachable peer has the same cluster directory as this node; stop this node, copy the cluster's \
@@ -412,7 +412,7 @@ fn describe(why: &WaitReason, failures: &[HelloFailure]) -> String {
     why.to_string()
 }
 
-/// Whether this is the reason why a member refused to admit a node. Refusals arrive as text.
+/// Returns whether a join was rejected because the name is taken. Rejections arrive as text.
 fn is_name_taken(why: &str) -> bool {
     why.contains(&Rejection::NameTaken { by: NodeId(0) }.to_string())
 }
@@ -424,30 +424,31 @@ fn name_taken(name: &str) -> String {
     )
 }
 
-/// The cluster that has admitted `node`, whether or not its state has come.
+/// Returns the cluster that has admitted `node`, whether or not its metadata has arrived.
 ///
 /// # Errors
-/// The node's promises cannot be read.
+/// The commitment cannot be read.
 pub fn joined(data_dir: &Path, node: NodeId) -> Result<Option<ClusterId>, CommitmentError> {
     Ok(Commitment::load(data_dir, node)?.joined.map(|joined| joined.cluster))
 }
 
-/// Replaces the promises of `node`: it is a member of `cluster`, and founds no other.
+/// Replaces the commitment of `node`: it is a member of `cluster` and will bootstrap no other.
 ///
 /// # Errors
-/// That may not be on disk.
+/// The commitment may not be durable.
 pub fn belong_to(data_dir: &Path, node: NodeId, cluster: ClusterId) -> io::Result<()> {
     let joined = Some(Joined { cluster, members: Vec::new() });
     Commitment { node, set: Vec::new(), joined }.save(data_dir).map_err(io::Error::other)
 }
 
-/// Deletes this node's identity: its key, its promises, and all of `consensus`, the directory of log and state. The blobs
-/// stay, and the next node of this data directory offers them to the cluster. The directory must not be in use.
+/// Deletes this node's key, its commitment and `consensus`, the directory of the log and the metadata store.
+/// Blobs are kept, and the next node on this data directory offers them to the cluster. The directory must not
+/// be in use.
 ///
 /// # Errors
-/// Something cannot be removed durably.
+/// A file cannot be removed durably.
 pub fn forget(data_dir: &Path, consensus: &Path) -> io::Result<()> {
-    // The key goes last: after a crash before that, this is still the removed node, and all of this is done again.
+    // Delete the key last. After an earlier crash this is still the removed node, so the reset is repeated.
     match fs::remove_dir_all(consensus) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         other => other?,

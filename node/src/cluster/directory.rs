@@ -1,7 +1,7 @@
-//! The cluster directory, by which the nodes of a cluster trust each other.
+//! The cluster directory, which contains the credentials that the nodes of a cluster share.
 //!
-//! It has four files: `ca.crt`, `ca.key`, `join.secret` and `admin.token`. Always holds: a directory appears complete or not
-//! at all, only its owner can read the secrets, and an existing one is never overwritten.
+//! It has four files: `ca.crt`, `ca.key`, `join.secret` and `admin.token`. Invariants: the directory is created
+//! atomically, only its owner can read the secrets, and an existing directory is never overwritten.
 
 mod files;
 
@@ -21,7 +21,7 @@ use trow_raft_types::ClusterId;
 pub use files::ClusterFiles;
 use files::{ADMIN_TOKEN, CA_CERT, SECRET_MIN};
 
-/// The salt from which the keys of clients' tokens are derived. A new form of tokens needs another one.
+/// The salt for deriving the signing keys of client tokens. A new token format needs a new salt.
 const TOKENS: &[u8] = b"trow tokens 1";
 
 /// The content of a cluster directory, read once.
@@ -32,7 +32,7 @@ pub struct ClusterDir {
     admin_token: String,
 }
 
-/// A cluster directory cannot be made or used.
+/// An error creating or reading a cluster directory.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterDirError {
     /// The directory is not empty.
@@ -41,22 +41,22 @@ pub enum ClusterDirError {
     /// A file is missing or not readable.
     #[error("{} {}", doing, path.display())]
     Io {
-        /// What was being done.
+        /// The operation.
         doing: &'static str,
-        /// To which file.
+        /// The file.
         path: PathBuf,
-        /// Why it failed.
+        /// The underlying error.
         source: io::Error,
     },
-    /// A file has the wrong content.
+    /// A file has invalid content.
     #[error(
         "{} is invalid: {why}; copy it from another node (`trow cluster init` would create credentials for a \
          different cluster)", path.display()
     )]
     Invalid {
-        /// Which file.
+        /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The reason why it is invalid.
         why: String,
     },
     /// A secret is so short that it could be guessed.
@@ -65,23 +65,23 @@ pub enum ClusterDirError {
          32`, and use it on every node", path.display()
     )]
     Short {
-        /// Which file.
+        /// The file.
         path: PathBuf,
     },
 }
 
-/// Makes a cluster directory at `path`, which must not exist or be empty.
+/// Creates a cluster directory with new credentials at `path`, which must be absent or empty.
 ///
 /// # Errors
-/// `path` is in use or not writable.
+/// `path` is not empty or not writable.
 pub fn create(path: &Path) -> Result<ClusterDir, ClusterDirError> {
     write_new(path, &ClusterFiles::generate()?)
 }
 
-/// Makes a cluster directory of these files at `path`, which must not exist or be empty.
+/// Creates a cluster directory from `files` at `path`, which must be absent or empty.
 ///
 /// # Errors
-/// `path` is in use or not writable.
+/// `path` is not empty or not writable.
 pub fn write_new(path: &Path, files: &ClusterFiles) -> Result<ClusterDir, ClusterDirError> {
     let doing = |doing, path: &Path| {
         let path = path.to_owned();
@@ -98,7 +98,7 @@ pub fn write_new(path: &Path, files: &ClusterFiles) -> Result<ClusterDir, Cluste
         _ => Path::new("."),
     };
     fs::create_dir_all(parent).map_err(doing("create", parent))?;
-    // It is filled under another name and then renamed, so that a crash leaves no half of a directory.
+    // Write under a temporary name and rename, so that a crash leaves no partial directory.
     let mut fresh = path.file_name().unwrap_or_default().to_owned();
     fresh.push(format!(".new-{}", std::process::id()));
     let fresh = parent.join(fresh);
@@ -123,10 +123,10 @@ pub fn replace_token(path: &Path, token: &str) -> io::Result<()> {
     atomic_file::write_secret(path, ADMIN_TOKEN, token.as_bytes())
 }
 
-/// Removes the cluster directory at `path`. After a crash it is there as a whole, or not at all.
+/// Removes the cluster directory at `path`. A crash leaves it either complete or absent.
 ///
 /// # Errors
-/// It may still be there.
+/// The directory may still exist.
 pub fn remove(path: &Path) -> io::Result<()> {
     let mut former = path.file_name().unwrap_or_default().to_owned();
     former.push(".former");
@@ -160,15 +160,15 @@ fn write(dir: &Path, name: &str, mode: u32, text: &str) -> Result<(), ClusterDir
 /// Reads the cluster directory at `path`.
 ///
 /// # Errors
-/// A file is missing, unreadable or not what it should be.
+/// A file is missing, unreadable or invalid.
 pub fn open(path: &Path) -> Result<ClusterDir, ClusterDirError> {
     ClusterFiles::read(path)?.check(path)
 }
 
-/// Opens the cluster directory at `path`, and makes it first if there is none. For a node that runs alone.
+/// Opens the cluster directory at `path`, creating it if necessary. Used by a standalone node.
 ///
 /// # Errors
-/// As [`create`] and [`open`].
+/// See [`create`] and [`open`].
 pub fn open_or_create(path: &Path) -> Result<ClusterDir, ClusterDirError> {
     match fs::read_dir(path).map(|mut entries| entries.next().is_some()) {
         Ok(true) => open(path),
@@ -182,13 +182,13 @@ impl ClusterDir {
         &self.admin_token
     }
 
-    /// A key for `purpose`, the same on every node of the cluster, derived from the join secret.
+    /// Derives a key for `purpose` from the join secret. The key is the same on every node.
     pub fn derive(&self, purpose: &str) -> [u8; 32] {
         self.mac(&[b"derive", purpose.as_bytes()])
     }
 
-    /// The key that signs clients' tokens, the same on every node. `voided` counts how often all tokens were made invalid;
-    /// each time the key changes.
+    /// Derives the key that signs client tokens, which is the same on every node. `voided` is the number of times
+    /// that all tokens were revoked, so each revocation changes the key.
     pub fn token_key(&self, cluster: ClusterId, voided: u64) -> [u8; 32] {
         let (cluster, voided) = (cluster.0.to_be_bytes(), voided.to_be_bytes());
         let secret = Salt::new(HKDF_SHA256, TOKENS).extract(&self.join_secret);
@@ -211,8 +211,8 @@ impl ClusterDir {
         Issuer::from_ca_cert_der(&self.ca_cert, &self.ca_key)
     }
 
-    /// HMAC-SHA256 of the parts under the join secret. The length of each part goes before it, so that different lists of
-    /// parts never give the same input.
+    /// Computes the HMAC-SHA256 of `parts` under the join secret. Each part is length-prefixed, so that different
+    /// lists never produce the same input.
     pub(crate) fn mac(&self, parts: &[&[u8]]) -> [u8; 32] {
         let mut mac = Hmac::<Sha256>::new_from_slice(&self.join_secret).expect("any key length is allowed");
         for part in parts {

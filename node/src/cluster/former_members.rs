@@ -1,6 +1,6 @@
-//! The members of the clusters that this node belonged to before, in the file `former-members.json`.
+//! The members of this node's previous clusters, persisted in `former-members.json`.
 //!
-//! A recovery removes the lost members from the state. Their addresses are where a second recovery would appear.
+//! A recovery removes the lost members from the metadata. A second recovery would appear at their addresses.
 
 use std::io;
 use std::path::Path;
@@ -11,7 +11,7 @@ use trow_raft_disk::atomic_file;
 use trow_raft_types::Member;
 
 const FILE: &str = "former-members.json";
-/// After this time their addresses probably belong to something else.
+/// How long an entry is kept. After that, its address has probably been reused.
 const KEPT: Duration = Duration::from_secs(30 * 24 * 3600);
 
 #[derive(Serialize, Deserialize)]
@@ -20,7 +20,7 @@ struct FormerMember {
     until: SystemTime,
 }
 
-/// The entries that have not expired. They are only hints, so an unreadable file counts as empty.
+/// Reads the unexpired entries. They are only hints, so an unreadable file counts as empty.
 fn read(data_dir: &Path) -> Vec<FormerMember> {
     let text = std::fs::read(data_dir.join(FILE)).unwrap_or_default();
     let mut all: Vec<FormerMember> = serde_json::from_slice(&text).unwrap_or_default();
@@ -28,7 +28,7 @@ fn read(data_dir: &Path) -> Vec<FormerMember> {
     all
 }
 
-/// The former members.
+/// Loads the former members.
 pub fn load(data_dir: &Path) -> Vec<Member> {
     read(data_dir).into_iter().map(|former| former.member).collect()
 }

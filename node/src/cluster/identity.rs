@@ -1,7 +1,7 @@
-//! This node's identity: a private key on its disk, and the certificates for it.
+//! This node's identity: a private key on disk, and the certificates issued for it.
 //!
-//! Always holds: the node's id is the hash of the key, so it lasts as long as the key file; and the key is on disk before it
-//! is used.
+//! Invariants: the node ID is the hash of the public key, so it lasts as long as the key file. The key is
+//! durable before it is used.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,36 +18,36 @@ use crate::cluster::directory::ClusterDir;
 
 /// How long a certificate is valid. It is renewed after two thirds of this, with the same key.
 pub const LEAF_VALIDITY: Duration = Duration::from_secs(90 * 24 * 3600);
-/// A certificate is valid from this long before it was made, because clocks differ.
+/// How far the start of a certificate's validity is backdated, to allow for clock skew.
 const BACKDATE: Duration = Duration::from_secs(24 * 3600);
 const KEY_FILE: &str = "node.key";
 
-/// A node's key, and the id that follows from it.
+/// A node's key and the ID derived from it.
 pub struct Identity {
     id: NodeId,
     key: KeyPair,
 }
 
-/// The node's key cannot be made or used.
+/// An error creating or using the node's key.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// The file system said no.
+    /// A file system operation failed.
     #[error("{doing} {}", path.display())]
     Io {
-        /// What was being done.
+        /// The operation.
         doing: &'static str,
-        /// To which file.
+        /// The file.
         path: PathBuf,
-        /// Why it failed.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The file holds no private key. It is not replaced, because a new key would make this another node.
+    /// The file contains no private key. It is not replaced, because a new key would change the node ID.
     #[error("{} contains no valid private key ({why}); restore it from a copy; otherwise keep the data directory \
         and see docs/operations/lost-quorum.md#a-node-cannot-start", path.display())]
     Invalid {
-        /// Which file.
+        /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The reason why it is invalid.
         why: String,
     },
     /// The certificate could not be signed.
@@ -64,10 +64,10 @@ pub struct Leaf {
 }
 
 impl Identity {
-    /// Opens the identity in `data_dir`. It is made on the first start.
+    /// Opens the identity in `data_dir`, generating it on the first start.
     ///
     /// # Errors
-    /// The key file is not usable or cannot be made durable.
+    /// The key file is unusable or cannot be written durably.
     pub fn open(data_dir: &Path) -> Result<Identity, IdentityError> {
         let path = data_dir.join(KEY_FILE);
         let text = match fs::read_to_string(&path) {
@@ -99,10 +99,10 @@ impl Identity {
         self.id
     }
 
-    /// Makes a certificate that the cluster's CA signs, valid for [`LEAF_VALIDITY`].
+    /// Issues a certificate signed by the cluster CA, valid for [`LEAF_VALIDITY`].
     ///
     /// # Errors
-    /// The CA cannot sign.
+    /// Signing failed.
     pub fn mint(&self, cluster: &ClusterDir) -> Result<Leaf, IdentityError> {
         let now = time::OffsetDateTime::now_utc();
         self.mint_between(cluster, self.id, now - BACKDATE, now + LEAF_VALIDITY)
@@ -128,7 +128,7 @@ impl Identity {
         Ok(Leaf { cert: cert.into(), key })
     }
 
-    /// A wrong certificate: it names `id`, and may have expired.
+    /// Issues an invalid certificate for tests. It names `id` and may be expired.
     #[cfg(test)]
     pub(crate) fn mint_false(&self, cluster: &ClusterDir, id: NodeId, expired: bool) -> Leaf {
         let now = time::OffsetDateTime::now_utc();
@@ -137,12 +137,12 @@ impl Identity {
     }
 }
 
-/// The DNS name in a node's certificate, by which it is dialled.
+/// Returns the DNS name in a node's certificate, which peers use to dial it.
 pub fn dns_name(id: NodeId) -> String {
     format!("{id}.node.trow")
 }
 
-/// Deletes the identity in `data_dir`, so that the next [`Identity::open`] makes a new node.
+/// Deletes the identity in `data_dir`, so that the next [`Identity::open`] generates a new one.
 ///
 /// # Errors
 /// The key file cannot be removed durably.

@@ -1,6 +1,6 @@
-//! Decides how two clusters are related, from where each one comes from. It has no side effects.
+//! Determines how two clusters are related from their origins, without side effects.
 //!
-//! Both sides compute the same relation, because it depends only on facts that are fixed when a cluster begins.
+//! Both sides compute the same relation, because it depends only on facts fixed at a cluster's creation.
 
 use std::collections::BTreeSet;
 
@@ -8,26 +8,27 @@ use trow_raft_types::{ClusterId, NodeId};
 
 use super::replacement::Role;
 
-/// Where a cluster comes from, as one of its nodes tells another node.
+/// A cluster's lineage, as one of its nodes reports it to another node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Origin {
     /// The cluster.
     pub cluster: ClusterId,
     /// The clusters that it has replaced, by recoveries or restores.
     pub replaced: BTreeSet<ClusterId>,
-    /// The node that began it.
+    /// The node that created the cluster.
     pub founder: NodeId,
-    /// When, in milliseconds since 1970.
+    /// The creation time, in milliseconds since the Unix epoch.
     pub began_at: u64,
     /// The nodes that those recoveries declared lost.
     pub declared_lost: BTreeSet<NodeId>,
-    /// It rejects writes because of a second cluster.
+    /// Whether the cluster rejects writes because of a rival cluster.
     pub read_only: bool,
-    /// The other node's role in it, if that node is of a replaced cluster. `None` if the recovery did not know the node.
+    /// The other node's role in this cluster, if it belongs to a replaced cluster. `None` if the recovery did
+    /// not know the node.
     pub role: Option<Role>,
 }
 
-/// What another cluster is to this one.
+/// The relation of another cluster to this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relation {
     /// It is the same cluster.
@@ -38,15 +39,15 @@ pub enum Relation {
     Successor,
     /// This one has replaced it.
     Predecessor,
-    /// Both have replaced the same cluster. Exactly one of them has precedence and goes on accepting writes.
+    /// Both have replaced the same cluster. Exactly one has precedence and continues to accept writes.
     Rival {
-        /// Whether that is the other one.
+        /// Whether the other cluster has precedence.
         has_precedence: bool,
     },
 }
 
 impl Origin {
-    /// What `other` is to this cluster.
+    /// Returns the relation of `other` to this cluster.
     pub fn relation(&self, other: &Origin) -> Relation {
         if other.cluster == self.cluster {
             Relation::Same
@@ -61,8 +62,8 @@ impl Origin {
         }
     }
 
-    /// The side that was declared lost yields. If both or neither were, the operator's later decision counts. A wrong
-    /// clock can only swap the side that is read-only.
+    /// Returns the sort key for precedence. The side that was declared lost yields. If both or neither were, the
+    /// later recovery wins. A wrong clock can only change which side is read-only.
     fn rank(&self, rival: &Origin) -> (bool, u64, ClusterId) {
         (self.declared_lost.contains(&rival.founder), self.began_at, self.cluster)
     }

@@ -1,11 +1,13 @@
-//! The other nodes of the cluster, as this process reaches and sees them.
+//! Connections to the other nodes, and this node's view of them.
 //!
-//! This is the peer port in both directions: mutual TLS, the greeting after it, the control service, and the table of
-//! addresses. Always holds: both ends of a connection have proven their node id by their key, and that they know the join
-//! secret. A node of another cluster and a removed node are told so, and get nothing else.
+//! This module implements both ends of the peer port: mutual TLS, the handshake that follows it, the control
+//! service and the address table. Invariant: both ends of a connection have proven their node ID with their
+//! key, and their knowledge of the join secret. Removed nodes and nodes of other clusters are only told why
+//! they are rejected.
 //!
-//! A connection is opened in `dial.rs` and accepted in `listener.rs`; `direct.rs` is a short cut for consensus. `discovery.rs`
-//! finds nodes, `poll.rs` asks the members how they are, and `probe.rs` looks for other clusters of the same origin.
+//! `dial.rs` opens connections and `listener.rs` accepts them. `direct.rs` is a fast path for Raft.
+//! `discovery.rs` finds nodes, `poll.rs` polls the members' status, and `probe.rs` looks for other clusters of
+//! the same origin.
 
 mod control;
 mod counted_stream;
@@ -65,29 +67,29 @@ use crate::cluster::replacement::Replacement;
 pub struct PeerSettings {
     /// This node's key.
     pub identity: Arc<Identity>,
-    /// What nodes of one cluster trust each other by.
+    /// The credentials that the nodes of a cluster share.
     pub cluster_dir: Arc<ClusterDir>,
-    /// This node as it presents itself; `peer` is the advertised address.
+    /// This node as advertised to peers. `peer` is the advertised address.
     pub me: Member,
-    /// `host:port` addresses to find peers at. A DNS name may stand for many. This node may be among them.
+    /// `host:port` addresses for peer discovery. A DNS name may resolve to several nodes, including this one.
     pub join: Vec<String>,
-    /// Node name → `host:port` that is dialled instead of what that node advertises.
+    /// `host:port` overrides by node name, dialled instead of the advertised address.
     pub dial: BTreeMap<String, String>,
     /// The cluster that this node's data belongs to, if it was ever a member.
     pub cluster: Option<ClusterId>,
 }
 
-/// The other nodes. Cheap to clone.
+/// A handle to the other nodes. Cheap to clone.
 #[derive(Clone)]
 pub struct Peers(Arc<Inner>);
 
 struct Inner {
     local: Arc<LocalNode>,
-    /// Where to find peers.
+    /// The addresses for peer discovery.
     join: Vec<String>,
-    /// Part of every answer to a hello.
+    /// The bootstrap state included in every hello response.
     bootstrap: ArcSwap<BootstrapState>,
-    /// What questions are answered with; none while this node starts or ends.
+    /// The handlers for control requests. `None` during startup and shutdown.
     hooks: ArcSwapOption<Hooks>,
     /// A gRPC channel for each peer and kind of traffic.
     channels: Mutex<HashMap<(NodeId, Kind), Channel>>,
@@ -98,11 +100,11 @@ struct Inner {
 }
 
 impl Peers {
-    /// Makes this node's certificate and starts to renew it. Must run within a runtime. No peer is dialled before it is
-    /// needed, and questions are answered only after [`poll::start`].
+    /// Issues this node's certificate and starts its renewal task. Requires a Tokio runtime. Peers are dialled
+    /// lazily, and control requests are served only after [`poll::start`].
     ///
     /// # Errors
-    /// The cluster directory cannot sign or verify.
+    /// The cluster CA cannot sign or verify certificates.
     pub fn new(settings: PeerSettings) -> Result<Peers, TlsError> {
         let closing = CancellationToken::new();
         let identity = Arc::clone(&settings.identity);
@@ -134,37 +136,37 @@ impl Peers {
         }))
     }
 
-    /// This node.
+    /// Returns this node's ID.
     pub fn id(&self) -> NodeId {
         self.me().id
     }
 
-    /// This node as it presents itself to others.
+    /// Returns this node as advertised to peers.
     pub fn me(&self) -> &Member {
         &self.0.local.me
     }
 
-    /// The cluster that this node belongs to, as far as it knows.
+    /// Returns this node's cluster ID, if known.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.0.local.cluster()
     }
 
-    /// From now on this node belongs to `cluster`.
+    /// Sets this node's cluster ID.
     pub(crate) fn set_cluster(&self, cluster: ClusterId) {
         self.0.local.cluster.store(Arc::new(Some(cluster)));
     }
 
-    /// Presents `state` from now on. The founders in it that this node has committed to must be on its disk already.
+    /// Publishes `state` in hello responses. Any commitment in it must already be durable.
     pub(crate) fn present(&self, state: BootstrapState) {
         self.0.bootstrap.store(Arc::new(state));
     }
 
-    /// Takes these nodes for members until the state says who is one.
+    /// Treats these nodes as members until the metadata provides the membership.
     pub(crate) fn expect_members(&self, members: &[Member]) {
         self.0.local.table.expect_members(members);
     }
 
-    /// How consensus reaches a peer: by a channel that reconnects by itself, to wherever the peer is then.
+    /// Returns the connector for Raft. Its channels reconnect automatically to the peer's current address.
     pub fn connect(&self) -> Connect {
         let peers = self.clone();
         Arc::new(move |node| {
@@ -173,7 +175,7 @@ impl Peers {
         })
     }
 
-    /// How it reaches a peer with the calls that clients wait for, whenever that is possible at once.
+    /// Returns the source of direct connections for latency-critical Raft calls, used if one is idle.
     pub fn direct(&self) -> Direct {
         let pools = self.0.direct.clone();
         Arc::new(move |node| pools.take(node))
@@ -191,56 +193,56 @@ impl Peers {
         Ok(channels.entry((node, kind)).or_insert_with(channel).clone())
     }
 
-    /// HTTP/1.1 to `node`, on connections that all callers share.
+    /// Returns an HTTP/1.1 client for `node` that uses the shared connection pool.
     pub fn http(&self, node: NodeId) -> PeerHttp {
         PeerHttp::new(node, self.0.http.clone())
     }
 
-    /// How long `node` has been silent; `None` if it was not heard of in this process.
+    /// Returns the time since the last contact with `node`, or `None` if this process has had none.
     pub fn silence(&self, node: NodeId) -> Option<Duration> {
         self.0.local.table.silence(node)
     }
 
-    /// [`Peers::silence`] as consensus takes it.
+    /// Returns [`Peers::since_contact`] as a callback for Raft.
     pub fn silence_fn(&self) -> SinceContact {
         let peers = self.clone();
         Arc::new(move |node| peers.silence(node))
     }
 
-    /// The last status of `node`, if it was heard of within `limit` and no question to it has failed since. Such a node is
-    /// late with an answer, and not gone.
+    /// Returns the last status of `node`, if it was in contact within `limit` and no status request has failed
+    /// since. Such a node is slow to respond rather than down.
     pub fn last_status(&self, node: NodeId, limit: Duration) -> Option<PeerStatus> {
         self.0.local.table.last_status(node, limit)
     }
 
-    /// How fast the disk of each other member is, as far as it said so and was heard of within `limit`.
+    /// Returns the disk speed of each other member, if it reported one and was in contact within `limit`.
     pub fn disk_speeds(&self, limit: Duration) -> BTreeMap<NodeId, Option<PeerSpeed>> {
         let speed = |node| (node, self.last_status(node, limit).and_then(|status| status.disk.speed));
         self.0.local.table.members().into_iter().map(|member| speed(member.id)).collect()
     }
 
-    /// Bytes that went to and came from peers, by kind.
+    /// Returns the counters of bytes sent to and received from peers.
     pub fn traffic(&self) -> &Traffic {
         &self.0.local.traffic
     }
 
-    /// When the certificate that this node presents to others expires, in seconds since 1970.
+    /// Returns the expiry time of this node's peer certificate, in seconds since the Unix epoch.
     pub fn certificate_expires(&self) -> Option<i64> {
         self.0.local.tls.expires()
     }
 
-    /// Turns true when a peer says that this node was removed from the cluster. It can come back only after
-    /// [`crate::cluster::bootstrap::forget`] and a new start.
+    /// Returns a receiver that becomes true when a peer reports that this node was removed. The node can rejoin
+    /// only after [`crate::cluster::bootstrap::reset_node`] and a restart.
     pub fn removed(&self) -> watch::Receiver<bool> {
         self.0.removed.subscribe()
     }
 
-    /// Has a value once this node's cluster was replaced by another one.
+    /// Returns a receiver that is set once another cluster has replaced this node's cluster.
     pub fn replaced(&self) -> watch::Receiver<Option<Replacement>> {
         self.0.local.replaced.subscribe()
     }
 
-    /// The nodes of other clusters of the same origin that were seen recently.
+    /// Returns the recently seen nodes of other clusters of the same origin.
     pub fn sightings(&self) -> Vec<Sighting> {
         self.0.local.sightings.all()
     }
@@ -250,16 +252,16 @@ impl Peers {
         self.0.local.sightings.is_read_only()
     }
 
-    /// Says that this node has replaced its cluster, or leaves it for another one.
+    /// Records that this node has replaced its cluster, or is leaving it for another one.
     pub fn set_replaced(&self, replacement: Replacement) {
         self.0.local.learn(replacement);
     }
 
-    /// Stops polling, renewing, dialling and answering.
+    /// Stops polling, certificate renewal, dialling and the control service.
     pub fn close(&self) {
         self.0.local.closing.cancel();
         self.0.direct.close_idle();
-        // The hooks hold the metadata, which holds these peers to reach the others.
+        // Break the reference cycle: the hooks own the metadata handle, which owns these peers.
         self.0.hooks.store(None);
     }
 }

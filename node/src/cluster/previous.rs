@@ -1,7 +1,7 @@
 //! The metadata of the clusters that this node belonged to before a recovery or a restore.
 //!
-//! The newest is in `raft.before`, older ones in `raft.before.1` and so on. A changeover never deletes one. A purge deletes
-//! only those that the current cluster is known to contain.
+//! The newest is in `raft.before`, older ones in `raft.before.1` and so on. Switching clusters never deletes
+//! one. A purge deletes only the metadata that the current cluster is known to contain.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -15,14 +15,14 @@ use trow_raft_state::lineage::{Ancestor, Divergence, History};
 const NEWEST: &str = "raft.before";
 const SUMMARY: &str = "history.json";
 
-/// What a directory of previous metadata has.
+/// A summary of a directory of previous metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Summary {
     /// The cluster and its log.
     pub history: History,
     /// When this node left that cluster.
     pub left_at: SystemTime,
-    /// How it compares with the cluster that this node joined; `None` until this node has that cluster's state.
+    /// The comparison with the cluster that this node joined. `None` until this node has that cluster's metadata.
     pub comparison: Option<Comparison>,
 }
 
@@ -37,10 +37,10 @@ pub enum Comparison {
 }
 
 impl Summary {
-    /// The summary in `dir`. Earlier versions wrote none.
+    /// Reads the summary in `dir`. Earlier versions wrote none.
     ///
     /// # Errors
-    /// It exists and cannot be read.
+    /// The summary exists but cannot be read.
     pub fn read(dir: &Path) -> io::Result<Option<Summary>> {
         match fs::read(dir.join(SUMMARY)) {
             Ok(text) => Ok(Some(serde_json::from_slice(&text)?)),
@@ -57,7 +57,7 @@ impl Summary {
         atomic_file::write(dir, SUMMARY, &serde_json::to_vec_pretty(self)?)
     }
 
-    /// The comparison with a cluster that has these `ancestors`. The first result is saved in `dir`.
+    /// Compares the metadata with a cluster that has these `ancestors`. The first result is saved in `dir`.
     pub fn compare(&self, dir: &Path, ancestors: &[Ancestor]) -> Comparison {
         self.comparison.unwrap_or_else(|| {
             let found =
@@ -70,7 +70,7 @@ impl Summary {
     }
 }
 
-/// All directories of previous metadata, by name.
+/// Lists the directories of previous metadata, sorted by name.
 ///
 /// # Errors
 /// The data directory cannot be listed.

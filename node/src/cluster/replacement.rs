@@ -1,8 +1,8 @@
-//! What a node does when a recovery or a restore has replaced its cluster by a new one.
+//! Switches a node to the new cluster after a recovery or restore has replaced its cluster.
 //!
-//! The node notes that in a file, stops, and changes its data directory before it runs again. Always holds: the note goes
-//! last, so a process that is killed in between leaves the next one to do the same; and no node takes part in the new cluster
-//! with the log of the old one.
+//! The node writes a marker file, stops, and updates its data directory before it runs again. Invariants: the
+//! marker is removed last, so the next process resumes an interrupted switch. No node joins the new cluster
+//! with the old cluster's log.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -15,7 +15,7 @@ use trow_raft_types::{ClusterId, NodeId};
 use super::{bootstrap, previous};
 
 const NOTE: &str = "replaced.json";
-/// The directories of log and state: the one in use, and the new cluster's.
+/// The directories of the log and metadata store: the current one, and the new cluster's.
 const RAFT: &str = "raft";
 const NEXT: &str = "raft.next";
 
@@ -24,48 +24,48 @@ const NEXT: &str = "raft.next";
 pub struct Replacement {
     /// Its id.
     pub cluster: ClusterId,
-    /// What this node is in it.
+    /// This node's role in it.
     pub role: Role,
 }
 
-/// What a node of the old cluster is in the new one.
+/// The role that a node of the old cluster has in the new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
-    /// It wrote the new cluster's log and state.
+    /// The node wrote the new cluster's log and metadata store.
     Founder,
-    /// It keeps its id and its blobs, and is sent the state.
+    /// The node keeps its ID and its blobs, and receives the metadata.
     Member,
     /// It was declared lost or removed, and can only join under a new id, with its blobs.
     Lost,
 }
 
-/// Where the founder writes the new cluster's log and state.
+/// Returns the directory in which the founder writes the new cluster's log and metadata store.
 pub fn next_dir(data_dir: &Path) -> PathBuf {
     data_dir.join(NEXT)
 }
 
-/// Deletes a new log and state that will not be used.
+/// Deletes a new log and metadata store that will not be used.
 ///
 /// # Errors
-/// They may still be there.
+/// They may still exist.
 pub fn discard_next(data_dir: &Path) -> io::Result<()> {
     remove_dir(&next_dir(data_dir))
 }
 
 impl Replacement {
-    /// Notes it durably. From here on this node belongs to the old cluster no more.
+    /// Durably writes the marker. From then on, this node no longer belongs to the old cluster.
     ///
     /// # Errors
-    /// It may or may not be noted.
+    /// The marker may or may not have been written.
     pub fn note(&self, data_dir: &Path) -> io::Result<()> {
         atomic_file::write(data_dir, NOTE, &serde_json::to_vec(self)?)
     }
 
-    /// The one that is noted and not carried out yet.
+    /// Returns the replacement that was saved but not yet applied.
     ///
     /// # Errors
-    /// The note cannot be read.
+    /// The marker cannot be read.
     pub fn noted(data_dir: &Path) -> io::Result<Option<Replacement>> {
         match fs::read(data_dir.join(NOTE)) {
             Ok(text) => Ok(Some(serde_json::from_slice(&text)?)),
@@ -74,10 +74,11 @@ impl Replacement {
         }
     }
 
-    /// Changes the data directory of the node `me`, which must not be in use. The old log and state are kept beside the new.
+    /// Switches the data directory of the node `me` to the new cluster. The directory must not be in use. The old
+    /// log and metadata store are kept next to the new ones.
     ///
     /// # Errors
-    /// It is not done, and can be tried again.
+    /// The switch is incomplete and can be retried.
     pub fn carry_out(&self, data_dir: &Path, me: NodeId) -> io::Result<()> {
         let (raft, next) = (data_dir.join(RAFT), next_dir(data_dir));
         let is_old = self.role != Role::Founder || next.try_exists()?;

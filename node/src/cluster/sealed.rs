@@ -1,7 +1,7 @@
-//! Encrypts secrets in the cluster's state, so that only its nodes can read them.
+//! Encrypts secrets in the metadata, so that only the cluster's nodes can read them.
 //!
-//! The key is derived (HKDF-SHA256) from the join secret, for one cluster and one purpose, and is stored nowhere. What can be
-//! opened was sealed with the same join secret, for the same cluster and purpose.
+//! The key is derived from the join secret with HKDF-SHA256, per cluster and purpose, and is never stored. A
+//! secret can be opened only with the join secret, cluster and purpose that it was sealed with.
 
 use std::fmt;
 
@@ -28,13 +28,13 @@ pub enum SealError {
     /// A later version sealed it in another format.
     #[error("unsupported encryption format ({0}): run the same version as the other nodes")]
     Version(u8),
-    /// It was sealed under another join secret, or it is damaged: the two cannot be told apart.
+    /// The secret was sealed with another join secret or is corrupt. The two cases are indistinguishable.
     #[error(
         "it is corrupt or was encrypted with another join secret: restore the cluster's original join.secret, or \
          create a new CA with `trow webhook ca --replace` and update caBundle"
     )]
     Foreign,
-    /// There are no random numbers, or the secret is too long.
+    /// No source of randomness is available, or the secret is too long.
     #[error("encryption failed: no random number source is available")]
     Random,
 }
@@ -46,7 +46,7 @@ impl fmt::Debug for Sealer {
 }
 
 impl Sealer {
-    /// Seals and opens what the nodes of `cluster` keep for `purpose`.
+    /// Creates a sealer for the secrets that the nodes of `cluster` store for `purpose`.
     pub fn new(dir: &ClusterDir, cluster: ClusterId, purpose: &'static str) -> Sealer {
         let id = cluster.0.to_be_bytes();
         let secret = Salt::new(HKDF_SHA256, SALT).extract(dir.join_secret());
@@ -76,7 +76,7 @@ impl Sealer {
     /// Opens a sealed secret.
     ///
     /// # Errors
-    /// It was sealed by another cluster or by a later version, or is damaged.
+    /// The secret was sealed by another cluster or a later version, or is corrupt.
     pub fn open(&self, sealed: &[u8]) -> Result<Vec<u8>, SealError> {
         let (version, rest) = sealed.split_first().ok_or(SealError::Foreign)?;
         if *version != VERSION {
@@ -93,7 +93,7 @@ impl Sealer {
         Ok(secret)
     }
 
-    /// What is authenticated together with the ciphertext.
+    /// Returns the additional authenticated data.
     fn context(&self, version: u8) -> Vec<u8> {
         [&[version], self.purpose.as_bytes()].concat()
     }

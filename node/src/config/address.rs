@@ -1,6 +1,6 @@
 //! Checks host names and addresses.
 
-/// Whether `text` is `host:port`. The host is a name, an IPv4 address, or an IPv6 address in brackets.
+/// Returns whether `text` is `host:port`. The host is a name, an IPv4 address, or an IPv6 address in brackets.
 pub(super) fn is_host_port(text: &str) -> bool {
     let Some((host, port)) = text.rsplit_once(':') else { return false };
     let v6 = host.strip_prefix('[').and_then(|h| h.strip_suffix(']'));
@@ -11,7 +11,7 @@ pub(super) fn is_host_port(text: &str) -> bool {
     host && port.parse::<u16>().is_ok_and(|port| port > 0)
 }
 
-/// Whether `text` can be a host name.
+/// Returns whether `text` is a plausible host name.
 pub(super) fn is_host(text: &str) -> bool {
     let word = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_');
     !text.is_empty() && text.len() <= 253 && text.chars().all(word) && !text.starts_with(['.', '-'])

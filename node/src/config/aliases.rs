@@ -12,7 +12,8 @@ const RENAMED: [(&str, &str, &str); 8] = [
     ("upstream", "tag_ttl", "freshness"),
 ];
 
-/// The former path of the setting at `path`, if it was renamed. The host in `upstream.<host>.<key>` is kept.
+/// Returns the former path of the setting at `path`, if it was renamed. The host in `upstream.<host>.<key>` is
+/// preserved.
 pub(super) fn former_path(path: &[String]) -> Option<Vec<String>> {
     let (section, key) = match path {
         [section, key] => (section, key),

@@ -1,4 +1,4 @@
-//! `[audit]`, and the receivers in `[events.NAME]`.
+//! Reads `[audit]`, and the event sinks in `[events.NAME]`.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ pub(super) fn trail(r: &mut Reader) -> AuditSettings {
     settings
 }
 
-/// Reads the receivers.
+/// Reads the event sinks.
 pub(super) fn receivers(r: &mut Reader) -> Vec<ReceiverSettings> {
     let names = r.tables("events");
     if names.len() > EVENT_SINKS_MAX {
@@ -49,7 +49,7 @@ fn receiver(r: &mut Reader, name: String) -> Option<ReceiverSettings> {
         let why = "an event sink name must be at most 64 lower-case letters, digits, '.', '_' and '-'";
         r.problem(shown(&at("")[..2]), why);
     }
-    // The address may have a secret in it, so it is not repeated.
+    // The URL may contain a secret, so it is not echoed in the error.
     let url = r.at::<String>(&at("url")).and_then(|text| text.parse().ok());
     if url.is_none() {
         r.problem(shown(&at("url")), "expected the http:// or https:// URL to post events to");
@@ -75,7 +75,7 @@ fn receiver(r: &mut Reader, name: String) -> Option<ReceiverSettings> {
     Some(ReceiverSettings { url: url?, types, repos, secret_file, send_secret, ca_file, name })
 }
 
-/// Checks the files that the receivers name.
+/// Validates the files that the event sinks refer to.
 pub(super) fn check(receivers: &[ReceiverSettings], r: &mut Reader) {
     for receiver in receivers {
         let key = |key| shown(&path(&receiver.name, key));

@@ -1,5 +1,5 @@
-//! Checks the rules between settings, and the files that they name. Each broken rule is a problem that names the setting to
-//! change.
+//! Validates the constraints between settings, and the files that they refer to. Each violation is reported with
+//! the setting to change.
 
 use std::time::Duration;
 
@@ -13,16 +13,16 @@ use super::{Webhooks, upstream};
 use crate::server::{users, webhook_tls};
 use crate::tls::certificate;
 
-/// The highest replication factor.
+/// The maximum replication factor.
 const FACTOR_MAX: u32 = 9;
-/// The longest name of a node.
+/// The maximum length of a node name.
 const NAME_MAX: usize = 63;
-/// The longest zone: Kubernetes gives names of that length to machines, and in its chart each machine is a zone.
+/// The maximum length of a zone. Kubernetes node names can be this long, and the chart uses them as zones.
 const ZONE_MAX: usize = 253;
-/// The shortest time in which a node can stop in order; see `node/src/run/stop.rs`.
+/// The minimum time for a graceful shutdown. See `node/src/run/stop.rs`.
 const STOP_MIN: Duration = Duration::from_secs(15);
 
-/// Checks every rule.
+/// Checks all constraints.
 pub(super) fn rules(config: &Config, r: &mut Reader) {
     cluster(config, r);
     listeners(config, r);

@@ -1,12 +1,12 @@
-//! Reading the configuration again while the node runs.
+//! Reloads the configuration while the node runs.
 //!
-//! Only the settings of upstreams can change then. All others need a restart of the node.
+//! Only the upstream settings can be reloaded. All others require a restart.
 
 use super::{Config, Sources};
 use crate::proxy::upstream::UpstreamSettings;
 
-/// Gives a function that reads `sources` again and returns the settings of upstreams, or None if the configuration is not
-/// valid, which it logs. `config` is what was read from `sources` at the start.
+/// Returns a function that rereads `sources` and returns the upstream settings. If the configuration is invalid,
+/// the function logs that and returns `None`. `config` is the configuration read at startup.
 pub fn upstream_settings(
     sources: Sources,
     mut config: Config,

@@ -1,7 +1,8 @@
-//! Looks settings up in flags, variables and the file, in this order.
+//! Looks up settings in flags, environment variables and the file, in that order.
 //!
-//! All problems are collected. A key or variable that was set and never asked for is a problem too, so that a misspelt one is
-//! not silently ignored.
+//! All errors are collected. A key or variable that is set but never read is also an error, so that a
+//! misspelling
+//! is not silently ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,7 +12,7 @@ use toml::Value;
 use super::aliases::former_path;
 use super::value::Setting;
 
-/// A setting that a flag has set.
+/// A setting's value from a command-line flag.
 #[derive(Clone, Debug)]
 pub struct FlagValue {
     /// The setting, as `section.key`.
@@ -22,12 +23,12 @@ pub struct FlagValue {
     pub values: Vec<String>,
 }
 
-/// A mistake in the configuration.
+/// An error in the configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
     /// The setting, and where it was set.
     pub setting: String,
-    /// What is wrong and what to do.
+    /// A description of the error and how to fix it.
     pub why: String,
 }
 
@@ -37,8 +38,8 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Whether a variable only looks like a setting: it stands for a flag, or Kubernetes sets it for a Service
-/// named `trow-<section>`.
+/// Returns whether a variable only looks like a setting: it corresponds to a flag, or Kubernetes sets it for a
+/// Service named `trow-<section>`.
 fn is_foreign(name: &str) -> bool {
     let service = |name: &str| {
         let rest = name.rsplit_once("_PORT").map(|(_, rest)| rest);
@@ -51,17 +52,17 @@ fn is_foreign(name: &str) -> bool {
     name == "TROW_SERVER" || service(name)
 }
 
-/// Gives out settings, and collects problems.
+/// Looks up settings and collects errors.
 pub(super) struct Reader {
     flags: Vec<FlagValue>,
     env: BTreeMap<String, String>,
     file_name: String,
     file: BTreeMap<Vec<String>, Value>,
-    /// The tables of the file, also empty ones.
+    /// The file's tables, including empty ones.
     tables: BTreeSet<Vec<String>>,
-    /// The settings that were asked for.
+    /// The settings that were looked up.
     asked: BTreeSet<Vec<String>>,
-    /// Those of them that were set, each with where it was.
+    /// The source of each requested setting that was set.
     set: BTreeMap<String, String>,
     problems: Vec<Problem>,
 }
@@ -80,18 +81,18 @@ impl Reader {
         Reader { flags, env, file_name, file, tables, asked, set, problems: Vec::new() }
     }
 
-    /// The setting's value; `None` if it was not set, or has a bad value.
+    /// Returns the setting's value, or `None` if it is unset or invalid.
     pub(super) fn optional<T: Setting>(&mut self, key: &str) -> Option<T> {
         let path: Vec<String> = key.split('.').map(str::to_owned).collect();
         self.at(&path)
     }
 
-    /// The setting's value, or its default.
+    /// Returns the setting's value, or `default`.
     pub(super) fn or<T: Setting>(&mut self, key: &str, default: T) -> T {
         self.optional(key).unwrap_or(default)
     }
 
-    /// As [`Reader::optional`], for a key whose parts may contain dots.
+    /// Like [`Reader::optional`], for a key whose parts may contain dots.
     pub(super) fn at<T: Setting>(&mut self, path: &[String]) -> Option<T> {
         self.asked.insert(path.to_vec());
         let key = shown(path);
@@ -129,7 +130,7 @@ impl Reader {
         paths().find_map(in_env).or_else(|| paths().find_map(in_file))
     }
 
-    /// A table whose keys the user chooses. In a variable it is an inline TOML table.
+    /// Reads a table with user-defined keys. In an environment variable, it is an inline TOML table.
     pub(super) fn map<T: Setting>(&mut self, key: &str) -> BTreeMap<String, T> {
         let path: Vec<String> = key.split('.').map(str::to_owned).collect();
         self.asked.insert(path.clone());
@@ -155,7 +156,7 @@ impl Reader {
         keys.into_iter().filter_map(|full| Some((full[path.len()].clone(), self.at(&full)?))).collect()
     }
 
-    /// The tables directly below `key`.
+    /// Returns the names of the tables directly below `key`.
     pub(super) fn tables(&self, key: &str) -> BTreeSet<String> {
         self.tables
             .iter()
@@ -164,20 +165,20 @@ impl Reader {
             .collect()
     }
 
-    /// Notes a problem with a setting, and where it was set.
+    /// Records an error for a setting, including where it was set.
     pub(super) fn problem(&mut self, setting: impl Into<String>, why: impl Into<String>) {
         let setting = setting.into();
         let setting = self.set.get(&setting).cloned().unwrap_or(setting);
         self.problems.push(Problem { setting, why: why.into() });
     }
 
-    /// The settings that were asked for.
+    /// Returns the settings that were looked up.
     #[cfg(test)]
     pub(super) fn asked(&self) -> impl Iterator<Item = String> + '_ {
         self.asked.iter().map(|path| shown(path))
     }
 
-    /// All problems, including settings that do not exist.
+    /// Returns all errors, including unknown settings.
     pub(super) fn finish(mut self) -> Vec<Problem> {
         let former: Vec<_> = self.asked.iter().filter_map(|path| former_path(path)).collect();
         self.asked.extend(former);
@@ -230,13 +231,13 @@ fn name_tables(into: &mut BTreeSet<Vec<String>>, at: &mut Vec<String>, table: &t
     }
 }
 
-/// The variable of a setting: `raft.heartbeat` is `TROW_RAFT_HEARTBEAT`.
+/// Returns a setting's environment variable, such as `TROW_RAFT_HEARTBEAT` for `raft.heartbeat`.
 fn variable(path: &[String]) -> String {
     let upper = |part: &String| part.to_uppercase().replace(|c: char| !c.is_ascii_alphanumeric(), "_");
     format!("TROW_{}", path.iter().map(upper).collect::<Vec<_>>().join("_"))
 }
 
-/// The key as it is written in the file.
+/// Formats a key as it is written in the file.
 pub(super) fn shown(path: &[String]) -> String {
     let part = |part: &String| if part.contains('.') { format!("{part:?}") } else { part.clone() };
     path.iter().map(part).collect::<Vec<_>>().join(".")

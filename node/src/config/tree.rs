@@ -22,64 +22,64 @@ use crate::tls::files::{CertificateFiles, CertificateOf};
 /// All settings of a node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Config {
-    /// Where everything of this node is kept.
+    /// The directory for all of this node's data.
     pub data_dir: PathBuf,
     /// The client listener.
     pub server: Server,
-    /// Where health and metrics are served.
+    /// The listen address for health checks and metrics.
     pub ops_listen: SocketAddr,
     /// The admission webhook.
     pub webhook: Webhook,
-    /// The cluster, and this node in it.
+    /// The cluster, and this node's membership.
     pub cluster: Cluster,
-    /// Timers of consensus.
+    /// The Raft settings.
     pub raft: Raft,
-    /// The replication factor. It counts only when the cluster is founded.
+    /// The replication factor. It applies only when the cluster is bootstrapped.
     pub factor: u32,
-    /// How long a node may be silent before others take over its partitions.
+    /// How long a node may be unreachable before its partitions are reassigned.
     pub repair_grace: Duration,
-    /// The most bytes that repair fetches in a second.
+    /// The rate limit for repair transfers.
     pub repair_rate: ByteRate,
-    /// How long a blob is kept that no manifest needs.
+    /// The grace period for unreferenced blobs.
     pub gc_grace: Duration,
-    /// How often the leader applies retention and reclaims; zero for never.
+    /// The interval between retention and garbage collection runs. Zero disables them.
     pub gc_interval: Duration,
-    /// Whether Kubernetes is asked which images run, so that they stay.
+    /// Whether images in use in Kubernetes are protected from retention.
     pub retention_running: bool,
     /// Limits of upload sessions.
     pub uploads: UploadSettings,
-    /// How often and how fast this node checks what it keeps.
+    /// The interval and rate limit of the scrub.
     pub scrub: ScrubSettings,
-    /// The answer to reads by name without a quorum.
+    /// The behavior of reads by name when there is no quorum.
     pub without_quorum: WithoutQuorum,
-    /// What the registry permits.
+    /// The operations that the registry permits.
     pub registry: Registry,
-    /// Who may pull and push.
+    /// Authentication and anonymous access.
     pub auth: Auth,
-    /// The audit trail.
+    /// The audit log.
     pub audit: AuditSettings,
-    /// The receivers of events.
+    /// The event sinks.
     pub events: Vec<ReceiverSettings>,
-    /// How full the cache may make the disk.
+    /// The cache's disk usage watermarks.
     pub cache: CacheSettings,
     /// The Kubernetes cluster that this node runs in.
     pub kubernetes: Kubernetes,
-    /// The upstream registries, and prefixes that stand for them.
+    /// The upstream registries, and the prefixes that map to them.
     pub upstream: UpstreamSettings,
 }
 
 /// The client listener.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Server {
-    /// Its address.
+    /// The listen address.
     pub listen: SocketAddr,
     /// The names by which clients reach this registry.
     pub hostnames: Vec<String>,
-    /// Networks of proxies that are trusted to name the client.
+    /// The networks of proxies that are trusted to report the client's address.
     pub trusted_proxies: Vec<Network>,
     /// The certificate; without it plain HTTP is served.
     pub tls: Option<CertificateFiles>,
-    /// How long the node may take to stop.
+    /// The time limit for a graceful shutdown.
     pub stop_within: Duration,
     /// Whether the console is served.
     pub console: bool,
@@ -88,61 +88,61 @@ pub struct Server {
 /// The admission webhook.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Webhook {
-    /// Its address; without one there is no webhook.
+    /// The listen address. `None` disables the webhook.
     pub listen: Option<SocketAddr>,
-    /// Further names in its certificate.
+    /// Additional names for the webhook's certificate.
     pub hostnames: Vec<String>,
-    /// `<service>.<namespace>` by which the API server calls it.
+    /// The `<service>.<namespace>` through which the API server calls the webhook.
     pub service: String,
     /// A certificate to use instead of the cluster's own.
     pub tls: Option<CertificateFiles>,
-    /// The CAs that sign callers' certificates. Without it anybody may call.
+    /// The CAs that sign client certificates. If unset, any client may call the webhook.
     pub client_ca: Option<PathBuf>,
-    /// The names that callers may have; any, if this is empty.
+    /// The allowed names in client certificates. If empty, any name is allowed.
     pub client_names: Vec<String>,
-    /// How long it may decide by a policy that no quorum confirms.
+    /// How long the webhook may use a policy that no quorum has confirmed.
     pub max_staleness: Duration,
 }
 
-/// The cluster, and this node in it.
+/// The cluster, and this node's membership.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Cluster {
     /// This node's name.
     pub name: String,
-    /// Its failure domain; empty when not configured.
+    /// This node's failure domain, or empty if not configured.
     pub zone: String,
-    /// The cluster directory. A missing one is made, unless there are peers to join.
+    /// The cluster directory. It is created if missing, unless there are peers to join.
     pub dir: PathBuf,
-    /// The address of the peer port.
+    /// The listen address for peers.
     pub peer_listen: SocketAddr,
-    /// The address that other nodes use for it, `host:port`.
+    /// The `host:port` at which other nodes reach this one.
     pub peer_advertise: Option<String>,
-    /// Peers to find the cluster by.
+    /// The addresses of peers through which to join the cluster.
     pub join: Vec<String>,
-    /// How many nodes found the cluster, this one included.
+    /// The number of nodes that bootstrap the cluster, including this one.
     pub bootstrap_expect: Option<u64>,
     /// Whether a new cluster may be bootstrapped on a data directory that has blobs.
     pub bootstrap_with_blobs: bool,
-    /// A recovered cluster for which this node leaves its own, if both have the same origin.
+    /// A recovered cluster that this node leaves its own for, if both have the same origin.
     pub join_recovered: Option<trow_raft_types::ClusterId>,
-    /// How long after the last upgrade the feature level rises.
+    /// The delay after the last node is upgraded before the feature level is raised.
     pub level_delay: Duration,
-    /// Addresses that are dialled instead of those that members advertise, by node name.
+    /// Addresses to dial instead of the members' advertised ones, by node name.
     pub dial: BTreeMap<String, String>,
 }
 
-/// Timers of consensus.
+/// The Raft settings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Raft {
     /// How often an idle leader sends a heartbeat.
     pub heartbeat: Duration,
-    /// How long a silent leader is waited for before an election.
+    /// The range of the election timeout.
     pub election: Range<Duration>,
-    /// The log is cut when it has grown by this much.
+    /// The log growth that triggers compaction.
     pub log_limit: ByteSize,
     /// The size of the metadata store's page cache.
     pub cache_size: ByteSize,
-    /// Whether a corrupt or missing log is rebuilt at the start.
+    /// Whether a corrupt or missing log is rebuilt at startup.
     pub repair_log: bool,
 }
 
@@ -151,44 +151,44 @@ pub struct Raft {
 pub struct UploadSettings {
     /// How long an idle session lives.
     pub expiry: Duration,
-    /// The most sessions at once.
+    /// The maximum number of concurrent sessions.
     pub max_sessions: u64,
-    /// The most bytes staged at once.
+    /// The maximum total size of staged data.
     pub max_bytes: ByteSize,
 }
 
-/// What the registry permits.
+/// The operations that the registry permits.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Registry {
     /// Whether a manifest may refer to blobs that are not in the registry.
     pub sparse: bool,
-    /// Whether anything can be deleted.
+    /// Whether deletion is enabled.
     pub delete: bool,
 }
 
-/// Who can log in and how, and what anonymous clients may do.
+/// Authentication and anonymous access.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Auth {
-    /// The file of users.
+    /// The htpasswd file of users.
     pub htpasswd: Option<PathBuf>,
     /// Whether anonymous clients may pull.
     pub anonymous_pull: bool,
-    /// Whether anonymous clients may push even if there are users, or if other machines can connect.
+    /// Whether anonymous clients may push even if users are configured, or if other hosts can connect.
     pub anonymous_push: bool,
-    /// How long the token is valid that a client gets for its password.
+    /// The lifetime of a token issued in exchange for a password.
     pub token_life: Duration,
-    /// How long a login with another issuer's token lasts.
+    /// The lifetime of a login with an OIDC token.
     pub login_life: Duration,
-    /// Where clients get tokens, if not at the address that they use.
+    /// The URL of the token endpoint, if it differs from the address that clients use.
     pub realm: Option<Url>,
 }
 
-/// How full the cache may make the disk.
+/// The cache's disk usage watermarks.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct CacheSettings {
-    /// Above this the least recently used blobs are deleted.
+    /// The usage above which the least recently used blobs are evicted.
     pub high: Percent,
-    /// Until the disk is no fuller than this.
+    /// The usage at which eviction stops.
     pub low: Percent,
 }
 
@@ -197,13 +197,13 @@ pub struct CacheSettings {
 pub struct Kubernetes {
     /// The StatefulSet that this node's Pod belongs to. If it is empty, the Kubernetes API is not used.
     pub set: String,
-    /// The name of this node's Pod; the host name, if it is empty.
+    /// The name of this node's Pod. If empty, the host name is used.
     pub pod: String,
-    /// Its namespace; that of the Pod's service account, if it is empty.
+    /// The Pod's namespace. If empty, the namespace of its service account is used.
     pub namespace: String,
     /// The file with the webhooks that the leader writes into the webhook configurations.
     pub webhooks: Option<PathBuf>,
-    /// Whether Roles give rights to repositories.
+    /// Whether Kubernetes Roles grant permissions on repositories.
     pub roles: bool,
 }
 
@@ -313,7 +313,7 @@ impl Config {
     }
 }
 
-/// A listener's certificate and key. If only one is set, the other one is a problem.
+/// Reads a listener's certificate and key. Setting only one of them is an error.
 fn tls(r: &mut Reader, of: CertificateOf) -> Option<CertificateFiles> {
     let (cert_setting, key_setting) = (of.cert_setting(), of.key_setting());
     let (cert, key) = (r.optional(cert_setting), r.optional(key_setting));
@@ -331,7 +331,7 @@ fn tls(r: &mut Reader, of: CertificateOf) -> Option<CertificateFiles> {
     }
 }
 
-/// The name of this machine or, in Kubernetes, of the Pod.
+/// Returns the host name, which in Kubernetes is the Pod's name.
 pub fn host_name() -> String {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     if name.trim().is_empty() { "trow".to_owned() } else { name.trim().to_owned() }

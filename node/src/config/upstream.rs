@@ -1,6 +1,6 @@
-//! Settings of upstream registries: `[upstream]`, its tables for single hosts, and `[prefixes]`.
+//! Reads the upstream settings: `[upstream]`, its per-host tables, and `[prefixes]`.
 //!
-//! What a host's table does not set is as in `[upstream]`.
+//! A host's table inherits unset values from `[upstream]`.
 
 use std::path::PathBuf;
 
@@ -12,9 +12,9 @@ use super::reader::{Reader, shown};
 use crate::proxy::upstream::{HostSettings, Repositories, UpstreamSettings, credentials};
 use crate::tls::trusted_certificates;
 
-/// The first component of the names of upstreams' repositories. No prefix can have this name.
+/// The first component of cached repository names, which no prefix may use.
 const ROOT: &str = trow_api_spec::upstream_name::ROOT;
-/// The highest limit of requests at once.
+/// The maximum value of `concurrency`.
 const CONCURRENCY_MAX: u64 = 10_000;
 
 /// Reads every setting.
@@ -43,7 +43,7 @@ pub(super) fn read(r: &mut Reader) -> UpstreamSettings {
     settings
 }
 
-/// Settings that can be set for all hosts, and for each.
+/// Reads the settings that can be set both globally and per host.
 fn shared(r: &mut Reader, at: &[&str], default: &HostSettings) -> HostSettings {
     let path = |key: &str| at.iter().chain(&[key]).map(|part| (*part).to_owned()).collect::<Vec<_>>();
     HostSettings {
@@ -81,13 +81,13 @@ fn repositories(r: &mut Reader, at: &[&str]) -> Repositories {
     }
 }
 
-/// A file. An empty text means that there is none, even if `[upstream]` names one.
+/// Reads a file path. An empty string means no file, even if `[upstream]` sets one.
 fn file(r: &mut Reader, path: &[String]) -> Option<Option<PathBuf>> {
     let text: String = r.at(path)?;
     Some((!text.is_empty()).then(|| text.into()))
 }
 
-/// Checks the rules between these settings, and the files that they name. `hostnames` are the names of this registry itself.
+/// Validates these settings and the files that they refer to. `hostnames` are this registry's own names.
 pub(super) fn check(upstream: &UpstreamSettings, hostnames: &[String], r: &mut Reader) {
     limits(r, &["upstream"], &upstream.everybody, None);
     if let Some(Err(why)) = upstream.everybody.auth_file.as_deref().map(credentials::read) {
@@ -116,7 +116,7 @@ pub(super) fn check(upstream: &UpstreamSettings, hostnames: &[String], r: &mut R
     check_prefixes(upstream, hostnames, r);
 }
 
-/// Checks the prefixes that stand for registries.
+/// Validates the prefixes that map to registries.
 pub(super) fn check_prefixes(upstream: &UpstreamSettings, hostnames: &[String], r: &mut Reader) {
     for (prefix, host) in &upstream.prefixes {
         let key = shown(&["prefixes".to_owned(), prefix.clone()]);
@@ -131,7 +131,7 @@ pub(super) fn check_prefixes(upstream: &UpstreamSettings, hostnames: &[String], 
     }
 }
 
-/// Checks the limits in the table `at`. A value that a host has from `[upstream]` is reported only there.
+/// Validates the limits in the table `at`. A value inherited from `[upstream]` is reported only there.
 fn limits(r: &mut Reader, at: &[&str], host: &HostSettings, everybody: Option<&HostSettings>) {
     let key = |key: &str| shown(&at.iter().chain(&[key]).map(|part| (*part).to_owned()).collect::<Vec<_>>());
     let is_own =

@@ -1,6 +1,7 @@
-//! The types of settings, and how each is written.
+//! The value types of settings, and their syntax.
 //!
-//! The same parser reads a value from the file, from a variable and from a flag. Its errors say what was expected.
+//! The same parser reads values from the file, environment variables and flags. Its errors say what
+//! was expected.
 
 use std::fmt::Display;
 use std::net::SocketAddr;
@@ -17,10 +18,12 @@ use trow_api_policy::size::bytes;
 use trow_api_spec::pattern::Pattern;
 use trow_api_spec::{Host, InvalidHost};
 
-/// A setting's type. Variables and flags arrive as strings, so every type reads strings.
+/// A setting's type. Variables and flags arrive as strings, so every type accepts strings.
 pub(super) trait Setting: Sized {
+    /// Parses a value.
+    ///
     /// # Errors
-    /// What was expected. It is shown after the setting's name.
+    /// Returns a description of the expected value, which is shown after the setting's name.
     fn read(value: &Value) -> Result<Self, String>;
 }
 
@@ -220,7 +223,7 @@ impl Setting for Vec<Network> {
     }
 }
 
-/// Parses each item of a list. The error names all items that are wrong.
+/// Parses each item of a list. The error lists all invalid items.
 fn each<T: FromStr<Err: Display>>(value: &Value) -> Result<Vec<T>, String> {
     let texts: Vec<String> = Setting::read(value)?;
     let (mut items, mut wrong) = (Vec::new(), Vec::new());

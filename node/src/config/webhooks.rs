@@ -1,4 +1,4 @@
-//! The file of `kubernetes.webhooks`.
+//! Reads the file set in `kubernetes.webhooks`.
 
 use std::path::Path;
 
@@ -7,14 +7,14 @@ use serde_json::Value;
 
 use crate::watch;
 
-/// The webhooks as Kubernetes takes them, without `caBundle`.
+/// The webhook definitions in Kubernetes' format, without `caBundle`.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Webhooks {
-    /// Those that judge.
+    /// The validating webhooks.
     #[serde(default)]
     pub validating: Vec<Value>,
-    /// Those that rewrite images.
+    /// The mutating webhooks, which rewrite images.
     #[serde(default)]
     pub mutating: Vec<Value>,
 }
@@ -23,7 +23,7 @@ impl Webhooks {
     /// Reads the file.
     ///
     /// # Errors
-    /// It cannot be read, or is something else.
+    /// Fails if the file is unreadable or invalid.
     pub fn read(path: &Path) -> Result<Webhooks, String> {
         let shown = path.display();
         let text = watch::read(path).map_err(|why| format!("{shown} {}", why.trim_start_matches("it ")))?;

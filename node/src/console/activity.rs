@@ -1,4 +1,4 @@
-//! The page Activity: who did what?
+//! The audit log page.
 
 mod entry;
 mod filter;
@@ -14,9 +14,9 @@ use super::{Failure, Page, Reply, Visit, route};
 use filter::Filter;
 
 const TITLE: &str = "Audit log";
-/// The most gaps that are told.
+/// The maximum number of gaps shown.
 const GAPS: usize = 5;
-/// What the headline counts.
+/// The event types counted in the headline, with their singular and plural labels.
 const TOTALS: [(&str, &str, &str); 3] = [
     (kind::PUSHED, "push", "pushes"),
     (kind::DELETED, "deletion", "deletions"),
@@ -78,7 +78,7 @@ fn headline(totals: &CountsDocument) -> String {
     )
 }
 
-/// What the audit trail lacks.
+/// Renders warnings about gaps in the audit log.
 pub(super) fn gaps(gaps: &[GapDocument]) -> Markup {
     html! {
         @for GapDocument { time, node, reason } in gaps.iter().take(GAPS) {

@@ -1,4 +1,4 @@
-//! How a page asks this node's API in the name of its visitor.
+//! In-process calls to this node's API on behalf of the current user.
 
 use std::net::SocketAddr;
 
@@ -13,31 +13,31 @@ use tracing::Instrument as _;
 
 use super::Visit;
 
-/// Where the routes of administration are.
+/// The path prefix of the admin API.
 pub(super) const ADMIN: &str = "/-/trow/v1/";
-/// Largest answer that a page reads.
+/// The maximum size of an API response.
 const ANSWER_MAX: usize = 32 << 20;
-/// The headers that say where a request comes from, for the audit trail.
+/// The headers that identify the client, forwarded for the audit log.
 const PASSED_ON: [&str; 4] = ["host", "user-agent", "x-forwarded-for", "x-forwarded-proto"];
 
-/// The API refused a request, or failed.
+/// An error response from the API.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub(super) struct ApiError {
     pub(super) status: StatusCode,
     /// The messages of all errors.
     pub(super) message: String,
-    /// The `errors` of the answer.
+    /// The `errors` array of the response.
     pub(super) errors: Vec<Value>,
 }
 
 impl Visit {
-    /// The document at a route of administration.
+    /// Gets and deserializes an admin API route.
     pub(super) async fn get<T: DeserializeOwned>(&self, route: &str) -> Result<T, ApiError> {
         document(&self.administer(Method::GET, route, Bytes::new()).await?)
     }
 
-    /// Sends `body` to a route of administration. An empty answer reads as null.
+    /// Sends `body` to an admin API route. An empty response deserializes as null.
     pub(super) async fn send<T: DeserializeOwned>(
         &self,
         method: Method,
@@ -47,7 +47,7 @@ impl Visit {
         document(&self.administer(method, route, body.into()).await?)
     }
 
-    /// The bytes that a route of administration answers with.
+    /// Calls an admin API route and returns the raw response body.
     pub(super) async fn administer(
         &self,
         method: Method,
@@ -59,9 +59,9 @@ impl Visit {
         Ok(self.call(request).await?.into_body())
     }
 
-    /// Sends any request, by its full path.
+    /// Sends an API request with a full path.
     pub(super) async fn call(&self, request: Request<Bytes>) -> Result<Response<Bytes>, ApiError> {
-        // A span of its own, or each call would add the caller's name to the log line of the page once more.
+        // Use a separate span, or each call would add the caller's name to the page's log line again.
         let answer = self.console().api.clone().oneshot(self.as_visitor(request));
         let Ok(response) = answer.instrument(tracing::info_span!("api")).await;
         let (head, body) = response.into_parts();
@@ -85,7 +85,7 @@ impl Visit {
                 head.headers.append(name, value.clone());
             }
         }
-        // HTTP/2 has the host in the URL.
+        // HTTP/2 carries the host in the URI.
         let host = self.head().uri.authority().and_then(|host| HeaderValue::from_str(host.as_str()).ok());
         head.headers.extend(host.map(|host| (header::HOST, host)));
         let bearer = self.session().and_then(|session| format!("Bearer {}", session.bearer()).parse().ok());

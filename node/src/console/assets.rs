@@ -1,7 +1,7 @@
-//! The style sheet, the script and the icon, and the policy that allows nothing else.
+//! The style sheet, script and icon, and the Content Security Policy that allows nothing else.
 //!
-//! Style and script stand in each page. Behind a Service, a page of a new node would else ask an old one for them during an
-//! upgrade.
+//! The style and script are inlined in each page. Otherwise, during an upgrade behind a Service, a page from a
+//! new node could load them from an old one.
 
 use std::sync::LazyLock;
 
@@ -16,7 +16,7 @@ pub(super) const ICON: &str = include_str!("icon.svg");
 static STYLE_HASH: LazyLock<String> = LazyLock::new(|| hash(STYLE));
 static SCRIPT_HASH: LazyLock<String> = LazyLock::new(|| hash(SCRIPT));
 
-/// The `Content-Security-Policy` of a page whose script may also ask the nodes at `others`.
+/// Returns the `Content-Security-Policy` for a page whose script may also connect to the nodes in `others`.
 pub(super) fn policy(others: &[&str]) -> String {
     let (style, script) = (&*STYLE_HASH, &*SCRIPT_HASH);
     let others: String = others.iter().map(|address| format!(" {address}")).collect();
@@ -26,7 +26,7 @@ pub(super) fn policy(others: &[&str]) -> String {
     )
 }
 
-/// Differs between programs whose pages must not be mixed.
+/// Returns a fingerprint of the assets, which differs between versions whose pages must not be mixed.
 pub(super) fn edition() -> String {
     format!("{:.8}{:.8}", *STYLE_HASH, *SCRIPT_HASH)
 }

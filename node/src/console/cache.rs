@@ -1,4 +1,4 @@
-//! The page Cache: what is in it, and what did it save?
+//! The cache page: cached images and upstream traffic.
 
 mod actions;
 mod images;

@@ -1,4 +1,4 @@
-//! Cluster: is it all right, and if not, what do I do?
+//! The cluster page: health and recommended actions.
 
 mod figures;
 mod lately;
@@ -17,7 +17,7 @@ use trow_raft_types::member::write_quorum;
 
 use super::{Failure, Page, Reply, Visit, markup};
 
-/// All open pages of a node share one status.
+/// The status route. All open pages of a node share one cached status.
 const STATUS: &str = "status?shared=true";
 
 pub(super) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> {
@@ -48,7 +48,7 @@ pub(super) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> 
     }))
 }
 
-/// Every page of a node without a cluster. Nobody can log in yet, so it tells nothing but that.
+/// Returns the page shown until the node joins a cluster. Login is not possible yet, so it reveals nothing else.
 pub(super) fn not_born() -> Page {
     let main = html! {
         h1 { (NOT_BORN) }
@@ -61,7 +61,7 @@ pub(super) fn not_born() -> Page {
         .waiting()
 }
 
-/// It has the state, for tabs in the background.
+/// Returns the page title, which includes the severity for background tabs.
 fn title(verdict: &VerdictDocument) -> String {
     let mut letters = verdict.severity.chars();
     match letters.next() {
@@ -72,7 +72,7 @@ fn title(verdict: &VerdictDocument) -> String {
     }
 }
 
-/// What the state means for those who use the registry, and what else was found.
+/// Renders the findings and their effect on pushes and pulls.
 fn lede(status: &StatusDocument, verdict: &VerdictDocument) -> Markup {
     let service = match (status.quorum, status.restoring) {
         (false, _) => "Images can still be pulled, at least by digest.",
@@ -88,8 +88,8 @@ fn lede(status: &StatusDocument, verdict: &VerdictDocument) -> Markup {
     }
 }
 
-/// Whether nothing is known that fails a pull or a push: a lost blob, a disk that is filling up, or so many silent nodes
-/// that a blob may have too few owners left.
+/// Returns whether nothing is known to fail pulls or pushes: no lost blob, no nearly full disk, and enough
+/// reachable owners for every blob.
 fn serves_all(status: &StatusDocument, verdict: &VerdictDocument) -> bool {
     let down = status.members.iter().filter(|member| member.is_down()).count();
     let copies = (status.rf as usize).min(status.members.len());
@@ -99,7 +99,7 @@ fn serves_all(status: &StatusDocument, verdict: &VerdictDocument) -> bool {
 }
 
 fn todo(verdict: &VerdictDocument) -> Markup {
-    // The headline has said so.
+    // The headline already says if no action is needed.
     let steps: Vec<_> = verdict.todo.iter().filter(|step| !step.text.starts_with("nothing")).collect();
     html! {
         @if !steps.is_empty() {

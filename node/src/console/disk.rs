@@ -1,4 +1,4 @@
-//! The page Disk: what is filling it?
+//! The storage page: disk usage by node and repository.
 
 use bytes::Bytes;
 use http::Method;

@@ -1,4 +1,4 @@
-//! Why a page cannot be shown, and the page that says so.
+//! Console errors and their error pages.
 
 use http::StatusCode;
 use maud::html;
@@ -7,16 +7,16 @@ use trow_api_policy::access::ClusterPermission;
 use super::api::ApiError;
 use super::{Page, Visit, login, markup};
 
-/// Why a page cannot be shown.
+/// The reason that a page cannot be shown.
 #[derive(Debug)]
 pub(super) enum Failure {
-    /// The visitor must log in first.
+    /// The user must log in first.
     LogIn,
-    /// The visitor lacks this right.
+    /// The user lacks this permission.
     Lacks(ClusterPermission),
-    /// A form may have come from another site, for this reason.
+    /// A form failed a CSRF check, for this reason.
     Forged(&'static str),
-    /// Anything else, with a sentence that says why.
+    /// Any other error, with its status and message.
     Other(StatusCode, String),
 }
 
@@ -33,7 +33,7 @@ impl Failure {
         Failure::not_found("Page not found")
     }
 
-    /// Adds a form that the console itself has refused to the audit trail. The API records its own refusals.
+    /// Records a form that the console itself denied in the audit log. The API records its own denials.
     pub(super) fn record(&self, visit: &Visit) {
         let why = match self {
             Failure::Lacks(right) if visit.is_post() => {
@@ -45,7 +45,7 @@ impl Failure {
         drop(visit.console().node.auth.deny(visit.rights(), visit.head(), visit.client(), why));
     }
 
-    /// The page for it. Whoever might be let in by a login gets the form, at the same address.
+    /// Renders the error page. If logging in might help, shows the login form at the same URL.
     pub(super) fn page(self, visit: &Visit) -> Page {
         match self {
             Failure::LogIn => login::in_place(visit),
@@ -56,7 +56,7 @@ impl Failure {
             }
             Failure::Forged(why) => other(visit, StatusCode::FORBIDDEN, why),
             Failure::Lacks(right) => lacks(visit, right),
-            // With 401 a browser would ask for a password itself.
+            // A 401 would make the browser prompt for a password itself.
             Failure::Other(StatusCode::UNAUTHORIZED, why) => other(visit, StatusCode::FORBIDDEN, &why),
             Failure::Other(status, why) => other(visit, status, &why),
         }

@@ -1,7 +1,7 @@
-//! Reads the fields of queries and forms, and refuses forms that another site sent.
+//! Parses query strings and forms, and protects against cross-site request forgery (CSRF).
 //!
-//! `Origin` is not compared with `Host`, which proxies rewrite. Browsers send no `Sec-Fetch-Site` over plain HTTP, so each form
-//! also carries a key that is made from the cookie.
+//! `Origin` is not compared with `Host`, which proxies rewrite. Browsers omit `Sec-Fetch-Site` over plain HTTP,
+//! so each form also carries a CSRF token derived from the cookie.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,23 +16,23 @@ use trow_api_policy::image_policy::LENGTH_MAX;
 
 use super::{Failure, Visit, markup};
 
-/// The field with the session's key.
+/// The name of the CSRF token field.
 pub(super) const KEY: &str = "form_key";
-/// Largest form of somebody who may not try a policy.
+/// The maximum form size for users who may not preview a policy.
 const SMALL: usize = 64 << 10;
-/// Largest form of others: the longest policy, with each byte encoded.
+/// The maximum form size for other users: the longest policy with every byte percent-encoded.
 const LARGE: usize = 3 * LENGTH_MAX + SMALL;
-/// So many forms of more than [`SMALL`] bytes are in memory at once.
+/// The maximum number of forms larger than [`SMALL`] in memory at a time.
 const LARGE_AT_ONCE: usize = 8;
-/// A form must arrive within this time, or clients that send byte by byte would hold the memory.
+/// The timeout for receiving a form, so that slow clients cannot hold on to memory.
 const TIME: Duration = Duration::from_secs(30);
-/// Fields after so many are ignored. No page has a tenth of them.
+/// Further fields are ignored. No page has a tenth of this number.
 const FIELDS_MAX: usize = 256;
 
-/// The room for large forms.
+/// Limits the number of large forms in memory.
 pub(super) struct LargeForms(Arc<Semaphore>);
 
-/// The fields of a query or a form, in their order.
+/// The fields of a query string or form, in order.
 #[derive(Default)]
 pub(super) struct Fields {
     pairs: Vec<(String, String)>,
@@ -48,12 +48,12 @@ impl Default for LargeForms {
 impl Fields {
     pub(super) fn parse(text: &[u8]) -> Fields {
         let pairs = url::form_urlencoded::parse(text).take(FIELDS_MAX);
-        // Browsers send each line end of a text area as CRLF.
+        // Browsers send line breaks in a text area as CRLF.
         let pairs = pairs.map(|(name, value)| (name.into_owned(), value.replace("\r\n", "\n")));
         Fields { pairs: pairs.collect(), _room: None }
     }
 
-    /// Reads a form. Only with `room` may it be large.
+    /// Reads a form. It may be large only if `room` is given.
     pub(super) async fn read(body: Body, room: Option<&LargeForms>) -> Result<Fields, Failure> {
         let slow = || Failure::bad_request(format!("The form was not received within {} s", TIME.as_secs()));
         tokio::time::timeout(TIME, Fields::receive(body, room)).await.unwrap_or_else(|_| Err(slow()))
@@ -80,7 +80,7 @@ impl Fields {
         Ok(Fields { _room: taken, ..Fields::parse(&bytes) })
     }
 
-    /// The first value of `name`, unless it is empty.
+    /// Returns the first value of `name`, unless it is empty.
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         self.pairs()
             .find(|(other, _)| *other == name)
@@ -93,7 +93,7 @@ impl Fields {
     }
 }
 
-/// Refuses a form of which the browser says that another site or port sent it.
+/// Rejects a form that the browser reports as sent from another site or port.
 pub(super) fn check_site(head: &Parts) -> Result<(), Failure> {
     match head.headers.get("sec-fetch-site").map(|site| site.as_bytes()) {
         None | Some(b"same-origin" | b"none") => Ok(()),
@@ -105,7 +105,7 @@ pub(super) fn check_site(head: &Parts) -> Result<(), Failure> {
 }
 
 impl Visit {
-    /// Refuses a form without a session, or without that session's key.
+    /// Rejects a form without a session, or without that session's CSRF token.
     pub(super) fn check_form(&self) -> Result<(), Failure> {
         if self
             .session()
@@ -119,7 +119,7 @@ impl Visit {
         Err(Failure::Forged(why))
     }
 
-    /// A form that is posted to `action`.
+    /// Renders a form that posts to `action`, with the CSRF token.
     pub(super) fn form(&self, action: &str, class: &str, fields: Markup) -> Markup {
         html! {
             form method="post" action=(action) class=(class) {
@@ -129,13 +129,13 @@ impl Visit {
         }
     }
 
-    /// Why nothing can be changed now, if this node knows of no quorum.
+    /// Returns the reason that changes are unavailable, if this node sees no quorum.
     pub(super) fn why_no_change(&self) -> Option<&'static str> {
         let has_quorum = self.console().node.metadata().leadership().quorum;
         (!has_quorum).then_some("Changes are disabled while the cluster has no quorum.")
     }
 
-    /// The button of a form that changes something. It stays usable without a quorum, which may be back by then.
+    /// Renders a submit button for a change. It stays enabled without a quorum, which may return in the meantime.
     pub(super) fn change_button(&self, label: &str, class: &str) -> Markup {
         html! {
             button class=(class) { (label) }

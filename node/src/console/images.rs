@@ -1,4 +1,4 @@
-//! The pages below `images/`: all repositories, one repository, one image, what was found, and changes of tags and images.
+//! The pages under `images/`: the repository list, a repository, an image, search, and tag and image changes.
 
 mod change;
 mod commands;
@@ -16,7 +16,7 @@ use trow_raft_types::{Reference, RepoName};
 
 use super::{Failure, Page, Reply, Visit, markup};
 
-/// An image as its page is named.
+/// The name of an image, as used in its page's URL.
 #[derive(Clone)]
 struct ImageName {
     repo: RepoName,
@@ -46,12 +46,12 @@ pub(super) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> 
 }
 
 impl ImageName {
-    /// The same repository, by another reference.
+    /// Returns the name of another reference in the same repository.
     fn with(&self, reference: Reference) -> ImageName {
         ImageName { repo: self.repo.clone(), reference }
     }
 
-    /// `:2.14` or `@sha256:…`.
+    /// Returns the reference with its separator, such as `:2.14` or `@sha256:…`.
     fn suffix(&self) -> String {
         match &self.reference {
             Reference::Tag(tag) => format!(":{tag}"),
@@ -59,12 +59,12 @@ impl ImageName {
         }
     }
 
-    /// Without the host.
+    /// Returns the repository and reference, without the host.
     fn full(&self) -> String {
         format!("{}{}", self.repo, self.suffix())
     }
 
-    /// The suffix with a short digest.
+    /// Returns the suffix with an abbreviated digest.
     fn short_suffix(&self) -> String {
         match &self.reference {
             Reference::Tag(_) => self.suffix(),
@@ -76,7 +76,7 @@ impl ImageName {
         visit.link(&format!("images/{}", self.full()), query)
     }
 
-    /// The link to another image of the repository, by a tag if it has one.
+    /// Renders a link to another image in the repository, by tag if it has one.
     fn other(&self, visit: &Visit, other: &NamedDocument) -> Markup {
         let reference = other.tags.first().cloned().map_or(Reference::Digest(other.digest), Reference::Tag);
         html! { a.mono.wrap href=(self.with(reference).link(visit, &[])) { (called(other)) } }
@@ -87,7 +87,7 @@ fn page(title: impl Into<String>, main: Markup) -> Page {
     Page::new(title, html! { div.images { (main) } })
 }
 
-/// The way back to all repositories, and to one.
+/// Renders breadcrumbs to the repository list, and optionally to `repo`.
 fn trail(visit: &Visit, repo: Option<&RepoName>) -> Markup {
     html! {
         p.trail {
@@ -101,7 +101,7 @@ fn repo_link(visit: &Visit, repo: &RepoName) -> String {
     visit.link(&format!("images/{repo}"), &[])
 }
 
-/// `16:20 by alice`.
+/// Renders a time and user, such as `16:20 by alice`.
 fn pushed(at: Option<&str>, by: &str) -> Markup {
     html! { (markup::time_of(at.unwrap_or_default())) " " span.soft { "by " (by) } }
 }
@@ -110,12 +110,12 @@ fn short(digest: &trow_raft_types::Digest) -> String {
     markup::short_digest(&digest.hex()).to_owned()
 }
 
-/// Its first tag, or else the beginning of its digest.
+/// Returns the image's first tag, or otherwise its abbreviated digest.
 fn called(image: &NamedDocument) -> String {
     image.tags.first().map_or_else(|| short(&image.digest), ToString::to_string)
 }
 
-/// A word for the type of an artifact.
+/// Returns a label for an artifact type.
 fn artifact(kind: &str) -> &'static str {
     const WORDS: [(&str, &str); 12] = [
         ("simplesigning", "Signature"),

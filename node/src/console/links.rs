@@ -1,34 +1,35 @@
-//! Links between pages, and routes of the API.
+//! Builds links between pages, and API routes.
 //!
-//! All links are relative, so the console works behind any path prefix. They begin with `./` or `../`, since `app:1` alone reads
-//! as a URL with a scheme. Slashes in names stay slashes: encoded ones do not survive proxies.
+//! All links are relative, so the console works behind any path prefix. They start with `./` or `../`, since
+//! `app:1` alone parses as a URL with a scheme. Slashes in names are not encoded, because encoded ones do not
+//! survive proxies.
 
 use std::fmt::Write as _;
 
 use super::Visit;
 
-/// What the paths of the console begin with at this node.
+/// The path prefix of the console on this node.
 pub(super) const BASE: &str = "/ui/";
 
 impl Visit {
-    /// The link to a path below `/ui/`. Pairs with an empty value are left out.
+    /// Returns the link to a path under `/ui/`. Pairs with an empty value are omitted.
     pub(super) fn link(&self, path: &str, query: &[(&str, &str)]) -> String {
         format!("{}{}", self.root(), route(path, query))
     }
 
-    /// The link to this page, with the `changed` pairs in place of those in its query. An empty value removes a pair.
+    /// Returns the link to this page with the `changed` query pairs replaced. An empty value removes a pair.
     pub(super) fn link_here(&self, changed: &[(&str, &str)]) -> String {
         let kept =
             self.query_fields().pairs().filter(|(name, _)| changed.iter().all(|(other, _)| other != name));
         self.link(self.path(), &kept.chain(changed.iter().copied()).collect::<Vec<_>>())
     }
 
-    /// This page below `/ui/`, with its query, as the browser wrote it.
+    /// Returns this page's path under `/ui/` and its query, as the browser sent them.
     pub(super) fn address(&self) -> &str {
         self.head().uri.path_and_query().and_then(|all| all.as_str().strip_prefix(BASE)).unwrap_or_default()
     }
 
-    /// The way from this page to `/ui/`.
+    /// Returns the relative path from this page to `/ui/`.
     pub(super) fn root(&self) -> String {
         match self.head().uri.path().strip_prefix(BASE).unwrap_or_default().matches('/').count() {
             0 => "./".to_owned(),
@@ -37,7 +38,7 @@ impl Visit {
     }
 }
 
-/// A path with its query, encoded. Pairs with an empty value are left out.
+/// Encodes a path and its query. Pairs with an empty value are omitted.
 pub(super) fn route(path: &str, query: &[(&str, &str)]) -> String {
     let mut text = String::new();
     encode(&mut text, path);

@@ -1,7 +1,7 @@
-//! Logging in and out, and the cookie.
+//! Login, logout and the session cookie.
 //!
-//! The cookie has no `Path`. The browser then takes the directory of the login page as it sees it, with the prefix of any
-//! proxy, and sends the cookie to the console alone.
+//! The cookie has no `Path`. The browser then uses the directory of the login page as it sees it, including any
+//! proxy prefix, and sends the cookie only to the console.
 
 use axum::response::Response;
 use http::request::Parts;
@@ -13,18 +13,19 @@ use trow_raft_types::ClusterId;
 use super::page::see_other;
 use super::{Failure, Page, Reply, Section, Visit, form, markup};
 
-/// So many cookies of our name are tried. A browser has several if one host has the console under several paths.
+/// The maximum number of session cookies tried. A browser has several if one host serves the console under
+/// several paths.
 const COOKIES_MAX: usize = 4;
 
-/// Two clusters on one host must not throw each other out.
+/// Returns the cookie name. It includes the cluster ID, so that clusters on one host keep separate sessions.
 fn cookie_name(cluster: ClusterId) -> String {
     format!("trow_{:.8}", cluster.to_string())
 }
 
-/// The tokens in the cookies of a request.
+/// Returns the session tokens in a request's cookies.
 pub(super) fn tokens(head: &Parts, cluster: ClusterId) -> Vec<&str> {
     let name = cookie_name(cluster);
-    // Other cookies of the host may have any bytes.
+    // Other cookies for the host may contain any bytes.
     let cookies =
         head.headers.get_all(header::COOKIE).iter().flat_map(|all| all.as_bytes().split(|b| *b == b';'));
     let ours = cookies
@@ -32,7 +33,7 @@ pub(super) fn tokens(head: &Parts, cluster: ClusterId) -> Vec<&str> {
     ours.take(COOKIES_MAX).collect()
 }
 
-/// `login`: the form, and what it sends.
+/// Handles `login`: shows the form, or processes it.
 pub(super) async fn answer(visit: &Visit) -> Result<Reply, Failure> {
     let next = visit.field("next").filter(|next| is_page(next)).unwrap_or_default();
     if !visit.is_post() {
@@ -54,7 +55,7 @@ pub(super) async fn answer(visit: &Visit) -> Result<Reply, Failure> {
     }
 }
 
-/// `logout`. A copy of the cookie counts until it ends, or until `trow access log-out`.
+/// Handles `logout`. A copy of the cookie remains valid until it expires or `trow access revoke-sessions` runs.
 pub(super) fn log_out(visit: &Visit) -> Reply {
     match visit.is_post() {
         true => Reply::Raw(with_cookie(visit, "./login", "", 0)),
@@ -62,7 +63,7 @@ pub(super) fn log_out(visit: &Visit) -> Reply {
     }
 }
 
-/// The form in place of a page that needs a login. It leads back to that page.
+/// Renders the login form in place of a page that requires a login, and redirects back to it afterwards.
 pub(super) fn in_place(visit: &Visit) -> Page {
     let typed =
         visit.form_fields().pairs().filter(|(name, value)| *name != form::KEY && value.contains('\n'));
@@ -102,7 +103,7 @@ fn page(visit: &Visit, next: &str, said: Markup) -> Page {
     Page::new("Log in", main).bare()
 }
 
-/// Whether `./` and this lead to a page of the console.
+/// Returns whether `./` followed by `address` stays within the console.
 fn is_page(address: &str) -> bool {
     let path = address.split(['?', '#']).next().unwrap_or_default();
     let climbs = |segment: &str| segment.to_ascii_lowercase().replace("%2e", ".") == "..";
@@ -110,14 +111,14 @@ fn is_page(address: &str) -> bool {
 }
 
 fn with_cookie(visit: &Visit, to: &str, token: &str, life: u64) -> Response {
-    // Over HTTP a secure cookie is neither kept nor cleared. Behind a proxy only the browser knows how it came.
+    // Over HTTP, a secure cookie can be neither set nor cleared. Behind a proxy, only the browser knows the scheme.
     let is_https = match visit.head().headers.get(header::ORIGIN).map(|origin| origin.as_bytes()) {
         Some(origin) if origin.starts_with(b"http") => origin.starts_with(b"https:"),
         _ => visit.client().is_https(),
     };
     let secure = if is_https { "; Secure" } else { "" };
     let cookie = visit.cluster().and_then(|cluster| {
-        // With `Strict` a link from a chat would find nobody logged in.
+        // With `Strict`, following a link from another site, such as a chat, would appear logged out.
         format!("{}={token}; Max-Age={life}; HttpOnly; SameSite=Lax{secure}", cookie_name(cluster))
             .parse()
             .ok()

@@ -1,4 +1,4 @@
-//! The bits that several pages are made of.
+//! HTML components and formatters shared by several pages.
 
 use std::time::SystemTime;
 
@@ -9,7 +9,7 @@ use trow_api_admin::text::{human_bytes, listed};
 
 use super::Visit;
 
-/// How something is. It is shown as a shape and a word; colour comes third.
+/// A status level. It is shown as an icon and a label, never by colour alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
     Up,
@@ -29,7 +29,7 @@ impl State {
     }
 }
 
-/// The shape of a state. It takes its colour from the class of an element around it.
+/// Renders the icon of a state. It inherits its colour from the class of an enclosing element.
 pub(super) fn icon(state: State) -> Markup {
     html! {
         svg.icon viewBox="0 0 16 16" aria-hidden="true" {
@@ -47,12 +47,12 @@ pub(super) fn state(state: State, words: impl Render) -> Markup {
     html! { span class={ "state " (state.class()) } { (icon(state)) span { (words) } } }
 }
 
-/// A size that is not broken at the end of a line.
+/// Renders a size with non-breaking spaces.
 pub(super) fn size(bytes: u64) -> Markup {
     html! { (human_bytes(bytes).replace(' ', "\u{a0}")) }
 }
 
-/// `14,212`.
+/// Formats a number with thousands separators, such as `14,212`.
 pub(super) fn number(count: u64) -> String {
     match count / 1000 {
         0 => count.to_string(),
@@ -60,25 +60,25 @@ pub(super) fn number(count: u64) -> String {
     }
 }
 
-/// `1 image` or `1,200 images`.
+/// Formats a count with its noun, such as `1 image` or `1,200 images`.
 pub(super) fn counted(count: u64, one: &str, many: &str) -> String {
     format!("{} {}", number(count), if count == 1 { one } else { many })
 }
 
-/// In place of a figure that is not known yet.
+/// Renders the placeholder for a value that is still being counted.
 pub(super) fn counting() -> Markup {
     html! { span.soft title="counting" { span aria-hidden="true" { "…" } span.off { "counting" } } }
 }
 
-/// `a, b and c`.
+/// Formats a list, such as `a, b and c`.
 pub(super) fn list(words: &[impl AsRef<str>]) -> String {
     listed(&words.iter().map(AsRef::as_ref).collect::<Vec<_>>())
 }
 
-/// A message of the API as a sentence, with what it has between backticks as code.
+/// Renders an API message as a sentence, with backtick-quoted text as code.
 pub(super) fn sentence(text: &str) -> Markup {
     let first = text.split([' ', ':']).next().unwrap_or_default();
-    // Names keep their case. They cannot be told from words, so only words that messages begin with are changed.
+    // Names must keep their case and cannot be distinguished from words, so only known first words are capitalized.
     let words = "a an authentication changes check deletion each expand expected failed fix free if image internal \
         invalid it keep no nothing older only permission replace replication repository restart run see specify \
         start that the there this too until wait";
@@ -94,7 +94,7 @@ pub(super) fn sentence(text: &str) -> Markup {
     }
 }
 
-/// A word for a shell.
+/// Quotes a word for a shell, if necessary.
 pub(super) fn shell_word(word: &str) -> String {
     match word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-._:/@".contains(&byte)) {
         true => word.to_owned(),
@@ -102,32 +102,32 @@ pub(super) fn shell_word(word: &str) -> String {
     }
 }
 
-/// A paragraph with a state, whose message may be long.
+/// Renders a paragraph with a state icon, for a message that may be long.
 pub(super) fn remark(state: State, message: &str) -> Markup {
     html! { p class={ "remark " (state.class()) } { (icon(state)) span { (sentence(message)) } } }
 }
 
-/// Says that `what` is missing of these nodes, if there are any.
+/// Renders a warning that `nodes` did not report `what`, if there are any.
 pub(super) fn silent(nodes: &[String], what: &str) -> Markup {
     html! { @if !nodes.is_empty() { (remark(State::Warn, &format!("{} did not report {what}", list(nodes)))) } }
 }
 
-/// Milliseconds since 1970.
+/// Returns the current time in Unix milliseconds.
 pub(super) fn now_ms() -> u64 {
     millis(SystemTime::now())
 }
 
-/// A time to the minute, with its day unless that is today. It is in UTC, and the script makes it local.
+/// Renders a time to the minute, with the date unless it is today. The script converts it from UTC to local time.
 pub(super) fn time(ms: u64) -> Markup {
     moment(ms, false)
 }
 
-/// The same to the second.
+/// Renders a time like [`time`], but to the second.
 pub(super) fn exact_time(ms: u64) -> Markup {
     moment(ms, true)
 }
 
-/// [`time`] of a document's text. What is no time is shown as it is.
+/// Renders an RFC 3339 string like [`time`]. Unparsable text is shown unchanged.
 pub(super) fn time_of(rfc3339: &str) -> Markup {
     let parsed = OffsetDateTime::parse(rfc3339, &time::format_description::well_known::Rfc3339).ok();
     match parsed.and_then(|at| u64::try_from(at.unix_timestamp()).ok()) {
@@ -153,7 +153,7 @@ fn moment(ms: u64, with_seconds: bool) -> Markup {
     }
 }
 
-/// A text with a button that copies it. The script shows the button. `label` may be empty.
+/// Renders text with a copy button, which the script reveals. `label` may be empty.
 pub(super) fn copy(label: &str, text: &str) -> Markup {
     html! {
         div.copy.plain[label.is_empty()] {
@@ -164,25 +164,25 @@ pub(super) fn copy(label: &str, text: &str) -> Markup {
     }
 }
 
-/// The first 12 digits of a digest.
+/// Returns the first 12 hex digits of a digest.
 pub(super) fn short_digest(digest: &str) -> &str {
     let digits = digest.split_once(':').map_or(digest, |(_, digits)| digits);
     digits.get(..12).unwrap_or(digits)
 }
 
-/// A repository's name, with all but its last segment quiet.
+/// Renders a repository name with all but its last segment dimmed.
 pub(super) fn repo_name(name: &str) -> Markup {
     let (path, last) = name.split_at(name.rfind('/').map_or(0, |at| at + 1));
     html! { @if !path.is_empty() { span.path { (path) } } (last) }
 }
 
-/// A bar of `parts`, each with its class and its share of `total`.
+/// Renders a stacked bar of `parts`, each with its CSS class and its share of `total`.
 pub(super) fn bar(label: &str, parts: &[(&str, u64)], total: u64) -> Markup {
     let mut end = 0.0;
     let drawn = parts.iter().filter(|(_, share)| *share > 0).map(|(class, share)| {
         let (x, width) = (end, *share as f64 * 1000.0 / total.max(1) as f64);
         end += width;
-        // A gap tells the parts apart, and the smallest is still seen.
+        // Leave a gap between parts, and keep the smallest visible.
         (class, x, (width - 2.0).max(1.0))
     });
     html! {
@@ -194,7 +194,7 @@ pub(super) fn bar(label: &str, parts: &[(&str, u64)], total: u64) -> Markup {
     }
 }
 
-/// The line below a list. `next` is the value of `after` for the page that `word` leads to.
+/// Renders pagination links. `next` is the `after` value for the link labelled `word`.
 pub(super) fn pager(
     visit: &Visit,
     shown: usize,
@@ -214,13 +214,14 @@ pub(super) fn pager(
     }
 }
 
-/// Where the script says that a list has changed, which it sees by another `mark`. Rows never move by themselves.
+/// Renders the placeholder where the script announces that a list has changed, which it detects by a different
+/// `mark`. Rows never move on their own.
 pub(super) fn newer(mark: &str) -> Markup {
     html! { p #newer data-mark=(mark) hidden {} }
 }
 
-/// The same for a list of `total` things, so that it can say how many are new. `newest` tells a change that
-/// leaves the total as it is.
+/// Like [`update_notice`], but lets the script report how many of `total` items are new. `newest` detects a
+/// change that leaves the total the same.
 pub(super) fn newer_counted(total: u64, newest: &str, one: &str, many: &str) -> Markup {
     html! { p #newer data-mark=(total) data-newest=(newest) data-one=(one) data-many=(many) hidden {} }
 }

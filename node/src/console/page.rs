@@ -1,4 +1,4 @@
-//! What a page gives to the shell.
+//! The result of a page handler, which the layout wraps.
 
 use axum::response::{IntoResponse as _, Response};
 use futures::future::BoxFuture;
@@ -8,16 +8,16 @@ use maud::Markup;
 use super::Visit;
 use super::api::ADMIN;
 
-/// The answer to a visit.
+/// The response to a console request.
 pub(super) enum Reply {
     Page(Page),
-    /// The browser goes on to this link.
+    /// A redirect to this link.
     SeeOther(String),
-    /// Something that is no page.
+    /// A response that is not a page.
     Raw(Response),
 }
 
-/// A page without its shell.
+/// A page without its layout.
 pub(super) struct Page {
     pub(super) title: String,
     pub(super) main: Markup,
@@ -27,17 +27,17 @@ pub(super) struct Page {
     pub(super) later: Option<BoxFuture<'static, Markup>>,
 }
 
-/// How the shell and the script treat a page.
+/// How the layout and the script treat a page.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Usual,
-    /// It stands for another page, which is loaded when it can be shown.
+    /// A placeholder for another page, which is loaded once it is available.
     Waiting,
-    /// It has no navigation and is not kept up to date.
+    /// A page without navigation or live updates.
     Bare,
 }
 
-/// Where a page's facts come from.
+/// The source of a page's data.
 #[derive(Default)]
 pub(super) struct Footer {
     pub(super) command: Option<String>,
@@ -46,35 +46,35 @@ pub(super) struct Footer {
 }
 
 impl Page {
-    /// `main` begins with the headline.
+    /// Creates a page. `main` starts with the headline.
     pub(super) fn new(title: impl Into<String>, main: Markup) -> Page {
         let (status, kind) = (StatusCode::OK, Kind::Usual);
         Page { title: title.into(), main, status, kind, footer: Box::default(), later: None }
     }
 
-    /// The answer to a poll of a page that has nothing live. Only its title and notices count.
+    /// Returns the response to a poll of a page without live content. Only its title and notices are used.
     pub(super) fn unchanged(title: &str, visit: &Visit) -> Page {
         Page::new(title, Markup::default()).stale(visit.why_no_change().is_some())
     }
 
-    /// Whether it answers a poll without content, so that the open page stays as old as it is.
+    /// Returns whether this is a poll response without content, which leaves the open page as it is.
     pub(super) fn is_unchanged(&self) -> bool {
         self.main.0.is_empty()
     }
 
-    /// Names the command that shows the same.
+    /// Sets the equivalent CLI command.
     pub(super) fn command(mut self, text: impl Into<String>) -> Page {
         self.footer.command = Some(text.into());
         self
     }
 
-    /// Names the route of administration that has the same.
+    /// Sets the equivalent admin API route.
     pub(super) fn json(mut self, method: &str, route: &str) -> Page {
         self.footer.json = Some(format!("{method} {ADMIN}{route}"));
         self
     }
 
-    /// Says whether no quorum confirmed what the page shows.
+    /// Marks the page as stale if no quorum confirmed its data.
     pub(super) fn stale(mut self, stale: bool) -> Page {
         self.footer.stale |= stale;
         self
@@ -84,7 +84,7 @@ impl Page {
         Page { status, ..self }
     }
 
-    /// Adds a last part, which is sent when it is there. It is not run for polls.
+    /// Adds a final section, which is streamed when it is ready. It is not run for polls.
     pub(super) fn later(self, part: impl Future<Output = Markup> + Send + 'static) -> Page {
         Page { later: Some(Box::pin(part)), ..self }
     }
@@ -106,7 +106,7 @@ impl From<Page> for Reply {
     }
 }
 
-/// Sends the browser on to a relative link.
+/// Redirects the browser to a relative link.
 pub(super) fn see_other(link: &str) -> Response {
     let link = HeaderValue::from_str(link).unwrap_or(HeaderValue::from_static("./"));
     (StatusCode::SEE_OTHER, [(header::LOCATION, link)]).into_response()

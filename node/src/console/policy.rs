@@ -1,4 +1,4 @@
-//! The page Policy: why was my Pod denied, and would this image run?
+//! The policy page: recent denials, checking an image, and the current policy.
 
 mod answer;
 mod denied;
@@ -25,7 +25,7 @@ use denied::Denials;
 
 const TITLE: &str = "Policy";
 const EXPLAIN: &str = "policy/explain";
-/// How long the audit trail is searched for who set the policy.
+/// The timeout for searching the audit log for who set the policy.
 const LAST_SET: Duration = Duration::from_millis(1500);
 
 pub(super) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> {
@@ -62,7 +62,7 @@ async fn page(visit: &Visit) -> Result<Page, Failure> {
         p.lede { (lede) }
         (question_form(visit))
         @if let Some(answered) = &answered {
-            // The message of a denial does not name the namespace.
+            // A denial message does not include the namespace.
             @if namespace.is_none() && visit.field("image").is_some_and(|text| text.contains("denied")) {
                 (markup::remark(State::Warn, "This result is for the default namespace. Enter your Pod's namespace, which may have different rules."))
             }
@@ -123,7 +123,7 @@ async fn lede(policy: Option<&PolicyDocument>) -> &'static str {
     }
 }
 
-/// The newest line of the audit trail about the policy, if that is found soon.
+/// Returns the latest audit record of a policy change, unless the query times out.
 async fn last_set(visit: &Visit) -> Option<Value> {
     let route =
         route("audit", &[("type", "policy.changed"), ("since", "90d"), ("order", "newest"), ("n", "1")]);

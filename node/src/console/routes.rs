@@ -1,11 +1,11 @@
-//! Which page answers a path, and who may see it.
+//! Maps paths to pages, and authorizes access to them.
 
 use futures::FutureExt as _;
 use trow_api_policy::access::{ClusterPermission, Verb};
 
 use super::{Failure, Reply, Visit, login};
 
-/// An entry of the navigation, with the pages below it.
+/// A navigation entry and its pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Section {
     Cluster,
@@ -17,7 +17,7 @@ pub(super) enum Section {
 }
 
 impl Section {
-    /// All of them in the order of the navigation, with their names and paths.
+    /// All sections in navigation order, with their labels and paths.
     pub(super) const ALL: [(Section, &str, &str); 6] = [
         (Section::Cluster, "Cluster", ""),
         (Section::Images, "Images", "images/"),
@@ -27,7 +27,7 @@ impl Section {
         (Section::Disk, "Storage", "disk/"),
     ];
 
-    /// The section of a path, and the rest of the path.
+    /// Returns the section of a path, and the rest of the path.
     pub(super) fn of(path: &str) -> Option<(Section, &str)> {
         if matches!(path, "" | "nodes") {
             return Some((Section::Cluster, path));
@@ -52,7 +52,7 @@ impl Section {
     }
 }
 
-/// Answers a visit whose form, if it has one, did not come from another site.
+/// Routes a request that has passed the `Sec-Fetch-Site` check.
 pub(super) async fn answer(visit: &Visit) -> Result<Reply, Failure> {
     let path = visit.path();
     if visit.cluster().is_none() {

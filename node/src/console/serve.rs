@@ -1,4 +1,4 @@
-//! The way of a request for the console: who sends it, its form, its page, and the headers of the reply.
+//! Console request handling: authentication, form parsing, rendering and response headers.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use super::page::see_other;
 use super::visit::Arrival;
 use super::{Console, Failure, Reply, assets, routes, shell};
 
-/// `/` and `/ui`, which lead browsers to the first page.
+/// Handles `/` and `/ui`, which redirect browsers to the home page.
 pub(super) async fn entrance(State(console): State<Arc<Console>>, request: Request) -> Response {
     let accepts = request.headers().get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let is_meant = request.uri().path() != "/" || accepts.is_some_and(|accept| accept.contains("text/html"));
@@ -25,10 +25,10 @@ pub(super) async fn entrance(State(console): State<Arc<Console>>, request: Reque
     pass_on(&console, request).await
 }
 
-/// All below `/ui/`.
+/// Handles all paths under `/ui/`.
 pub(super) async fn page(State(console): State<Arc<Console>>, request: Request) -> Response {
     let path = request.uri().path().strip_prefix(BASE).unwrap_or_default();
-    // One of `prefixes` may be called `ui`. Its clients ask for `/ui/v2/`.
+    // One of `prefixes` may be named `ui`. Its clients request `/ui/v2/`.
     if routes::Section::of(path).is_none() && path.split('/').any(|segment| segment == "v2") {
         return pass_on(&console, request).await;
     }
@@ -43,7 +43,7 @@ pub(super) async fn page(State(console): State<Arc<Console>>, request: Request) 
     let headers = response.headers_mut();
     headers.insert(header::REFERRER_POLICY, HeaderValue::from_static("same-origin"));
     headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
-    // For what is no page: it may have bytes of users.
+    // Responses other than pages may contain user-supplied content.
     headers
         .entry(header::CONTENT_SECURITY_POLICY)
         .or_insert(HeaderValue::from_static("default-src 'none'; sandbox"));
@@ -88,7 +88,7 @@ async fn read_form(arrival: &Arrival, body: Body) -> Result<Fields, Failure> {
         arrival.session.is_some() && arrival.rights.decide_cluster(ClusterPermission::View).is_some();
     let room = may_try_policies.then_some(&arrival.console.large_forms);
     match Fields::read(body, room).await {
-        // It may be a policy of somebody whose login has ended.
+        // This may be a policy from a user whose session has expired.
         Err(Failure::Other(StatusCode::PAYLOAD_TOO_LARGE, _))
             if arrival.session.is_none() && arrival.path != "login" =>
         {

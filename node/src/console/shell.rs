@@ -1,4 +1,4 @@
-//! What all pages have around them: head, navigation, notices and footer.
+//! The layout around every page: head, navigation, notices and footer.
 
 use std::convert::Infallible;
 
@@ -17,7 +17,7 @@ use super::cluster::picture;
 use super::page::{Footer, Kind};
 use super::{Page, Section, Visit, assets, markup};
 
-/// The reply with the whole page. What is there is sent at once, and its last part when that is.
+/// Renders the full page. The ready part is sent immediately, and the deferred part when it completes.
 pub(super) async fn around(visit: &Visit, page: Page) -> Response {
     let placement: Option<PlacementDocument> = match visit.may_cluster(ClusterPermission::View) {
         true => visit.get("partitions").await.ok(),
@@ -38,13 +38,13 @@ pub(super) async fn around(visit: &Visit, page: Page) -> Response {
     (page.status, headers, body).into_response()
 }
 
-/// Where the script may go if this node dies. Behind a Service or a proxy it need not go anywhere.
+/// Returns the nodes that the script may fail over to. None are needed behind a Service or a proxy.
 fn other_nodes(visit: &Visit) -> Vec<Member> {
     let node = &visit.console().node;
     if !visit.rights().is_authenticated() || visit.client().host() != Some(&node.me.client) {
         return Vec::new();
     }
-    // The policy has no way to name an IPv6 address.
+    // A Content Security Policy cannot name an IPv6 address.
     let can_be_named = |address: &str| {
         !address.is_empty()
             && address.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-:".contains(&byte))
@@ -53,7 +53,7 @@ fn other_nodes(visit: &Visit) -> Vec<Member> {
     members.filter(|member| member.id != node.me.id && can_be_named(&member.client)).collect()
 }
 
-/// All up to the page's last part. `main` is left open, so the outer tags are written by hand.
+/// Renders everything before the deferred part. `main` stays open, so the outer tags are written by hand.
 fn beginning(visit: &Visit, page: &Page, placement: Option<&PlacementDocument>, others: &[Member]) -> String {
     let html = html! {
         (DOCTYPE)

@@ -1,4 +1,4 @@
-//! One request for a page: who sends it, and what it asks.
+//! A console request: its user, path and fields.
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -16,7 +16,7 @@ use super::form::Fields;
 use super::links::BASE;
 use super::{Console, Failure, login};
 
-/// A request whose form is not read yet.
+/// A request whose form has not been read yet.
 pub(super) struct Arrival {
     pub(super) console: Arc<Console>,
     pub(super) head: Parts,
@@ -33,12 +33,13 @@ pub(super) struct Arrival {
 pub(super) struct Visit(Arc<(Arrival, Fields)>);
 
 impl Arrival {
-    /// Only the cookie says who sends it: a browser may hold a password for `/v2`, and sends that for any site.
+    /// Authenticates by cookie only. A browser may hold a password for `/v2`, and sends it with requests from any
+    /// site.
     pub(super) fn new(console: Arc<Console>, head: Parts) -> Result<Arrival, Error> {
         let (auth, cluster) = (&console.node.auth, console.node.metadata().local().cluster()?);
         let tokens = cluster.map(|cluster| login::tokens(&head, cluster)).unwrap_or_default();
         let ((rights, session), client) = (auth.session(&tokens)?, auth.client(&head));
-        // A path that cannot be decoded is that of no page.
+        // An undecodable path matches no page.
         let path = head.uri.path().strip_prefix(BASE).and_then(decode).unwrap_or("?".into()).into_owned();
         let query = Fields::parse(head.uri.query().unwrap_or_default().as_bytes());
         Ok(Arrival { console, head, session, path, rights, client, cluster, query })
@@ -74,22 +75,22 @@ impl Visit {
         self.head().method == Method::POST
     }
 
-    /// Whether the script asks, to keep an open page up to date.
+    /// Returns whether this is the script polling to refresh an open page.
     pub(super) fn is_poll(&self) -> bool {
         self.head().headers.contains_key("trow-poll")
     }
 
-    /// The path below `/ui/`, decoded.
+    /// Returns the decoded path under `/ui/`.
     pub(super) fn path(&self) -> &str {
         &self.0.0.path
     }
 
-    /// A field of the form, or else of the query. None if it is empty.
+    /// Returns a form field, or otherwise a query parameter. Returns `None` if it is empty.
     pub(super) fn field(&self, name: &str) -> Option<&str> {
         self.form_fields().get(name).or_else(|| self.query_fields().get(name))
     }
 
-    /// The same, parsed.
+    /// Parses a form field or query parameter.
     pub(super) fn parsed<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, Failure> {
         let parsed = self.field(name).map(|text| text.trim().parse()).transpose();
         parsed.map_err(|why| Failure::bad_request(format!("`{name}` is invalid: {why}")))
@@ -103,13 +104,14 @@ impl Visit {
         &self.0.1
     }
 
-    /// The name to pull by.
+    /// Returns the registry host for image references.
     pub(super) fn host(&self) -> &str {
         let node = &self.console().node;
         node.hostname.as_deref().or(self.client().host()).unwrap_or(&node.me.client)
     }
 
-    /// Whether the name to pull by is known to be served without TLS: the browser came to it that way, and not by a proxy.
+    /// Returns whether the registry host is known to use plain HTTP, because the browser reached it that way
+    /// without a proxy.
     pub(super) fn is_plain_http(&self) -> bool {
         let is_proxied = ["x-forwarded-for", "x-forwarded-proto"]
             .iter()
@@ -117,7 +119,7 @@ impl Visit {
         !is_proxied && !self.client().is_https() && self.client().host() == Some(self.host())
     }
 
-    /// None while this node belongs to no cluster.
+    /// Returns the cluster ID, or `None` until this node has joined one.
     pub(super) fn cluster(&self) -> Option<ClusterId> {
         self.0.0.cluster
     }

@@ -1,11 +1,11 @@
-//! You: until when the login lasts, and what the visitor may do.
+//! The account page: the session's expiry and the user's permissions.
 
 use maud::{Markup, html};
 use trow_api_policy::access::{Caller, CallerRule, ClusterPermission};
 
 use super::{Failure, Page, Reply, Visit, markup};
 
-/// A row of the table of rights.
+/// A row of the permissions table.
 struct Right {
     what: String,
     place: Markup,

@@ -1,4 +1,4 @@
-//! Sends one receiver its events: in the order of the log, one at a time, each until it is taken or too old.
+//! Delivers events to one sink, one at a time in log order. Each is retried until it is accepted or expires.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -18,18 +18,18 @@ use crate::audit::{Audit, ChangePage};
 
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
-/// A receiver that asks for a longer pause gets this one.
+/// The upper limit on a sink's `Retry-After`.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
-/// An event that fails at this age, in milliseconds, is given up. Its age is the same for every leader.
+/// The age in milliseconds at which a failing event is dropped. An event's age is the same for every leader.
 const GIVE_UP: u64 = 24 * 3600 * 1000;
-/// The trail is read at most this often, however fast entries come.
+/// The minimum interval between reads of the audit log, regardless of the rate of new entries.
 const READ_EVERY: Duration = Duration::from_millis(50);
 
-/// How far a receiver is, as log indexes.
+/// A sink's delivery progress, as log indexes.
 pub(super) struct Position {
-    /// Nothing up to here has to be sent.
+    /// The index up to which no events remain to be sent.
     pub passed: AtomicU64,
-    /// The last entry that had an event for it, or a gap.
+    /// The last entry that produced an event or a gap for this sink.
     pub last_event: AtomicU64,
 }
 
@@ -45,21 +45,21 @@ pub(super) struct Delivery<'a> {
     pub trails: &'a Trails,
     pub audit: &'a Audit,
     pub meter: ReceiverMeter,
-    /// How long a member is waited for that may have changes which no other has.
+    /// How long to wait for a member that may be the only one with the missing changes.
     pub patience: Duration,
 }
 
-/// What is remembered from one page to the next.
+/// Delivery state carried from one page to the next.
 #[derive(Default)]
 struct Progress {
-    /// Since when changes are missing that a silent member may have.
+    /// The start of the wait for missing changes that an unreachable member may have.
     lacking_since: Option<Instant>,
-    /// The entries whose events were given up since the receiver last took one: the index before them, and the last.
+    /// The entries whose events were dropped since the last delivery: the index before them, and the last index.
     given_up: Option<(u64, u64)>,
 }
 
 impl Delivery<'_> {
-    /// Returns when `applied` is closed.
+    /// Delivers events until `applied` is closed.
     pub(super) async fn run(self, mut applied: watch::Receiver<u64>) {
         let mut progress = Progress::default();
         loop {
@@ -70,7 +70,7 @@ impl Delivery<'_> {
             if applied.wait_for(|applied| *applied > passed).await.is_err() {
                 return;
             }
-            // A state that cannot be read ends the process elsewhere.
+            // An unreadable metadata store terminates the process elsewhere.
             if let Ok(roster) = (self.trails.roster)() {
                 self.send_page(&roster, passed, &mut progress).await;
             }
@@ -81,7 +81,7 @@ impl Delivery<'_> {
     }
 
     async fn send_page(&self, roster: &Roster, after: u64, progress: &mut Progress) {
-        // Log indexes go on in the cluster that a recovery makes, and so do positions.
+        // Log indexes, and therefore positions, continue in a recovered cluster.
         let replaced = roster.replaced.iter().find(|(_, last)| after < *last).copied();
         let (cluster, last) = replaced.unwrap_or((roster.cluster, u64::MAX));
         let nodes: Vec<NodeId> = roster.members.iter().map(|(node, _)| *node).collect();
@@ -94,7 +94,7 @@ impl Delivery<'_> {
                     let Some(line) = Line::parse(text.as_bytes()) else { continue };
                     let index = line.data.log_id.unwrap_or(after);
                     if index <= last && filter.matches(&line) && self.is_of_its_repos(&line) {
-                        // Not this entry itself, which may have more events.
+                        // Stop before this entry, because it may have more events.
                         self.position.passed.fetch_max(index.saturating_sub(1), Relaxed);
                         self.send(roster, text, &line, progress).await;
                     }
@@ -132,7 +132,7 @@ impl Delivery<'_> {
             || self.receiver.settings.repos.iter().any(|repos| repos.matches(line))
     }
 
-    /// Returns when the event is taken or given up.
+    /// Sends an event, retrying until it is accepted or dropped.
     async fn send(&self, roster: &Roster, text: &str, line: &Line<'_>, progress: &mut Progress) {
         let (receiver, time, index) =
             (self.receiver.name(), line.millis(), line.data.log_id.unwrap_or_default());
@@ -161,7 +161,7 @@ impl Delivery<'_> {
         self.position.last_event.store(index, Relaxed);
     }
 
-    /// A receiver that wants gaps hears first of the events that it has missed.
+    /// Makes one delivery attempt. A sink that subscribes to gaps is first notified of dropped events.
     async fn attempt(&self, cluster: ClusterId, text: &str, progress: &mut Progress) -> Result<(), Failed> {
         let wants_gaps = self.receiver.settings.types.iter().any(|wanted| wanted == kind::GAP);
         if let Some(entries) = progress.given_up.filter(|_| wants_gaps) {
@@ -173,7 +173,7 @@ impl Delivery<'_> {
         self.receiver.post(text).await
     }
 
-    /// Says in the log, the metrics and the trail that the receiver misses events.
+    /// Reports in the log, the metrics and the audit log that the sink has missed events.
     fn note_gap(&self, roster: &Roster, cluster: ClusterId, (after, through): (u64, u64), why: &str) {
         let (receiver, first) = (self.receiver.name(), after.saturating_add(1));
         self.meter.gaps.inc();
@@ -187,7 +187,7 @@ impl Delivery<'_> {
     }
 }
 
-/// How long to wait after an attempt that had so many `failures` before it.
+/// Returns the delay after a failed attempt, given the number of earlier `failures`.
 pub(super) fn pause(failures: u32, retry_after: Option<Duration>) -> Duration {
     let doubled = PAUSE_MIN.saturating_mul(2_u32.saturating_pow(failures)).min(PAUSE_MAX);
     doubled.max(retry_after.unwrap_or_default().min(RETRY_AFTER_MAX))

@@ -1,4 +1,4 @@
-//! Metrics of events, for each receiver.
+//! Event delivery metrics, by sink.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -7,7 +7,6 @@ use prometheus_client::registry::Registry;
 
 type Labels = [(&'static str, String); 1];
 
-/// The metrics of one node.
 #[derive(Default)]
 pub(super) struct Meter {
     sent: Family<Labels, Counter>,
@@ -16,7 +15,7 @@ pub(super) struct Meter {
     waiting: Family<Labels, Gauge>,
 }
 
-/// Those of one receiver.
+/// The metrics of one sink.
 pub(super) struct ReceiverMeter {
     pub sent: Counter,
     pub failures: Counter,

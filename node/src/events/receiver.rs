@@ -1,6 +1,6 @@
-//! A receiver of events, and one attempt to send it one.
+//! An event sink's configuration and HTTP client.
 //!
-//! Always holds: neither its secret nor the path and query of its address get into a log line or an error.
+//! **Invariant:** the secret, and the path and query of the URL, never appear in a log line or an error.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -23,29 +23,29 @@ use crate::blobs::store::blocking;
 use crate::tls::{server_certificate, trusted_certificates};
 use crate::watch;
 
-/// How long a receiver may take to answer.
+/// The timeout for a sink's response.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// `[events.NAME]`.
+/// An `[events.NAME]` configuration section.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ReceiverSettings {
-    /// `NAME`, under which its position is agreed.
+    /// The sink's `NAME`, which is also the key of its committed position.
     pub name: String,
-    /// Where events are posted.
+    /// The URL to which events are posted.
     pub url: SecretUrl,
-    /// The whole types that it is sent; at least one.
+    /// The fully qualified event types to send. Never empty.
     pub types: Vec<String>,
-    /// Events about other repositories are not sent.
+    /// The repositories whose events are sent.
     pub repos: Vec<RepoFilter>,
-    /// What events are signed with.
+    /// The file with the secret for signing events.
     pub secret_file: Option<PathBuf>,
     /// Whether the secret itself is sent too.
     pub send_secret: bool,
-    /// The CAs that are trusted in place of the machine's.
+    /// The CA certificates to trust instead of the system's.
     pub ca_file: Option<PathBuf>,
 }
 
-/// An address of which only scheme, host and port are shown.
+/// A URL whose `Debug` output shows only its scheme, host and port.
 #[derive(Clone, PartialEq)]
 pub struct SecretUrl(Url);
 
@@ -63,10 +63,10 @@ impl fmt::Debug for SecretUrl {
     }
 }
 
-/// Reads a secret, without the white space at its end.
+/// Reads a secret, trimming trailing whitespace.
 ///
 /// # Errors
-/// Why the file is not usable.
+/// Returns a message that explains why the file is unusable.
 pub fn read_secret(path: &Path) -> Result<HeaderValue, String> {
     let shown = path.display();
     let text = watch::read(path).map_err(|why| format!("{shown} {}", why.trim_start_matches("it ")))?;
@@ -77,7 +77,7 @@ pub fn read_secret(path: &Path) -> Result<HeaderValue, String> {
     Ok(secret)
 }
 
-/// The receiver has not taken an event.
+/// A failed delivery attempt.
 #[derive(Debug)]
 pub(super) struct Failed {
     pub why: String,
@@ -95,7 +95,7 @@ pub(super) struct Receiver {
     kept: Mutex<Kept>,
 }
 
-/// The last good content of the files, which counts while they are unusable.
+/// The last valid contents of the files, which remain in effect while the files are unusable.
 #[derive(Default)]
 struct Kept {
     secret: Option<HeaderValue>,
@@ -104,7 +104,7 @@ struct Kept {
     problem: Option<String>,
 }
 
-/// What the files that are named have.
+/// The results of reading the secret file and the CA file, where configured.
 type Read = (Option<Result<HeaderValue, String>>, Option<Result<Vec<CertificateDer<'static>>, String>>);
 
 fn read_files(settings: &ReceiverSettings) -> Read {
@@ -125,7 +125,7 @@ impl Receiver {
         &self.settings.name
     }
 
-    /// Posts one event. The files are read each time, so that a new secret counts at once.
+    /// Posts one event. The files are reread each time, so that a new secret takes effect immediately.
     pub(super) async fn post(&self, event: &str) -> Result<(), Failed> {
         let (settings, mut kept) = (self.settings.clone(), self.kept.lock().await);
         kept.update(self.name(), blocking(move || read_files(&settings)).await);
@@ -138,7 +138,7 @@ impl Receiver {
                 request = request.header("X-Webhook-Secret", secret);
             }
         }
-        // Its body is not read: it may repeat the address.
+        // The response body is not read, because it may echo the URL.
         let reply = request.send().await.map_err(|error| with_causes(&error.without_url()))?;
         if reply.status().is_success() {
             return Ok(());
@@ -166,7 +166,8 @@ impl Kept {
         self.problem = problem;
     }
 
-    /// Fails if a file was never usable: nothing is sent unsigned, or to a server that is not trusted.
+    /// Returns the HTTP client. Fails if a configured file was never usable, so that no event is sent unsigned
+    /// or to an untrusted server.
     fn client(&mut self, settings: &ReceiverSettings) -> Result<Client, String> {
         if settings.secret_file.is_some() != self.secret.is_some()
             || settings.ca_file.is_some() != self.cas.is_some()
@@ -176,7 +177,7 @@ impl Kept {
         if let Some(client) = &self.client {
             return Ok(client.clone());
         }
-        // The secret goes to the address that was named, and to no other.
+        // Disable redirects and proxies, so that the secret is sent only to the configured URL.
         let builder = Client::builder().redirect(reqwest::redirect::Policy::none()).no_proxy();
         let builder = builder.timeout(PATIENCE).user_agent(concat!("trow/", env!("CARGO_PKG_VERSION")));
         let builder = match self.cas.clone() {
@@ -185,7 +186,7 @@ impl Kept {
                     server_certificate::trusting_only(cas).map_err(|error| format!("ca_file: {error}"))?;
                 builder.tls_backend_preconfigured(tls)
             }
-            // The machine may have no CAs at all.
+            // The system may have no CA certificates.
             None if settings.url.0.scheme() == "http" => builder.tls_certs_only([]),
             None => builder,
         };
@@ -198,7 +199,7 @@ fn signature(secret: &[u8], body: &str) -> String {
     format!("sha256={}", hex::encode(mac.chain_update(body).finalize().into_bytes()))
 }
 
-/// Seconds, or a date.
+/// Parses a `Retry-After` value, which is either a number of seconds or a date.
 pub(super) fn retry_after(text: &str) -> Option<Duration> {
     let date = || {
         SystemTime::from(OffsetDateTime::parse(text, &Rfc2822).ok()?).duration_since(SystemTime::now()).ok()

@@ -8,7 +8,7 @@ use trow_raft_types::{RepoName, Tag};
 use super::{Entry, Layout, Name};
 
 impl Layout {
-    /// What an entry is attached to: by its tag, or, if it has none, by the `subject` in its manifest.
+    /// Returns an entry's subject, based on its tag or, if it has none, the `subject` in its manifest.
     pub fn subject(&self, tag: Option<&Tag>, entry: &Entry) -> Option<Subject> {
         match tag {
             Some(tag) => Subject::of_tag(tag, &entry.file().digest),
@@ -18,8 +18,8 @@ impl Layout {
         }
     }
 
-    /// The positions of the `entries` that are stored apart from their subject, as with `COSIGN_REPOSITORY`, by subject.
-    /// An attachment whose own repository has the subject belongs to that copy, and is not among them.
+    /// Returns the positions of the `entries` that are stored apart from their subject, as with `COSIGN_REPOSITORY`,
+    /// grouped by subject. An attachment whose own repository has the subject belongs to that copy, and is excluded.
     pub fn detached_attachments(&self, entries: &[(Name, Entry)]) -> BTreeMap<Subject, Vec<usize>> {
         let mut by_repo: BTreeMap<&RepoName, Vec<_>> = BTreeMap::new();
         for (at, (Name { repo, tag }, entry)) in entries.iter().enumerate() {
@@ -41,7 +41,7 @@ impl Layout {
         detached
     }
 
-    /// The manifests of `entries`, and their child manifests. Unreadable indexes are not followed.
+    /// Returns the manifests of `entries` and their child manifests. Unreadable indexes are not followed.
     fn manifests_of<'e>(&self, entries: impl Iterator<Item = &'e Entry>) -> BTreeSet<Subject> {
         let mut unread: Vec<_> =
             entries.map(|entry| (entry.file(), Some(entry.media_type.as_str()))).collect();

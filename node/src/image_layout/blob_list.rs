@@ -1,6 +1,6 @@
-//! A list of blobs that a registry has: a heading, then `repository@digest` on each line.
+//! A list of the blobs in a registry: a header line, then one `repository@digest` per line.
 //!
-//! It is plain text, so that a person can read what leaves a closed site.
+//! It is plain text, so that a person can review what leaves an air-gapped site.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader};
@@ -22,7 +22,7 @@ impl BlobList {
     /// Reads the list in `path`.
     ///
     /// # Errors
-    /// It cannot be read, or a line is wrong.
+    /// Fails if the file is unreadable or has an invalid line.
     pub fn read(path: &Path) -> Result<Self, LayoutError> {
         let wrong = |number: usize, expected: &str| {
             LayoutError::invalid(
@@ -45,10 +45,10 @@ impl BlobList {
         Ok(list)
     }
 
-    /// Replaces the file `path` as a whole.
+    /// Atomically replaces the file `path`.
     ///
     /// # Errors
-    /// It cannot be written.
+    /// Fails if the file cannot be written.
     pub fn write(&self, path: &Path) -> Result<(), LayoutError> {
         // A device or a link, such as /dev/stdout, must not be replaced.
         let is_special = path.symlink_metadata().is_ok_and(|found| !found.is_file());

@@ -1,7 +1,8 @@
-//! `index.json`: the manifests that a layout offers, and their names.
+//! `index.json`: the manifests in a layout, and their names.
 //!
-//! The image-spec leaves the form of a name open. We write `repository:tag`, and the repository once more by itself,
-//! since referrers have no tag. Other programs write a tag alone, a whole reference with a host, or nothing.
+//! The image spec does not define the format of a name. Trow writes `repository:tag`, and also the repository
+//! separately, because referrers have no tag. Other tools write only a tag, a full reference with a host, or
+//! nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,24 +13,24 @@ use trow_raft_types::{Digest, RepoName, SourceOrder, Tag};
 use super::{Blob, Manifest};
 
 const REF_NAME: &str = "org.opencontainers.image.ref.name";
-/// Where containerd and Docker have the whole reference.
+/// The annotation in which containerd and Docker store the full reference.
 const IMAGE_NAME: &str = "io.containerd.image.name";
 const REPOSITORY: &str = "io.trow.repository";
-/// The place of the tag or manifest in the order of pushes at its source.
+/// The position of the tag or manifest in the push order of its source.
 const PUSH_ORDER: &str = "io.trow.push-order";
 /// The foreign layers that the entry's repository did not have, separated by commas.
 const ABSENT_LAYERS: &str = "io.trow.absent-layers";
 /// Marks an attachment whose repository had its own copy of the subject, which the layout may lack.
 const OWN_SUBJECT: &str = "io.trow.own-subject";
 
-/// The file as it is read.
+/// The parsed `index.json`.
 #[derive(Deserialize)]
 pub(super) struct Index {
     /// Go writes an empty list as null.
     pub manifests: Option<Vec<Entry>>,
 }
 
-/// The text of an index with these entries.
+/// Serializes an index with these entries.
 pub(super) fn text(entries: &[Entry]) -> String {
     json!({ "schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": entries }).to_string()
 }
@@ -44,12 +45,12 @@ pub struct Entry {
     size: u64,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     annotations: BTreeMap<String, String>,
-    /// Kept for the program that wrote them.
+    /// Unknown fields, preserved for the tool that wrote them.
     #[serde(flatten)]
     other_fields: Map<String, Value>,
 }
 
-/// Where an entry belongs, as far as it says.
+/// An entry's repository and tag, where present.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Name {
     /// The repository, without a host.
@@ -59,25 +60,25 @@ pub struct Name {
 }
 
 impl Entry {
-    /// The entry for a manifest of `repo`.
+    /// Creates the entry for a manifest in `repo`.
     pub fn new(repo: &RepoName, tag: Option<&Tag>, manifest: &Manifest) -> Self {
         Entry::of(repo, tag, &manifest.media_type, manifest.file)
     }
 
-    /// The same for a manifest that was not read.
+    /// Like [`Self::new`], for a manifest that has not been read.
     pub fn of(repo: &RepoName, tag: Option<&Tag>, media_type: &str, Blob { digest, size }: Blob) -> Self {
         let mut annotations = BTreeMap::from([(REPOSITORY.to_owned(), repo.to_string())]);
         annotations.extend(tag.map(|tag| (REF_NAME.to_owned(), format!("{repo}:{tag}"))));
         Entry { media_type: media_type.to_owned(), digest, size, annotations, other_fields: Map::new() }
     }
 
-    /// Records its place in the order of pushes, so that an import preserves it.
+    /// Records the entry's position in the push order, so that an import preserves it.
     pub fn with_order(mut self, order: Option<SourceOrder>) -> Self {
         self.annotations.extend(order.map(|order| (PUSH_ORDER.to_owned(), order.to_string())));
         self
     }
 
-    /// Its place in the order of pushes; `None` if it is absent or invalid.
+    /// Returns the entry's position in the push order, or `None` if it is absent or invalid.
     pub fn order(&self) -> Option<SourceOrder> {
         self.annotations.get(PUSH_ORDER)?.parse().ok().filter(SourceOrder::is_known)
     }
@@ -99,7 +100,7 @@ impl Entry {
         listed.filter_map(|text| text.parse().ok()).collect()
     }
 
-    /// Records whether it is attached to a manifest of its own repository.
+    /// Records whether the entry is attached to a manifest in its own repository.
     pub fn with_own_subject(mut self, has_own: bool) -> Self {
         self.annotations.extend(has_own.then(|| (OWN_SUBJECT.to_owned(), "true".to_owned())));
         self
@@ -109,15 +110,15 @@ impl Entry {
         self.annotations.contains_key(OWN_SUBJECT)
     }
 
-    /// The file of its manifest.
+    /// Returns the digest and size of the entry's manifest.
     pub fn file(&self) -> Blob {
         Blob { digest: self.digest, size: self.size }
     }
 
-    /// Its repository and tag.
+    /// Returns the entry's repository and tag.
     ///
     /// # Errors
-    /// Why no registry takes the name.
+    /// Fails if either is not a valid name.
     pub fn name(&self) -> Result<Name, String> {
         let annotation = |key| self.annotations.get(key).map(String::as_str).filter(|text| !text.is_empty());
         let (repo, tag) = annotation(IMAGE_NAME).or(annotation(REF_NAME)).map(split).unwrap_or_default();
@@ -129,7 +130,7 @@ impl Entry {
     }
 }
 
-/// The repository and the tag in `TAG`, `DIGEST` or `[HOST/]REPOSITORY[:TAG][@DIGEST]`.
+/// Extracts the repository and tag from `TAG`, `DIGEST` or `[HOST/]REPOSITORY[:TAG][@DIGEST]`.
 fn split(reference: &str) -> (Option<&str>, Option<&str>) {
     if reference.parse::<Digest>().is_ok() {
         return (None, None);

@@ -1,16 +1,16 @@
-//! What a manifest refers to, read by the same rules as a push.
+//! Parses a manifest's references, using the same rules as a push.
 
 use bytes::Bytes;
 use trow_api_spec::manifest::kind;
 use trow_api_spec::manifest::parse::{ParsedManifest, parse};
 use trow_raft_types::Digest;
 
-/// A file of a layout as a descriptor names it. It may be a manifest.
+/// The digest and size of a file in a layout, which may be a manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub struct Blob {
-    /// Its digest.
+    /// The file's digest.
     pub digest: Digest,
-    /// Its size in bytes.
+    /// The file's size in bytes.
     pub size: u64,
 }
 
@@ -19,23 +19,23 @@ pub struct Blob {
 pub struct Manifest {
     /// The manifest's own digest and size.
     pub file: Blob,
-    /// Its media type.
+    /// The manifest's media type.
     pub media_type: String,
-    /// Its configuration and layers.
+    /// The config and layers.
     pub blobs: Vec<Blob>,
-    /// Layers that may be missing, because clients can get them elsewhere.
+    /// Layers that may be missing, because clients can download them from elsewhere.
     pub foreign_layers: Vec<Blob>,
     /// The manifests that an index lists.
     pub children: Vec<Blob>,
-    /// The manifest that a referrer is about.
+    /// The subject of a referrer.
     pub subject: Option<Digest>,
 }
 
 impl Manifest {
-    /// Reads `bytes`, which are known to have `digest`. `media_type` counts if they state none.
+    /// Parses `bytes`, which must already match `digest`. `media_type` is used if the manifest declares none.
     ///
     /// # Errors
-    /// Why a node would refuse them.
+    /// Returns the reason why a node would reject the manifest.
     pub fn parse(digest: Digest, media_type: Option<&str>, bytes: Bytes) -> Result<Self, String> {
         let file = Blob { digest, size: bytes.len() as u64 };
         let media_type = kind::detect(&bytes, media_type);

@@ -1,4 +1,4 @@
-//! A blob on its way into a layout. What has arrived outlives the process, so that the next one asks for the rest only.
+//! Resumable blob writes. Partial data survives the process, so that the next run fetches only the remainder.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -9,7 +9,7 @@ use trow_raft_types::Hasher;
 use super::reader::hash;
 use super::{Blob, LayoutError};
 
-/// The first bytes of a blob.
+/// A partially written blob.
 pub struct PartialBlob {
     blob: Blob,
     path: PathBuf,
@@ -21,7 +21,7 @@ pub struct PartialBlob {
 
 impl PartialBlob {
     pub(super) fn open(blob: Blob, path: PathBuf, target: PathBuf) -> Result<Self, LayoutError> {
-        // The medium may have been in other hands, and a link would lead the bytes out of it.
+        // The medium is untrusted, and a link could redirect writes outside it.
         if path.symlink_metadata().is_ok_and(|found| !found.is_file()) {
             return Err(LayoutError::invalid(&path, "it must be a regular file; remove it"));
         }
@@ -32,20 +32,20 @@ impl PartialBlob {
         Ok(PartialBlob { blob, path, target, file, hasher, written })
     }
 
-    /// How many bytes it has.
+    /// Returns the number of bytes written.
     pub fn written(&self) -> u64 {
         self.written
     }
 
-    /// Whether bytes are still to come.
+    /// Returns whether the blob is incomplete.
     pub fn needs_more(&self) -> bool {
         self.written < self.blob.size
     }
 
-    /// Adds the next bytes.
+    /// Appends data.
     ///
     /// # Errors
-    /// The disk refuses.
+    /// Fails on an I/O error.
     pub fn append(&mut self, bytes: &[u8]) -> Result<(), LayoutError> {
         self.file.write_all(bytes).map_err(LayoutError::disk(&self.path))?;
         self.hasher.update(bytes);
@@ -53,10 +53,11 @@ impl PartialBlob {
         Ok(())
     }
 
-    /// Makes it a blob of the layout.
+    /// Verifies the blob and adds it to the layout.
     ///
     /// # Errors
-    /// [`LayoutError::Damaged`] if the bytes are wrong; they are thrown away. Or the disk refuses.
+    /// [`LayoutError::Corrupt`] if the data does not match, in which case it is discarded. Also fails on
+    /// an I/O error.
     pub fn finish(self) -> Result<(), LayoutError> {
         let disk = LayoutError::disk(&self.path);
         let found = Blob { digest: self.hasher.finish(), size: self.written };
@@ -69,7 +70,7 @@ impl PartialBlob {
     }
 }
 
-/// Gives the complete `file` at `path` its name, once its bytes are on the disk.
+/// Syncs the complete `file` at `path`, then renames it to `target`.
 pub(super) fn put_in_place(file: &File, path: &Path, target: &Path) -> Result<(), LayoutError> {
     let disk = LayoutError::disk(path);
     file.sync_all().map_err(&disk)?;

@@ -1,4 +1,4 @@
-//! Reads a layout and checks its files. It never writes, so the layout may be on a read-only medium.
+//! Reads a layout and verifies its files. It never writes, so the layout may be on a read-only medium.
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, ErrorKind, Read};
@@ -14,7 +14,7 @@ use super::{
     Blob, BlobList, Entry, INDEX, LEFT_OUT, LayoutError, MARKER, Manifest, Name, UNFINISHED, VERSION,
 };
 
-/// How much of a file is read at once, in bytes.
+/// The read buffer size in bytes.
 const PIECE: usize = 256 << 10;
 
 /// A layout on disk.
@@ -27,7 +27,7 @@ impl Layout {
     /// Opens the layout in `dir`.
     ///
     /// # Errors
-    /// There is none, or it is unfinished or of another version.
+    /// Fails if there is no layout, or if it is unfinished or has an unsupported version.
     pub fn open(dir: &Path) -> Result<Self, LayoutError> {
         let layout = Layout::at(dir);
         if layout.is_unfinished() {
@@ -37,20 +37,20 @@ impl Layout {
         Ok(layout)
     }
 
-    /// The layout in `dir`, for a reader that does not go by its index.
+    /// Returns the layout in `dir` without validating it, for a reader that does not use the index.
     pub fn at(dir: &Path) -> Self {
         Layout { dir: dir.to_owned() }
     }
 
-    /// Whether its writer was cut off, or is still at work.
+    /// Returns whether the layout's writer was interrupted or is still running.
     pub fn is_unfinished(&self) -> bool {
         self.dir.join(UNFINISHED).exists()
     }
 
-    /// The digests that it has files for.
+    /// Returns the digests of all files in the layout.
     ///
     /// # Errors
-    /// The disk refuses.
+    /// Fails on an I/O error.
     pub fn digests(&self) -> Result<Vec<Digest>, LayoutError> {
         let mut digests = Vec::new();
         for algorithm in [Algorithm::Sha256, Algorithm::Sha512].map(Algorithm::as_str) {
@@ -66,7 +66,7 @@ impl Layout {
         Ok(digests)
     }
 
-    /// Whether there is a file of the right size for `blob`. It is not read.
+    /// Returns whether a file of the right size exists for `blob`, without reading it.
     pub fn has(&self, blob: Blob) -> bool {
         self.path(&blob.digest).metadata().is_ok_and(|found| found.is_file() && found.len() == blob.size)
     }
@@ -83,20 +83,20 @@ impl Layout {
         }
     }
 
-    /// The entries of the index with their names.
+    /// Returns the entries of the index with their names.
     ///
     /// # Errors
-    /// The index is missing or not valid.
+    /// Fails if the index is missing or invalid.
     pub fn entries(&self) -> Result<Vec<(Name, Entry)>, LayoutError> {
         let path = self.dir.join(INDEX);
         let named = |entry: Entry| Ok((entry.name().map_err(|why| LayoutError::invalid(&path, why))?, entry));
         read_json::<Index>(&path)?.manifests.into_iter().flatten().map(named).collect()
     }
 
-    /// The blobs that were left out, and where the receiver said it has them.
+    /// Returns the omitted blobs, with the repositories in which the destination reported having them.
     ///
     /// # Errors
-    /// The list is not valid.
+    /// Fails if the list is invalid.
     pub fn left_out(&self) -> Result<BlobList, LayoutError> {
         match BlobList::read(&self.dir.join(LEFT_OUT)) {
             Err(LayoutError::Missing(_)) => Ok(BlobList::default()),
@@ -104,15 +104,15 @@ impl Layout {
         }
     }
 
-    /// Where the file with this digest belongs.
+    /// Returns the path of the file with this digest.
     pub fn path(&self, digest: &Digest) -> PathBuf {
         self.dir.join("blobs").join(digest.algorithm().as_str()).join(digest.hex())
     }
 
-    /// Reads a file piece by piece. The pieces are known to be right only when this has succeeded.
+    /// Reads and verifies a file in chunks. The chunks can be trusted only after this has succeeded.
     ///
     /// # Errors
-    /// It is missing, or has another size or digest.
+    /// Fails if the file is missing, or has the wrong size or digest.
     pub fn check(&self, blob: Blob, on_piece: impl FnMut(&[u8])) -> Result<(), LayoutError> {
         let path = self.path(&blob.digest);
         let (file, size) = open_file(&path)?;
@@ -127,10 +127,10 @@ impl Layout {
         }
     }
 
-    /// The checked bytes of a manifest.
+    /// Returns the verified bytes of a manifest.
     ///
     /// # Errors
-    /// As [`Self::check`], or it is too large.
+    /// Fails like [`Self::verify`], or if the manifest is too large.
     pub fn manifest_bytes(&self, file: Blob) -> Result<Bytes, LayoutError> {
         if file.size > MANIFEST_MAX as u64 {
             let why =
@@ -142,17 +142,17 @@ impl Layout {
         Ok(bytes.into())
     }
 
-    /// What a manifest refers to.
+    /// Reads and parses a manifest.
     ///
     /// # Errors
-    /// As [`Self::manifest_bytes`], or it is no manifest.
+    /// Fails like [`Self::manifest_bytes`], or if the file is not a valid manifest.
     pub fn manifest(&self, file: Blob, media_type: Option<&str>) -> Result<Manifest, LayoutError> {
         Manifest::parse(file.digest, media_type, self.manifest_bytes(file)?)
             .map_err(|why| LayoutError::invalid(&self.path(&file.digest), why))
     }
 }
 
-/// Gives the rest of `file` to `hasher` and to `on_piece`.
+/// Passes the rest of `file` to `hasher` and `on_piece`.
 pub(super) fn hash(file: impl Read, hasher: &mut Hasher, mut on_piece: impl FnMut(&[u8])) -> io::Result<()> {
     let mut file = BufReader::with_capacity(PIECE, file);
     while !file.fill_buf()?.is_empty() {
@@ -163,7 +163,7 @@ pub(super) fn hash(file: impl Read, hasher: &mut Hasher, mut on_piece: impl FnMu
     Ok(())
 }
 
-/// A regular file and its size. A pipe or a device in its place might never end.
+/// Opens a regular file and returns it with its size. A pipe or device is rejected, as it might never end.
 pub(super) fn open_file(path: &Path) -> Result<(File, u64), LayoutError> {
     let found = path.metadata().map_err(|error| match error.kind() {
         ErrorKind::NotFound | ErrorKind::NotADirectory => LayoutError::Missing(path.to_owned()),
@@ -175,10 +175,10 @@ pub(super) fn open_file(path: &Path) -> Result<(File, u64), LayoutError> {
     Ok((File::open(path).map_err(LayoutError::disk(path))?, found.len()))
 }
 
-/// Reads a file of JSON.
+/// Reads a JSON file.
 ///
 /// # Errors
-/// It is missing or not valid.
+/// Fails if the file is missing or invalid.
 pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, LayoutError> {
     serde_json::from_reader(BufReader::new(open_file(path)?.0)).map_err(|why| LayoutError::invalid(path, why))
 }

@@ -1,4 +1,4 @@
-//! Writes a layout, adds to one, or goes on with one whose writer was cut off. It never removes a finished blob.
+//! Creates a layout, adds to one, or resumes an interrupted write. A finished blob is never removed.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -12,7 +12,7 @@ use super::{
     UNFINISHED, VERSION, index,
 };
 
-/// The only writer of a layout. Until [`Self::finish`] the layout is marked as unfinished.
+/// The exclusive writer of a layout. The layout is marked as unfinished until [`Self::finish`].
 #[derive(Debug)]
 pub struct LayoutWriter {
     layout: Layout,
@@ -22,18 +22,18 @@ pub struct LayoutWriter {
 }
 
 impl LayoutWriter {
-    /// Begins to write to `dir`, which is made if need be.
+    /// Opens `dir` for writing, creating it if necessary.
     ///
     /// # Errors
-    /// It holds something else, has another writer, or cannot be written.
+    /// Fails if the directory has other content, has another writer, or is not writable.
     pub fn open(dir: &Path) -> Result<Self, LayoutError> {
         LayoutWriter::begin_in(dir, true)
     }
 
-    /// The same for a writer that has no use for the index that is there, which may then be damaged.
+    /// Like [`Self::open`], but ignores the existing index, which may therefore be corrupt.
     ///
     /// # Errors
-    /// As [`Self::open`].
+    /// See [`Self::open`].
     pub fn replacing_index(dir: &Path) -> Result<Self, LayoutError> {
         LayoutWriter::begin_in(dir, false)
     }
@@ -42,7 +42,7 @@ impl LayoutWriter {
         let disk = LayoutError::disk(dir);
         fs::create_dir_all(dir).map_err(&disk)?;
         let locked_dir = File::open(dir).map_err(&disk)?;
-        // Other errors mean a file system without such locks, which is written to all the same.
+        // Other errors mean that the file system does not support locks, in which case writing proceeds anyway.
         if let Err(TryLockError::WouldBlock) = locked_dir.try_lock() {
             return Err(LayoutError::InUse(dir.to_owned()));
         }
@@ -57,7 +57,7 @@ impl LayoutWriter {
         let earlier_left_out = layout.left_out()?;
         fs::create_dir_all(dir.join(UNFINISHED)).map_err(&disk)?;
         fs::create_dir_all(dir.join("blobs")).map_err(&disk)?;
-        // Not written again, so that a layout on a full disk can be opened to make room.
+        // Do not rewrite the marker, so that a layout on a full disk can be opened to free space.
         if !dir.join(MARKER).exists() {
             let marker = json!({ "imageLayoutVersion": VERSION }).to_string();
             atomic_file::write(dir, MARKER, marker.as_bytes()).map_err(&disk)?;
@@ -65,15 +65,15 @@ impl LayoutWriter {
         Ok(LayoutWriter { layout, locked_dir, earlier_entries, earlier_left_out })
     }
 
-    /// Whether there is a file for `blob`, right or wrong.
+    /// Returns whether a file exists for `blob`, without verifying it.
     pub fn has_file(&self, blob: Blob) -> bool {
         self.layout.path(&blob.digest).exists()
     }
 
-    /// Begins a blob, or goes on with it. None if the layout has it, with the right bytes.
+    /// Starts or resumes writing a blob. Returns `None` if the layout already has an intact copy.
     ///
     /// # Errors
-    /// The disk refuses.
+    /// Fails on an I/O error.
     pub fn begin(&self, blob: Blob) -> Result<Option<PartialBlob>, LayoutError> {
         match self.layout.check(blob, |_| ()) {
             Ok(()) => Ok(None),
@@ -85,40 +85,40 @@ impl LayoutWriter {
         }
     }
 
-    /// Begins a blob whose digest is not known yet.
+    /// Starts writing a blob whose digest is not known yet.
     ///
     /// # Errors
-    /// The disk refuses.
+    /// Fails on an I/O error.
     pub fn begin_new(&self) -> Result<NewBlob, LayoutError> {
         NewBlob::create(self.layout.clone())
     }
 
-    /// Adds a blob that is in memory, unless the layout has it with the right bytes.
+    /// Adds a blob from memory, unless the layout already has an intact copy.
     ///
     /// # Errors
-    /// The disk refuses.
+    /// Fails on an I/O error.
     pub fn add(&self, blob: Blob, bytes: &[u8]) -> Result<(), LayoutError> {
-        // What an earlier writer left of it is not worth going on with.
+        // Partial data from an earlier writer is not worth resuming.
         let _ = fs::remove_file(self.layout.dir.join(UNFINISHED).join(blob.digest.hex()));
         let Some(mut partial) = self.begin(blob)? else { return Ok(()) };
         partial.append(bytes)?;
         partial.finish()
     }
 
-    /// Deletes the blobs that have only partly arrived, to free their space.
+    /// Deletes partially written blobs to free their space.
     ///
     /// # Errors
-    /// They cannot be listed.
+    /// Fails if they cannot be listed.
     pub fn discard_partial_blobs(&self) -> Result<(), LayoutError> {
         let dir = self.layout.dir.join(UNFINISHED);
         for file in fs::read_dir(&dir).map_err(LayoutError::disk(&dir))?.flatten() {
-            // One that is just being completed is no longer there.
+            // A blob that has just been completed no longer exists here.
             let _ = fs::remove_file(file.path());
         }
         Ok(())
     }
 
-    /// How many bytes more than its disk has free the layout needs to add `files`. 0 if that is unknown.
+    /// Returns the number of bytes by which `files` exceed the free disk space, or 0 if that is unknown.
     pub fn missing_space(&self, files: &[Blob]) -> u64 {
         // btrfs and XFS free the space of deleted files in the background.
         let _ = rustix::fs::syncfs(&self.locked_dir);
@@ -131,25 +131,25 @@ impl LayoutWriter {
         blocks.saturating_mul(block).saturating_sub(free.saturating_mul(disk.f_frsize))
     }
 
-    /// Makes the names of all finished blobs durable.
+    /// Makes the directory entries of all finished blobs durable.
     ///
     /// # Errors
-    /// The disk refuses.
+    /// Fails on an I/O error.
     pub fn sync(&self) -> Result<(), LayoutError> {
         let synced =
             sync_with_children(&self.layout.dir.join("blobs")).and_then(|()| self.locked_dir.sync_all());
         synced.map_err(LayoutError::disk(&self.layout.dir))
     }
 
-    /// The entries that the layout had when it was opened.
+    /// Returns the entries that the layout had when it was opened.
     pub fn earlier_entries(&self) -> &[(Name, Entry)] {
         &self.earlier_entries
     }
 
-    /// Makes `entries` the index. When this returns everything is on the disk.
+    /// Writes `entries` as the index. When this returns, the whole layout is durable.
     ///
     /// # Errors
-    /// The disk refuses.
+    /// Fails on an I/O error.
     pub fn finish(&self, entries: &[Entry], left_out: BlobList) -> Result<(), LayoutError> {
         let dir = &self.layout.dir;
         let disk = LayoutError::disk(dir);
@@ -169,12 +169,12 @@ impl LayoutWriter {
 
 impl Drop for LayoutWriter {
     fn drop(&mut self) {
-        // Closing is not enough while a process that is just being started shares the descriptor.
+        // Closing is not enough while a child process that is being spawned shares the descriptor.
         let _ = self.locked_dir.unlock();
     }
 }
 
-/// The root of a fresh file system counts as empty.
+/// Returns whether `dir` is empty. The root of a new file system counts as empty.
 fn is_empty(dir: &Path) -> io::Result<bool> {
     Ok(fs::read_dir(dir)?.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found")))
 }

@@ -1,7 +1,8 @@
-//! Asks an issuer for its keys, by OpenID Connect Discovery.
+//! Fetches a provider's keys through OpenID Connect Discovery.
 //!
-//! Always holds: keys come over TLS, or from an issuer on this machine, and every fetch is bounded in time. The messages are
-//! for administrators; they name the URL and never repeat a body.
+//! Error messages are for administrators. They include the URL, but never a response body.
+//!
+//! **Invariant:** keys are fetched over TLS or from a provider on this host, and every fetch has a timeout.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,25 +21,25 @@ use crate::blobs::store::blocking;
 use crate::tls::server_certificate;
 
 const DISCOVERY: &str = "/.well-known/openid-configuration";
-/// Not the `jwks_uri` that Kubernetes announces, which can be an address that is not in its certificate.
+/// Used instead of the advertised `jwks_uri`, whose host may not be in the API server's certificate.
 const KUBERNETES_KEYS: &str = "/openid/v1/jwks";
-/// For both requests together. `trow access set` and tokens with a new key wait for them.
+/// The timeout for both requests together. `trow access set` and tokens with a new key wait for them.
 const TIME_MAX: Duration = Duration::from_secs(5);
-/// The largest sets, which have certificates beside their keys, take some 20 KiB.
+/// The response size limit. The largest key sets, which include certificates, are about 20 KiB.
 const LENGTH_MAX: usize = 512 << 10;
 const REDIRECTS_MAX: usize = 3;
 
-/// Gets a path of the Kubernetes API, or says why it cannot.
+/// A function that reads a path from the Kubernetes API.
 pub type AskKubernetes =
     Arc<dyn Fn(&'static str) -> BoxFuture<'static, Result<String, String>> + Send + Sync>;
 
-/// Why there are no new keys.
+/// A failure to fetch keys.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FetchError {
-    /// It may well work later.
+    /// A retry may succeed.
     #[error("{0}")]
     Unreachable(String),
-    /// Something answered, and it was not this issuer.
+    /// A server responded, but not as this provider.
     #[error("{0}")]
     Wrong(String),
 }
@@ -85,7 +86,7 @@ async fn discover(issuer: &str, ca: Option<String>) -> Result<Published, FetchEr
     let url = Url::parse(&at).ok().filter(|url| is_safe(url, true));
     let url = url.ok_or_else(|| FetchError::Wrong(format!("{issuer} is not an https:// URL")))?;
     let is_local = is_loopback(&url);
-    // It reads the machine's certificates from disk.
+    // Building the client reads the system certificates from disk.
     let client = blocking(move || client(ca.as_deref(), is_local)).await.map_err(|why| {
         FetchError::Unreachable(format!(
             "failed to create a client for {issuer} ({why}): check its `ca` and HTTPS_PROXY"
@@ -105,7 +106,7 @@ async fn discover(issuer: &str, ca: Option<String>) -> Result<Published, FetchEr
     published(&shortened(keys_at.as_str()), found.issuer, get(&client, keys_at).await?)
 }
 
-/// Takes its proxy from the same variables as the clients for upstreams.
+/// Builds the HTTP client, which uses the same proxy variables as the upstream clients.
 fn client(ca: Option<&str>, is_local: bool) -> Result<Client, String> {
     let redirects = redirect::Policy::custom(move |next| match is_safe(next.url(), is_local) {
         true if next.previous().len() <= REDIRECTS_MAX => next.follow(),
@@ -117,7 +118,7 @@ fn client(ca: Option<&str>, is_local: bool) -> Result<Client, String> {
         .referer(false)
         .http1_only();
     if is_local {
-        // A proxy would answer for its own machine, and without TLS.
+        // A proxy would resolve loopback to its own host, and the request has no TLS.
         builder = builder.no_proxy();
     }
     if let Some(ca) = ca {
@@ -182,7 +183,7 @@ fn refuse_html(at: &str, text: &str) -> Result<(), FetchError> {
     }
 }
 
-/// Only an issuer on this machine may lead to an address without TLS, and only on this machine.
+/// Returns whether `url` may be requested. Plain HTTP is allowed only from a loopback provider to loopback.
 pub(super) fn is_safe(url: &Url, issuer_is_local: bool) -> bool {
     let has_credentials = !url.username().is_empty() || url.password().is_some();
     !has_credentials
@@ -198,7 +199,7 @@ fn is_loopback(url: &Url) -> bool {
     }
 }
 
-/// What an issuer wrote, fit for one line.
+/// Truncates provider-supplied text and removes control characters, so that it fits on one line.
 fn shortened(text: &str) -> String {
     text.chars().filter(|letter| !letter.is_control()).take(200).collect()
 }

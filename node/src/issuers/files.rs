@@ -1,4 +1,5 @@
-//! The last good keys of each issuer on disk, for a node that starts while the issuer is away.
+//! The on-disk cache of each provider's last valid keys, for a node that starts while the provider is
+//! unreachable.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -10,7 +11,7 @@ use trow_raft_disk::atomic_file;
 use super::key_set::KeySet;
 use super::source::{KEYS_LIFE, Published, Source};
 
-/// The directory `issuers` of the data directory. It is made when there is something to keep.
+/// The `issuers` directory in the data directory. It is created on the first write.
 #[derive(Clone)]
 pub(super) struct KeyFiles(PathBuf);
 
@@ -26,7 +27,8 @@ impl KeyFiles {
         KeyFiles(data_dir.join("issuers"))
     }
 
-    /// None if there is no good file. That is logged, unless it is missing and not `expected`.
+    /// Reads the cached keys, or returns `None` if there is no valid file. That is logged, unless the file is
+    /// missing and not `expected`.
     pub fn read(&self, source: &Source, expected: bool) -> Option<Published> {
         let path = self.0.join(name(source));
         let why = match fs::read(&path).map(|bytes| parse(&bytes)) {
@@ -41,7 +43,7 @@ impl KeyFiles {
         None
     }
 
-    /// A failure is logged: the keys count all the same until the node stops.
+    /// Writes the keys. A failure is only logged, and the keys remain usable until the node stops.
     pub fn write(&self, source: &Source, published: &Published) {
         let Published { issuer, text, fetched_at, .. } = published;
         let stored = Stored { issuer: issuer.clone(), fetched_at: *fetched_at, keys: text.clone() };
@@ -54,16 +56,16 @@ impl KeyFiles {
         }
     }
 
-    /// Removes the files of all other sources, once they are too old to count.
+    /// Removes the files of all other sources, once their keys have expired.
     ///
-    /// Not sooner, since a node that starts may go through documents that are older than its files.
+    /// They are not removed sooner, because a starting node may replay policies that are older than its files.
     pub fn remove_old(&self, in_use: &[Source]) {
         let names: Vec<String> = in_use.iter().map(name).collect();
         for file in fs::read_dir(&self.0).into_iter().flatten().flatten() {
             let age = file.metadata().and_then(|it| it.modified()).ok().and_then(|at| at.elapsed().ok());
             let is_old = age.is_some_and(|age| age.as_secs() >= KEYS_LIFE);
             if is_old && !names.iter().any(|name| file.file_name() == name.as_str()) {
-                // What stays is a few KiB, and is tried again with the next document.
+                // A leftover file is only a few KiB, and is retried on the next policy change.
                 let _ = fs::remove_file(file.path());
             }
         }

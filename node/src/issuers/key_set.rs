@@ -1,7 +1,7 @@
-//! The public keys of an issuer, a JSON Web Key Set (RFC 7517), and signatures by them (RFC 7518 and 8037).
+//! A provider's JSON Web Key Set (RFC 7517), and signature verification (RFC 7518 and 8037).
 //!
-//! Always holds: the key decides how a signature is checked. A token's `alg` only chooses among what its key allows, and
-//! there is no way to express HMAC or `none`.
+//! **Invariant:** the key determines how a signature is verified. A token's `alg` only selects among the
+//! algorithms that its key allows, and HMAC and `none` cannot be represented.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -12,10 +12,10 @@ use serde_json::Value;
 
 use super::token::{Flaw, Token};
 
-/// A token without `kid` is tried with every key.
+/// The maximum number of keys. A token without `kid` is checked against every key.
 const KEYS_MAX: usize = 100;
 
-/// How a token is signed.
+/// A token's signature algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Algorithm {
     Rs256,
@@ -40,7 +40,7 @@ impl Algorithm {
             "PS512" => Algorithm::Ps512,
             "ES256" => Algorithm::Es256,
             "ES384" => Algorithm::Es384,
-            // The second is the name of RFC 9864.
+            // The second name is from RFC 9864.
             "EdDSA" | "Ed25519" => Algorithm::EdDsa,
             _ => return None,
         })
@@ -59,7 +59,7 @@ impl Algorithm {
     }
 }
 
-/// Why a text is no key set. It goes on a sentence that begins with where the text is from.
+/// An invalid key set. Each message continues a sentence that starts with the key set's source.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum KeySetError {
     #[error("is not a JSON Web Key Set of the form {{\"keys\": [...]}}")]
@@ -72,14 +72,14 @@ pub(super) enum KeySetError {
     NoKey,
 }
 
-/// At least one key.
+/// A non-empty set of public keys.
 #[derive(Debug)]
 pub(super) struct KeySet(Vec<Key>);
 
 #[derive(Debug)]
 struct Key {
     id: Option<String>,
-    /// Entra ID names none for its RSA keys. Then all of RSA count.
+    /// The key's algorithm. Entra ID omits it for its RSA keys, in which case all RSA algorithms are allowed.
     algorithm: Option<Algorithm>,
     public: Public,
 }
@@ -93,7 +93,7 @@ enum Public {
 }
 
 impl KeySet {
-    /// Leaves out keys of other kinds and for other purposes, as RFC 7517 asks in section 5.
+    /// Parses a key set, ignoring keys of other types or for other uses, as RFC 7517 section 5 recommends.
     pub fn parse(text: &str) -> Result<KeySet, KeySetError> {
         let set: Value = serde_json::from_str(text).map_err(|_| KeySetError::Malformed)?;
         let all = set["keys"].as_array().ok_or(KeySetError::Malformed)?;
@@ -112,7 +112,8 @@ impl KeySet {
         self.0.len()
     }
 
-    /// Whether one of the keys signed the token. [`Flaw::UnknownKey`] if a newer set might say otherwise.
+    /// Verifies that one of the keys signed the token. Returns [`TokenError::UnknownKey`] if a newer set might
+    /// contain the key.
     pub fn check(&self, token: &Token<'_>) -> Result<(), Flaw> {
         let may_be_meant = |key: &&Key| key.id.is_none() || token.key_id.is_none() || key.id == token.key_id;
         if self.0.iter().filter(may_be_meant).any(|key| key.has_signed(token)) {
@@ -132,7 +133,7 @@ impl Key {
             return None;
         }
         let bytes = |name| BASE64_URL_SAFE_NO_PAD.decode(jwk[name].as_str()?.trim_end_matches('=')).ok();
-        // Some issuers write a zero before a number, as Java does; `ring` refuses that.
+        // Some providers prefix numbers with a zero byte, as Java does, which `ring` rejects.
         let number = |name| Some(bytes(name)?.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<u8>>());
         let sized = |name, size| bytes(name).filter(|bytes| bytes.len() == size);
         let point = |size| Some([vec![4], sized("x", size)?, sized("y", size)?].concat());

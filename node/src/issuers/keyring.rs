@@ -1,7 +1,8 @@
-//! The keys of one issuer on this node, and when they are fetched.
+//! This node's cache of one provider's keys, and its refresh schedule.
 //!
-//! Always holds: one fetch at a time; a token whose key is here waits for none; a fetch that fails changes no key; and
-//! however many tokens come with unknown keys, they cause one fetch a minute.
+//! - **Invariant:** at most one fetch is in flight, and a token whose key is cached never waits for it.
+//! - **Invariant:** a failed fetch changes no key.
+//! - **Invariant:** tokens with unknown keys trigger at most one fetch per minute.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -18,7 +19,7 @@ use super::{lock, now};
 use crate::blobs::store::blocking;
 
 const HOUR: Duration = Duration::from_secs(3600);
-/// Between two fetches that tokens cause, and the longest pause after a failure.
+/// The minimum interval between fetches triggered by tokens, and the maximum backoff after a failure.
 const MINUTE: Duration = Duration::from_secs(60);
 
 pub(super) struct Keyring {
@@ -28,15 +29,15 @@ pub(super) struct Keyring {
     /// Set once the file has been read.
     loaded: OnceCell<()>,
     state: Mutex<State>,
-    /// Held during a fetch. It has the time of the last one that a token caused.
+    /// Held during a fetch. Contains the time of the last fetch that a token triggered.
     turn: tokio::sync::Mutex<Option<Instant>>,
 }
 
 #[derive(Clone, Default)]
 pub(super) struct State {
-    /// However old they are.
+    /// The last successfully fetched keys, even if they have expired.
     pub last_good: Option<Arc<Published>>,
-    /// If the last fetch failed: why, and whether the keys still counted.
+    /// If the last fetch failed: the error, and whether the cached keys were still valid.
     trouble: Option<(String, bool)>,
     pub failures: u64,
 }
@@ -51,7 +52,7 @@ impl Keyring {
         lock(&self.state).clone()
     }
 
-    /// The keys that were fetched last, also before this node started.
+    /// Returns the most recently fetched keys, including those from before this node started.
     pub async fn last_good(&self) -> Option<Arc<Published>> {
         let load = async || {
             let (files, source) = (self.files.clone(), self.source.clone());
@@ -62,7 +63,7 @@ impl Keyring {
         lock(&self.state).last_good.clone()
     }
 
-    /// Whether this issuer signed the token.
+    /// Verifies that this provider signed the token.
     pub async fn check(self: &Arc<Self>, token: &Token<'_>) -> Result<(), Flaw> {
         let by_keys_at_hand = async || match self.last_good().await.filter(|keys| keys.counts(now())) {
             Some(keys) => keys.check(token),
@@ -73,7 +74,7 @@ impl Keyring {
         if is_final(&verdict) {
             return verdict;
         }
-        // A fetch that is under way may bring the key, and then this minute's is not spent.
+        // A fetch in flight may return the key, which saves this minute's fetch.
         drop(self.turn.lock().await);
         let verdict = by_keys_at_hand().await;
         if is_final(&verdict) {
@@ -86,7 +87,7 @@ impl Keyring {
         }
     }
 
-    /// Fetches now, every hour, and soon again after a failure. Never returns.
+    /// Fetches immediately, then hourly, retrying sooner after a failure. Never returns.
     pub async fn keep_fresh(self: &Arc<Self>) {
         let mut failures = 0u32;
         loop {
@@ -95,13 +96,14 @@ impl Keyring {
         }
     }
 
-    /// Fetches now, and says whether that worked.
+    /// Fetches immediately, and returns whether that succeeded.
     pub async fn refresh(self: &Arc<Self>) -> bool {
         self.in_turn(|_| true).await;
         lock(&self.state).trouble.is_none()
     }
 
-    /// Fetches if it `is_due` when its turn has come. In a task, so that a client that hangs up spoils it for no other.
+    /// Takes the fetch lock and fetches if `is_due`. Runs in a task, so that a disconnecting client does not cancel
+    /// the fetch for others.
     async fn in_turn(self: &Arc<Self>, is_due: fn(&mut Option<Instant>) -> bool) {
         let this = self.clone();
         let task = tokio::spawn(async move {
@@ -110,7 +112,7 @@ impl Keyring {
                 this.fetch().await;
             }
         });
-        // It fails only while the process ends.
+        // The task fails only while the process is exiting.
         let _ = task.await;
     }
 
@@ -139,7 +141,7 @@ impl Keyring {
         }
     }
 
-    /// Logs once for each cause, and again when the keys cease to count.
+    /// Records a failure. It is logged once per cause, and again when the keys expire.
     fn note_failure(&self, why: String) {
         let mut state = lock(&self.state);
         state.failures += 1;
@@ -152,7 +154,7 @@ impl Keyring {
     }
 }
 
-/// Whether a token may cause a fetch `now`, if the last one was `caused` then. If so, that is noted.
+/// Returns whether a token may trigger a fetch at `now`, and if so updates `caused`, the time of the last one.
 pub(super) fn may_cause_fetch(caused: &mut Option<Instant>, now: Instant) -> bool {
     let may = caused.is_none_or(|at| now >= at + MINUTE);
     if may {
@@ -161,12 +163,12 @@ pub(super) fn may_cause_fetch(caused: &mut Option<Instant>, now: Instant) -> boo
     may
 }
 
-/// Until the next fetch in the background, after so many failures in a row.
+/// Returns the delay until the next background fetch, given the number of consecutive failures.
 pub(super) fn pause_after(failures: u32) -> Duration {
     if failures == 0 { HOUR } else { MINUTE.min(Duration::from_secs(2u64.saturating_pow(failures))) }
 }
 
-/// What becomes of tokens while their issuer is away, if the last good keys have this age.
+/// Describes the effect of a provider's outage on its tokens, given the age of the cached keys.
 pub(super) fn meanwhile(age: Option<u64>) -> String {
     match age.filter(|age| *age < KEYS_LIFE) {
         Some(age) => {

@@ -1,4 +1,4 @@
-//! The state of each issuer's keys as metrics. Issuers with `keys` in the document have none.
+//! Metrics for each provider's keys. Providers with static `keys` in the access policy have none.
 
 use std::fmt;
 

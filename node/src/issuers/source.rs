@@ -1,4 +1,4 @@
-//! Where keys come from, and what came from there.
+//! Key sources, and the keys fetched from them.
 
 use std::fmt;
 
@@ -10,27 +10,27 @@ use trow_api_policy::access::oidc::OidcProvider;
 use super::key_set::KeySet;
 use super::token::{Flaw, Token};
 
-/// Seconds for which keys count without their issuer. It may have withdrawn one meanwhile.
+/// How long fetched keys remain valid without a refresh, in seconds. The provider may have revoked one since.
 pub(super) const KEYS_LIFE: u64 = 7 * 24 * 3600;
 
-/// Where an issuer's keys are fetched.
+/// The source of a provider's keys.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Source {
-    /// The API server that this node knows.
+    /// The API server of this node's Kubernetes cluster.
     Kubernetes,
-    /// Keys that came under one `ca` do not count under another.
+    /// OIDC discovery. Keys fetched under one `ca` are not valid under another.
     Discovery { url: String, ca: Option<String> },
 }
 
-/// What an issuer published.
+/// The keys fetched from a provider.
 #[derive(Debug)]
 pub(super) struct Published {
-    /// The `iss` of its tokens.
+    /// The `iss` claim of the provider's tokens.
     pub issuer: String,
     pub keys: KeySet,
-    /// What `keys` were parsed from.
+    /// The JSON that `keys` was parsed from.
     pub text: String,
-    /// Seconds since 1970.
+    /// The Unix time of the fetch, in seconds.
     pub fetched_at: u64,
 }
 
@@ -53,7 +53,7 @@ impl fmt::Display for Source {
 }
 
 impl Published {
-    /// In seconds.
+    /// Returns the time since the fetch, in seconds.
     pub fn age(&self, now: u64) -> u64 {
         now.saturating_sub(self.fetched_at)
     }
@@ -62,7 +62,7 @@ impl Published {
         self.age(now) < KEYS_LIFE
     }
 
-    /// Whether the token is this issuer's.
+    /// Verifies the token's issuer and signature.
     pub fn check(&self, token: &Token<'_>) -> Result<(), Flaw> {
         if token.issuer() != Some(&self.issuer) {
             return Err(Flaw::UnknownIssuer);
@@ -71,7 +71,7 @@ impl Published {
     }
 }
 
-/// Reads the `ca` of an issuer.
+/// Parses a provider's `ca`.
 pub(super) fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let is_usable = |der: &CertificateDer<'_>| RootCertStore::empty().add(der.clone()).is_ok();
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();

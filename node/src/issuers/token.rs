@@ -1,7 +1,7 @@
-//! A JSON Web Token (RFC 7519), and every check of it that needs no key.
+//! Parses a JSON Web Token (RFC 7519), and performs all checks that need no key.
 //!
-//! Of the header only `alg`, `kid` and `crit` are read. Keys and addresses in it (`jwk`, `jku`, `x5c`, `x5u`) are whatever
-//! the sender likes.
+//! Only `alg`, `kid` and `crit` are read from the header. Keys and URLs in it (`jwk`, `jku`, `x5c`, `x5u`) are
+//! controlled by the sender.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -11,16 +11,18 @@ use trow_api_policy::access::oidc::OidcProvider;
 
 use super::key_set::Algorithm;
 
-/// Tokens of GitHub and Kubernetes have 1 to 2 KiB; one with 200 groups of Entra ID has about 11.
+/// The size limit. GitHub and Kubernetes tokens are 1 to 2 KiB, and an Entra ID token with 200 groups about 11.
 const LENGTH_MAX: usize = 16 << 10;
-/// Seconds from `iat` to `exp`. Nobody can take such a token back.
+/// The maximum lifetime from `iat` to `exp` in seconds, because tokens cannot be revoked.
 const LIFE_MAX: u64 = 24 * 3600;
-/// Seconds by which the issuer's clock may be ahead. Tokens are used the moment they are made, so this is what matters.
+/// How far the provider's clock may be ahead, in seconds. Tokens are used as soon as they are issued, so this is
+/// the skew that matters.
 const LEEWAY_AT_START: u64 = 300;
-/// Seconds by which it may be behind. Few, since they are added to the life of every token.
+/// How far the provider's clock may be behind, in seconds. It is small because it extends every
+/// token's lifetime.
 const LEEWAY_AT_END: u64 = 30;
 
-/// Why a token is not accepted. Its holder reads this; nothing that the token says is repeated.
+/// The reason why a token is rejected. It is shown to the bearer, and never echoes the token's content.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Flaw {
     #[error("the token exceeds {} KiB: request one with fewer claims", LENGTH_MAX >> 10)]
@@ -51,11 +53,11 @@ pub(super) enum Flaw {
     KeyNotAtHand,
 }
 
-/// A token that is well formed. Nothing that it says is believed yet.
+/// A well-formed token whose claims have not been verified.
 pub(super) struct Token<'a> {
     pub algorithm: Algorithm,
     pub key_id: Option<String>,
-    /// The text that the signature is about.
+    /// The signing input: the encoded header and payload.
     pub signed: &'a str,
     pub signature: Vec<u8>,
     pub claims: Map<String, Value>,
@@ -78,14 +80,15 @@ impl Token<'_> {
         Ok(Token { algorithm, key_id: key_id.transpose()?, signed, signature: decode(signature)?, claims })
     }
 
-    /// Its `iss`.
+    /// Returns the `iss` claim.
     pub fn issuer(&self) -> Option<&str> {
         self.claims.get("iss")?.as_str()
     }
 
-    /// The issuers that may have made it for this registry, in the order of the document. At least one.
+    /// Returns the providers that may have issued the token for this registry, in policy order. Never empty.
     ///
-    /// The document does not have the `iss` of Kubernetes. That is compared later, with what came with the keys.
+    /// The access policy does not contain the Kubernetes `iss`. It is compared later, with the value fetched along
+    /// with the keys.
     pub fn candidates<'i>(&self, issuers: &'i [OidcProvider]) -> Result<Vec<&'i OidcProvider>, Flaw> {
         let iss = self.issuer().ok_or(Flaw::Claim("iss"))?;
         let audiences = match self.claims.get("aud") {
@@ -104,12 +107,12 @@ impl Token<'_> {
                 return Ok(meant);
             }
         }
-        // An audience is no secret: whoever has an account at the issuer gets a token for any.
+        // The audience is not a secret: anyone with an account at the provider can get a token for any audience.
         let first = by_url.first().or(by_sub.first());
         Err(first.map_or(Flaw::UnknownIssuer, |issuer| Flaw::Audience(issuer.audience.clone())))
     }
 
-    /// Returns its `exp`, if it is valid at `now`.
+    /// Checks that the token is valid at `now`, and returns its `exp`.
     pub fn check_times(&self, now: u64) -> Result<u64, Flaw> {
         let (issued, end) = (self.time("iat")?, self.time("exp")?);
         let begin = if self.claims.contains_key("nbf") { self.time("nbf")?.max(issued) } else { issued };
@@ -122,7 +125,7 @@ impl Token<'_> {
         }
     }
 
-    /// Seconds since 1970, which may have a fraction (RFC 7519, section 2).
+    /// Reads a claim as Unix time in seconds, which may be fractional (RFC 7519, section 2).
     fn time(&self, claim: &'static str) -> Result<u64, Flaw> {
         let seconds = self.claims.get(claim).and_then(Value::as_f64).filter(|seconds| *seconds >= 0.0);
         seconds.map(|seconds| seconds as u64).ok_or(Flaw::Claim(claim))

@@ -1,6 +1,6 @@
-//! Since when the Kubernetes API has not answered, as a metric.
+//! The metric for the time since which the Kubernetes API has been unreachable.
 //!
-//! A refusal is an answer too. Nodes ask every few seconds, so the time is right to within that.
+//! An error response counts as reachable. Nodes poll every few seconds, which bounds the metric's precision.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,12 +15,12 @@ use time::OffsetDateTime;
 
 use super::Kubernetes;
 
-/// When the first question was asked that got no answer, in seconds since 1970; 0 if the last one got one.
+/// The Unix time in seconds of the first request without a response, or 0 if the last request got one.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Answers(Arc<AtomicI64>);
 
 impl Answers {
-    /// Notes whether a question that was asked at `asked` got an answer.
+    /// Records whether the request sent at `asked` received a response.
     pub(super) fn note(&self, asked: OffsetDateTime, answered: bool) {
         if answered {
             self.0.store(0, Ordering::Relaxed);
@@ -49,7 +49,7 @@ impl Collector for Answers {
     }
 }
 
-/// Registers the metric. A node that does not use the API has it too, so that an alert works everywhere.
+/// Registers the metric. Nodes that do not use the API export it too, so that one alert works everywhere.
 pub fn register(kubernetes: Option<&Kubernetes>, registry: &mut Registry) {
     let answers = kubernetes.map(|kubernetes| kubernetes.api.answers().clone()).unwrap_or_default();
     registry.register_collector(Box::new(answers));

@@ -1,4 +1,4 @@
-//! Questions to the Kubernetes API: each has a time limit, and its outcome is one of few.
+//! The Kubernetes API client, with request timeouts and simplified errors.
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -16,23 +16,23 @@ use tokio::time::{Instant, sleep};
 
 use super::answers::Answers;
 
-/// How long one question may take.
+/// The timeout for one request.
 const LIMIT: Duration = Duration::from_secs(5);
-/// Who the API shows as the writer of our fields.
+/// The field manager name for Trow's writes.
 const MANAGER: &str = "trow";
 
-/// A question had no success.
+/// A failed Kubernetes API request.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ApiError {
-    /// There was no answer, or none that can be understood.
+    /// There was no response, or it could not be parsed.
     #[error("the Kubernetes API is unreachable: {0}")]
     Silent(String),
-    /// The answer was no.
+    /// The API server returned an error.
     #[error("the Kubernetes API rejected the request: {why}{}", remedy(*code))]
     Refused {
         /// The HTTP status.
         code: u16,
-        /// The reason that it gives.
+        /// The API server's error message.
         why: String,
     },
 }
@@ -53,23 +53,23 @@ impl ApiError {
         }
     }
 
-    /// Whether there is no such object.
+    /// Returns whether the object does not exist.
     pub(super) fn is_absent(&self) -> bool {
         matches!(self, ApiError::Refused { code: 404, .. })
     }
 
-    /// Whether somebody else was faster: the object exists already, or has changed.
+    /// Returns whether the write conflicted: the object already exists or has changed.
     pub(super) fn is_conflict(&self) -> bool {
         matches!(self, ApiError::Refused { code: 409, .. })
     }
 
-    /// Whether the same question may have success a moment later.
+    /// Returns whether a retry may succeed.
     pub(super) fn may_pass(&self) -> bool {
         matches!(self, ApiError::Silent(_) | ApiError::Refused { code: 429 | 500.., .. })
     }
 }
 
-/// An object in this node's namespace.
+/// A namespaced Kubernetes resource.
 pub(super) trait Namespaced:
     Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned + Serialize
 {
@@ -84,7 +84,7 @@ impl<K> Namespaced for K where
 {
 }
 
-/// The API, as this node uses it.
+/// This node's Kubernetes API client.
 pub(super) struct KubernetesApi {
     client: Client,
     namespace: String,
@@ -101,17 +101,17 @@ impl KubernetesApi {
         &self.answers
     }
 
-    /// The objects of a kind in this node's namespace.
+    /// Returns the API for a kind in this node's namespace.
     pub(super) fn here<K: Namespaced>(&self) -> Api<K> {
         Api::namespaced(self.client.clone(), &self.namespace)
     }
 
-    /// The objects of a kind that belong to no namespace.
+    /// Returns the API for a cluster-scoped kind.
     pub(super) fn everywhere<K: Resource<DynamicType = ()>>(&self) -> Api<K> {
         Api::all(self.client.clone())
     }
 
-    /// The objects of a kind in all namespaces, as JSON.
+    /// Returns the untyped API for a kind across all namespaces.
     pub(super) fn of_kind(&self, kind: &ApiResource) -> Api<DynamicObject> {
         Api::all_with(self.client.clone(), kind)
     }
@@ -124,7 +124,7 @@ impl KubernetesApi {
         self.ask(self.here::<K>().create(&PostParams::default(), object)).await
     }
 
-    /// Waits for the answer to a question, but not for long.
+    /// Awaits a request with a timeout, and records whether the API was reachable.
     pub(super) async fn ask<T>(
         &self,
         question: impl Future<Output = kube::Result<T>>,
@@ -138,7 +138,7 @@ impl KubernetesApi {
         answer
     }
 
-    /// Asks again for as long as `limit` while there may be an answer a moment later.
+    /// Retries a request on transient errors for up to `limit`.
     pub(super) async fn insist<T, F: Future<Output = Result<T, ApiError>>>(
         &self,
         limit: Duration,
@@ -156,10 +156,10 @@ impl KubernetesApi {
         }
     }
 
-    /// Replaces the fields that `fields` names, and no others.
+    /// Patches only the fields in `fields`.
     ///
-    /// This is a merge and not a server-side apply: an apply makes a missing object, which nodes must not do, and it leaves
-    /// entries of a list in place that somebody else has added to, which then are no valid objects any more.
+    /// This is a merge patch, not a server-side apply. An apply would create a missing object, which nodes must not
+    /// do. It would also keep list entries that another manager has added fields to, leaving them invalid.
     pub(super) async fn merge<K>(
         &self,
         api: &Api<K>,
@@ -172,7 +172,7 @@ impl KubernetesApi {
         self.ask(api.patch(name, &by_us(), &Patch::Merge(fields))).await.map(|_| ())
     }
 
-    /// Replaces fields in the status of an object in this node's namespace, in the same way.
+    /// Merge-patches the status of an object in this node's namespace.
     pub(super) async fn merge_status<K: Namespaced>(
         &self,
         name: &str,
@@ -182,8 +182,8 @@ impl KubernetesApi {
         self.ask(self.here::<K>().patch_status(name, &by_us(), &Patch::Merge(fields))).await.map(|_| ())
     }
 
-    /// An object in this node's namespace as it is now, and again after each change; none where there is none. Ends after
-    /// `limit`, so that a connection that died unnoticed is not listened to for ever.
+    /// Watches an object in this node's namespace, yielding its current state and then each change. `None` means
+    /// that it does not exist. Ends after `limit`, so that a dead connection is not watched forever.
     pub(super) async fn watch<K: Namespaced>(
         &self,
         name: &str,
@@ -191,7 +191,7 @@ impl KubernetesApi {
     ) -> Result<impl Stream<Item = Result<Option<K>, ApiError>> + use<K>, ApiError> {
         let (api, this) = (self.here::<K>(), format!("metadata.name={name}"));
         let found = self.ask(api.list(&ListParams::default().fields(&this))).await?;
-        // Without a version the API would begin with what there is, but not with every etcd.
+        // A watch without a version should start with the current state, but does not with every etcd.
         let version = found.metadata.resource_version.unwrap_or_default();
         let seconds = u32::try_from(limit.as_secs()).unwrap_or(u32::MAX);
         let params = WatchParams::default().fields(&this).timeout(seconds);
@@ -209,10 +209,10 @@ impl KubernetesApi {
 }
 
 impl super::Kubernetes {
-    /// What the API has at a path that is no object's, such as the keys that sign the tokens of service accounts.
+    /// Reads a non-resource path from the API, such as the signing keys for service account tokens.
     ///
     /// # Errors
-    /// It does not answer, or refuses.
+    /// Fails if the API is unreachable or rejects the request.
     pub async fn text_at(&self, path: &'static str) -> Result<String, ApiError> {
         let mut request = http::Request::new(Vec::new());
         *request.uri_mut() = http::Uri::from_static(path);

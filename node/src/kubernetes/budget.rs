@@ -1,7 +1,7 @@
-//! How many Pods may be evicted at once: one, and none while blobs have lacked copies for a while.
+//! Manages the PodDisruptionBudget: one Pod may be evicted at a time, or none while blobs stay under-replicated.
 //!
-//! Otherwise machines could be drained faster than copies are made. What no member has any more does not count, because
-//! waiting does not bring it back. The leader writes `maxUnavailable` of the PodDisruptionBudget, which the chart leaves out.
+//! Otherwise Kubernetes nodes could be drained faster than blobs are replicated. Lost blobs are ignored, because
+//! waiting does not restore them. The leader writes `maxUnavailable`, which the chart omits.
 
 use std::time::{Duration, Instant};
 
@@ -17,32 +17,32 @@ use super::{ApiError, Kubernetes, leads};
 use crate::blobs::replica_counts::ReplicaCounter;
 use crate::cluster::peers::{PeerCounts, Peers};
 
-/// How often the leader looks, and so the most often that it writes.
+/// The interval between the leader's checks, and therefore the minimum between its writes.
 const LOOK: Duration = Duration::from_secs(10);
-/// Copies may be missing for so long. A push is acknowledged before its last copy is made.
+/// How long under-replication is tolerated. A push is acknowledged before its last replica is written.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// A member that was heard of within this time is up.
+/// The maximum age of a member's last status for it to count as up.
 const UP: Duration = Duration::from_secs(5);
 
-/// Whether blobs have all their copies.
+/// Whether all blobs are fully replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Copies {
     All,
-    /// Not every node has counted since it started.
+    /// Some node has not counted its replicas since it started.
     Unknown,
-    /// Some are missing, the oldest since this log index or later.
+    /// Replicas are missing, the oldest since this log index or later.
     Missing(u64),
 }
 
-/// What a member says of its copies.
+/// A member's report on its replicas.
 #[derive(Clone, Copy)]
 enum Report {
-    /// It does not answer.
+    /// The member is unreachable.
     Down,
     Counts(Option<PeerCounts>),
 }
 
-/// Puts together what the members say. `has_blobs` tells whether a partition has any, if that is known.
+/// Combines the members' reports. `has_blobs` returns whether a partition has any blobs, if known.
 fn copies(
     members: &[(Member, Report)],
     partitions: &[Partition],
@@ -78,16 +78,16 @@ fn copies(
     }
 }
 
-/// What one leader has seen.
+/// Tracks under-replication during one leadership.
 #[derive(Default)]
 struct Watch {
-    /// Since when copies have been missing, and the log index at that time.
+    /// The time and log index at which under-replication was first seen.
     short: Option<(Instant, u64)>,
 }
 
 impl Watch {
-    /// How many Pods may be evicted now; none if that stays as it is. A leader that has just taken office does not know for
-    /// how long copies have been missing. `applied` is the present log index.
+    /// Returns the number of Pods that may be evicted, or `None` to leave it unchanged. A new leader does not know
+    /// how long replicas have been missing. `applied` is the current log index.
     fn judge(&mut self, copies: Copies, applied: u64, now: Instant) -> Option<i32> {
         let oldest = match copies {
             Copies::Unknown => return None,
@@ -99,7 +99,7 @@ impl Watch {
         };
         match self.short {
             Some((since, at)) if oldest <= at => (now.duration_since(since) >= PATIENCE).then_some(0),
-            // All that was missing then is there, and what is missing now came later.
+            // The earlier replicas have all been written, and those missing now are newer.
             Some(_) => {
                 self.short = Some((now, applied));
                 Some(1)
@@ -112,11 +112,11 @@ impl Watch {
     }
 }
 
-/// Writes the PodDisruptionBudget.
+/// The controller for the PodDisruptionBudget.
 pub struct Budget(pub Kubernetes);
 
 impl Budget {
-    /// Keeps the budget while this node leads. Never returns.
+    /// Reconciles the budget while this node is the leader. Never returns.
     pub async fn keep(self, metadata: Metadata, peers: Peers, counts: ReplicaCounter) {
         let (mut watch, mut trouble) = (Watch::default(), Trouble::default());
         loop {
@@ -137,15 +137,15 @@ impl Budget {
         }
     }
 
-    /// Writes how many Pods may be evicted, unless it says so already.
+    /// Sets the number of Pods that may be evicted, unless it is already set to that value.
     pub(super) async fn allow_evictions(&self, allowed: i32) -> Result<(), ApiError> {
         let (api, name) = (&self.0.api, &self.0.names.set);
         let spec = match api.get::<PodDisruptionBudget>(name).await {
-            // It is taken away before the nodes are, and some people have none.
+            // An uninstall deletes the budget before the Pods, and some installations have none.
             Err(error) if error.is_absent() => return Ok(()),
             found => found?.spec.unwrap_or_default(),
         };
-        // Both together are not allowed, and this one was written by a person.
+        // The two fields are mutually exclusive, and `minAvailable` was set by an operator.
         if spec.min_available.is_some() || spec.max_unavailable == Some(IntOrString::Int(allowed)) {
             return Ok(());
         }
@@ -159,7 +159,7 @@ impl Budget {
     }
 }
 
-/// What the members said last, and the log index that this node has applied.
+/// Returns the replication status from the members' latest reports, and this node's applied log index.
 fn look(metadata: &Metadata, peers: &Peers, counts: &ReplicaCounter) -> Result<(Copies, u64), StateError> {
     let view = metadata.local();
     let report = |member: &Member| {

@@ -1,4 +1,4 @@
-//! A DaemonSet, and whether it is still there, for the program that it runs on each machine.
+//! Lets a DaemonSet's Pod check whether the DaemonSet still exists.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,7 +9,7 @@ use k8s_openapi::api::apps::v1::DaemonSet as Object;
 use super::api::KubernetesApi;
 use super::{ApiError, client_config};
 
-/// How long a program that ends asks. Kubernetes gives a Pod 30 s for that.
+/// How long a terminating process retries the check. Kubernetes gives a Pod 30 s to stop.
 const ASK: Duration = Duration::from_secs(5);
 
 /// The name of a DaemonSet, as `<namespace>/<name>`.
@@ -42,17 +42,17 @@ impl fmt::Display for DaemonSet {
     }
 }
 
-/// A DaemonSet with the way to ask for it.
+/// A DaemonSet and an API client to query it.
 pub struct OwnDaemonSet {
     name: DaemonSet,
     api: KubernetesApi,
 }
 
 impl OwnDaemonSet {
-    /// The one that this process is a Pod of. Does not wait for the API.
+    /// Creates a handle to the DaemonSet that owns this Pod. Does not wait for the API.
     ///
     /// # Errors
-    /// This process is in no Pod that may use the Kubernetes API.
+    /// Fails if this process is not in a Pod with access to the Kubernetes API.
     pub async fn of_pod(name: DaemonSet) -> anyhow::Result<OwnDaemonSet> {
         OwnDaemonSet::over(client_config().await?, name)
     }
@@ -62,20 +62,20 @@ impl OwnDaemonSet {
         Ok(OwnDaemonSet { name, api })
     }
 
-    /// Its name.
+    /// Returns the DaemonSet's name.
     pub fn name(&self) -> &DaemonSet {
         &self.name
     }
 
-    /// Whether it is gone or about to go.
+    /// Returns whether the DaemonSet has been deleted or is being deleted.
     ///
     /// # Errors
-    /// The API gives no answer from which that follows.
+    /// Fails if the API's response is inconclusive.
     pub async fn is_gone(&self) -> Result<bool, ApiError> {
         match self.api.insist(ASK, || self.api.get::<Object>(&self.name.name)).await {
-            // With foreground deletion it is there until its Pods are gone.
+            // With foreground deletion, the DaemonSet exists until its Pods are deleted.
             Ok(found) => Ok(found.metadata.deletion_timestamp.is_some()),
-            // An uninstall removes the account and its rights as well, maybe before this Pod.
+            // An uninstall also removes the service account and its permissions, possibly before this Pod.
             Err(ApiError::Refused { code: 401 | 403 | 404, .. }) => Ok(true),
             Err(error) => Err(error),
         }

@@ -1,4 +1,4 @@
-//! Events about the StatefulSet. Nothing depends on them.
+//! Best-effort Kubernetes events about the StatefulSet.
 
 use k8s_openapi::api::events::v1::Event;
 use time::OffsetDateTime;
@@ -6,12 +6,12 @@ use time::format_description::well_known::Rfc3339;
 
 use super::Kubernetes;
 
-/// Tells those who look at the StatefulSet what this node does.
+/// Emits a `Normal` event for the StatefulSet.
 pub async fn tell(kubernetes: &Kubernetes, reason: &str, note: &str) {
     write(kubernetes, "Normal", reason, note).await;
 }
 
-/// Warns them, and those who read the log.
+/// Emits a `Warning` event for the StatefulSet, and logs it.
 pub async fn warn(kubernetes: &Kubernetes, reason: &str, note: &str) {
     tracing::warn!(reason, "{note}");
     write(kubernetes, "Warning", reason, note).await;

@@ -1,7 +1,7 @@
-//! The first start of a node: it gets its cluster directory from the Secret.
+//! A node's first start, in which it creates its cluster directory from the Secret.
 //!
-//! Later starts need no API. Meanwhile the node says that it lives and what it waits for, or Kubernetes would start it again
-//! and again.
+//! Later starts do not need the API. While it waits, the node serves health checks that report what it is
+//! waiting for. Otherwise Kubernetes would keep restarting it.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -19,14 +19,14 @@ use super::ClusterSecret;
 use super::trouble::Trouble;
 use crate::cluster::directory::{self, ClusterFiles};
 
-/// The pause between two attempts.
+/// The delay between attempts.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Makes the cluster directory at `dir`, if there is none. Waits for the API as long as need be, and answers questions
-/// about this node's health at `ops` meanwhile.
+/// Creates the cluster directory at `dir` if it does not exist. Waits for the API indefinitely, and meanwhile
+/// serves health checks on `ops`.
 ///
 /// # Errors
-/// The directory cannot be written, or the port is in use.
+/// Fails if the directory cannot be written or the port is in use.
 pub async fn provide_cluster_dir(secret: &ClusterSecret, dir: &Path, ops: SocketAddr) -> anyhow::Result<()> {
     if dir.join("ca.crt").exists() {
         return Ok(());
@@ -69,7 +69,7 @@ async fn wait_for_files(
     }
 }
 
-/// As the ops port answers later, without what is not known yet.
+/// Returns a router that responds like the ops listener, omitting details that are not known yet.
 fn health(waits_for: Arc<Mutex<String>>) -> Router {
     let readyz = move || {
         let why = waits_for.lock().unwrap_or_else(PoisonError::into_inner).clone();

@@ -1,7 +1,8 @@
-//! A cluster is founded once, whatever happens to its volumes.
+//! Ensures that a cluster is bootstrapped only once, even if its volumes are lost.
 //!
-//! The founders write their ids into the cluster's Secret before they start consensus. Nodes that find the ids of others there
-//! found nothing: they wait for those, or for somebody who removes the entry.
+//! The bootstrap nodes write their IDs to the cluster's Secret before they start consensus. Nodes that
+//! find other
+//! IDs there do not bootstrap. They wait for those nodes, or for an operator to remove the record.
 
 use async_trait::async_trait;
 use k8s_openapi::ByteString;
@@ -11,16 +12,16 @@ use super::{ApiError, Kubernetes};
 use crate::cluster::bootstrap::decide::NodeSet;
 use crate::cluster::bootstrap::{Denied, Overseer};
 
-/// The founders as the Secret names them.
+/// Formats the bootstrap nodes as they are stored in the Secret.
 pub(super) fn text(founders: &NodeSet) -> String {
     founders.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
-/// Whether a cluster was born already, and of whom.
+/// Whether a cluster has already been bootstrapped, and by which nodes.
 #[derive(Debug, PartialEq, Eq)]
 enum Born {
     No,
-    /// Of these nodes.
+    /// By these same nodes.
     Same,
     Others(String),
 }
@@ -37,19 +38,19 @@ fn later(error: &ApiError) -> Denied {
     Denied::ForNow(format!("the bootstrap record in the cluster's Secret: {error}"))
 }
 
-/// Decides whether this node may found a cluster.
+/// Decides whether this node may bootstrap a cluster.
 pub struct Founding(pub Kubernetes);
 
 impl Founding {
-    /// Why this node may found no cluster, if that needs a person.
+    /// Returns the reason why this node may not bootstrap, if it needs an operator's attention.
     pub fn held_up(&self) -> Option<String> {
         self.0.held_up.load().as_deref().cloned()
     }
 
-    /// Removes the entry by which this node was refused, for a restore. One that new founders wrote since then stays.
+    /// Removes the bootstrap record that blocked this node, for a restore. A record written since then is kept.
     ///
     /// # Errors
-    /// The API refuses, or does not answer.
+    /// Fails if the API is unreachable or rejects the request.
     pub async fn allow_again(&self) -> Result<(), ApiError> {
         let Some(refused_by) = self.0.held_up.load_full() else { return Ok(()) };
         let Some(found) = self.secret().read().await? else { return Ok(()) };
@@ -118,7 +119,7 @@ impl Overseer for Founding {
                     tracing::info!(nodes = ?founders, "recorded the bootstrap in the cluster's Secret");
                     return Ok(());
                 }
-                // Another founder was faster, and what it wrote is judged now.
+                // Another node wrote first. The next iteration checks its record.
                 Err(error) if error.is_conflict() => {}
                 Err(error) => return Err(later(&error)),
             }

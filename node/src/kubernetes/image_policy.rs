@@ -1,8 +1,10 @@
-//! The policy as an object: while there is an `ImagePolicy` with the name of the StatefulSet, the cluster decides by its `spec`.
+//! Syncs the image policy from the `spec` of the `ImagePolicy` named after the StatefulSet, while it exists.
 //!
-//! The leader proposes it and answers in `status`. Always holds: an object that says what the cluster decides by already makes
-//! no new revision, and a policy stays in force when its object is deleted, because a definition of a kind that vanishes by
-//! mistake takes all objects along.
+//! The leader proposes the policy and reports the result in `status`.
+//!
+//! - **Invariant:** an object that matches the current policy creates no new revision.
+//! - **Invariant:** a policy remains in effect when its object is deleted, because accidentally deleting a
+//!   CustomResourceDefinition deletes all its objects.
 
 mod object;
 mod status;
@@ -26,24 +28,24 @@ use crate::server::admin::policy::{Origin, change, check_level};
 use object::ImagePolicy;
 use status::Outcome;
 
-/// How long the object is watched before it is read anew. A policy that was set in another way meanwhile is replaced then.
+/// The duration of a watch, after which the object is reread and overrides any policy set by other means.
 const WATCH: Duration = Duration::from_secs(30);
-/// The pause before the next attempt.
+/// The delay before a retry.
 const RETRY: Duration = Duration::from_secs(1);
-/// How long somebody who sets a policy waits until it is known whether there is an object.
+/// The time that a policy update waits to learn whether the object exists.
 const ASK: Duration = Duration::from_secs(2);
 
 /// How long the status waits for the webhook's registration before it says that it is pending.
 const REGISTER: Duration = Duration::from_secs(10);
 
-/// On what an outcome depends: the object's id and generation, the revision in force and the feature level.
+/// The inputs of a reconciliation: the object's UID and generation, the current revision and the feature level.
 type Inputs = (Option<String>, i64, Option<u64>, u32);
 
-/// Follows the `ImagePolicy`.
+/// The controller for the `ImagePolicy` object.
 pub struct PolicyObject(pub Kubernetes);
 
 impl PolicyObject {
-    /// Takes the policy from its object while this node leads. Never returns.
+    /// Syncs the policy from its object while this node is the leader. Never returns.
     pub async fn keep(
         self,
         metadata: Metadata,
@@ -70,7 +72,7 @@ impl PolicyObject {
         seen: &mut Option<Inputs>,
     ) -> Result<(), String> {
         let objects = match self.0.api.watch::<ImagePolicy>(&self.0.names.set, WATCH).await {
-            // The kind is not defined, so nobody can have made an object of it.
+            // The CustomResourceDefinition is not installed, so no object can exist.
             Err(error) if error.is_absent() => {
                 sleep(WATCH).await;
                 return Ok(());
@@ -98,7 +100,7 @@ impl PolicyObject {
         Ok(())
     }
 
-    /// Makes the object the cluster's policy, and writes into it what came of that.
+    /// Sets the cluster's policy from the object, and writes the outcome to its status.
     async fn take(
         &self,
         object: &ImagePolicy,
@@ -152,7 +154,7 @@ impl PolicyObject {
         let (view, spec) = (metadata.local(), object.spec.clone());
         let current = view.policy().map_err(|error| error.to_string())?;
         let stays = current.as_ref().map(|row| row.revision);
-        // A large policy takes long.
+        // Parsing a large policy is slow.
         let read = tokio::task::spawn_blocking(move || {
             let text = object::document(&spec)?;
             let same = current.filter(|row| object::says(&row.document, &spec)).map(|row| row.revision);
@@ -172,7 +174,7 @@ impl PolicyObject {
         if let Err(early) = check_level(metadata, &policy) {
             return Ok(Outcome::Refused { why: vec![early.to_string()], stays });
         }
-        // Only over the policy that was read: a leader that was suspended meanwhile must not bring back an older one.
+        // Compare and set, so that a leader that was suspended in the meantime cannot restore an older policy.
         let base = Some(stays.unwrap_or_default());
         match change(metadata, explainer, &self.0.names.shown_policy(), base, text, &policy).await {
             Ok((applied, warnings)) => Ok(Outcome::Accepted { revision: applied.index, warnings }),
@@ -183,7 +185,7 @@ impl PolicyObject {
         }
     }
 
-    /// Whether the policy comes from an object, so that nobody sets it in another way.
+    /// Returns whether the policy is managed by an object, in which case it must not be set by other means.
     pub async fn origin(&self) -> Origin {
         let names = &self.0.names;
         let object = names.shown_policy();
@@ -199,13 +201,13 @@ impl PolicyObject {
 }
 
 impl ImagePolicy {
-    /// Whether it is not being deleted.
+    /// Returns whether the object is not being deleted.
     fn stays(&self) -> bool {
         self.metadata.deletion_timestamp.is_none()
     }
 }
 
-/// A mistake with its field in the object. Line and column are those of a text that nobody wrote.
+/// Formats a validation error with its field path. Line and column are omitted, as they refer to generated text.
 fn in_spec(mistake: &Invalid) -> String {
     let dot = if mistake.field.is_empty() { "" } else { "." };
     format!("spec{dot}{}: {}", mistake.field, mistake.why)

@@ -1,24 +1,24 @@
-//! What the present policy asks of Kubernetes.
+//! The current policy's requirements on Kubernetes, and its enforcement status.
 
 use trow_api_policy::image_policy::Policy;
 use trow_raft_state::View;
 
-/// What a policy does.
+/// The properties of a policy that affect the Kubernetes integration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Traits {
-    /// Somewhere it keeps Pods from running. Elsewhere it warns or takes notes, and every Pod runs.
+    /// Whether any part of the policy denies Pods. Otherwise it only warns or audits.
     pub(super) denies: bool,
-    /// It depends on labels of namespaces.
+    /// Whether the policy depends on namespace labels.
     pub(super) uses_labels: bool,
 }
 
-/// The traits of the present policy. It is parsed once for each revision and in a thread of its own, since a large one takes
-/// long.
+/// A cache of the current policy's traits. Each revision is parsed once, on a blocking thread, because a large
+/// policy is slow to parse.
 #[derive(Default)]
 pub(super) struct InForce(Option<(u64, Traits)>);
 
 impl InForce {
-    /// None while there is no policy.
+    /// Returns the current policy's traits, or `None` if no policy is set.
     pub(super) async fn traits(&mut self, view: &View) -> Result<Option<Traits>, String> {
         let Some(revision) = view.policy_revision().map_err(|error| error.to_string())? else {
             return Ok(None);
@@ -29,7 +29,7 @@ impl InForce {
         let Some(row) = view.policy().map_err(|error| error.to_string())? else { return Ok(None) };
         let read = move || match Policy::parse(&String::from_utf8_lossy(&row.document)) {
             Ok(policy) => Traits { denies: policy.is_enforcing(), uses_labels: policy.uses_labels() },
-            // One that this version cannot read denies everything.
+            // A policy that this version cannot parse denies everything.
             Err(_) => Traits { denies: true, uses_labels: false },
         };
         let found = tokio::task::spawn_blocking(read).await.map_err(|error| error.to_string())?;
@@ -43,18 +43,18 @@ impl InForce {
 pub enum Enforcement {
     /// The nodes serve no webhook.
     Disabled,
-    /// Something else registers it.
+    /// The webhook is registered externally.
     Unmanaged,
     /// This node has not tried to register it yet.
     Pending,
-    /// It is registered as this revision of the policy requires.
+    /// The webhook is registered as this policy revision requires.
     Registered(u64),
-    /// It is not registered for this revision, for this reason.
+    /// The webhook is not registered for this revision, for the given reason.
     Missing(u64, String),
 }
 
 impl Enforcement {
-    /// Why `revision` is not enforced, if it is not. `None` while that is unknown.
+    /// Returns `Ok` if `revision` is enforced, the reason if it is not, or `None` while that is unknown.
     pub(super) fn of(&self, revision: u64) -> Option<Result<(), String>> {
         match self {
             Enforcement::Disabled => Some(Err("the admission webhook is disabled".to_owned())),

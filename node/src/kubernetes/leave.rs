@@ -1,15 +1,16 @@
-//! Whether a node that is told to stop leaves the cluster for good.
+//! Decides whether a stopping node leaves the cluster permanently.
 //!
-//! In doubt it comes back: that it is scaled away must be certain, because leaving cannot be taken back.
+//! When in doubt, the node assumes that it will return. Leaving is irreversible, so a scale-down must
+//! be certain.
 
 use std::time::Duration;
 
 use super::{ApiError, Kubernetes};
 
-/// How long a node that stops asks whether it is to leave.
+/// How long a stopping node retries the check for a scale-down.
 const ASK: Duration = Duration::from_secs(5);
 
-/// Whether the StatefulSet wants other Pods and not this one. Any answer but yes is a no, and so is none.
+/// Returns whether a scale-down has removed this Pod while keeping others. Returns false on any error.
 pub async fn is_scaled_away(kubernetes: &Kubernetes) -> bool {
     match kubernetes.ask_scale_within(ASK).await {
         Ok(scale) => scale.is_scaled_away(kubernetes.names.ordinal),
@@ -20,7 +21,8 @@ pub async fn is_scaled_away(kubernetes: &Kubernetes) -> bool {
     }
 }
 
-/// Whether a new Pod will replace this one, unlike in an uninstall or after scaling down. Assumed if the API is unreachable.
+/// Returns whether a new Pod will replace this one, unlike in an uninstall or after scaling down. This is
+/// assumed if the API is unreachable.
 pub async fn is_replaced(kubernetes: &Kubernetes) -> bool {
     match kubernetes.ask_scale().await {
         Ok(scale) if scale.stops() || scale.is_scaled_away(kubernetes.names.ordinal) => false,
@@ -29,9 +31,10 @@ pub async fn is_replaced(kubernetes: &Kubernetes) -> bool {
     }
 }
 
-/// Whether the other nodes stop too, so that a node that leaves would wait for them in vain.
+/// Returns whether the other nodes are also stopping, in which case a drain could never finish.
 ///
-/// An uninstall takes the StatefulSet and our rights away. Growing the volumes takes the StatefulSet too, but not the quorum.
+/// An uninstall removes the StatefulSet and Trow's permissions. Expanding the volumes also deletes the
+/// StatefulSet, but preserves the quorum.
 pub async fn do_all_stop(kubernetes: &Kubernetes, has_quorum: bool) -> bool {
     if let Some(scale) = *kubernetes.scale.borrow() {
         return scale.replicas <= 0 || (scale.is_deleted && !has_quorum);

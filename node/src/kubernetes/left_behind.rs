@@ -1,7 +1,7 @@
-//! The leader lets members leave whose Pods are gone for good and that could not say so themselves.
+//! The leader drains members whose Pods were removed by a scale-down before they could leave.
 //!
-//! They were killed while they left, or stopped while the API was away. They are set draining and never removed, so a blob
-//! that only such a member has keeps its place in the cluster.
+//! Such members were killed while draining, or stopped while the API was unreachable. They are drained and never
+//! forcibly removed, so the cluster keeps track of blobs that only they have.
 
 use std::time::{Duration, Instant};
 
@@ -16,10 +16,11 @@ use super::trouble::Trouble;
 use super::{Kubernetes, leads};
 use crate::server::admin::members::nobody_takes_over;
 
-/// How often the leader looks.
+/// The interval between the leader's checks.
 const LOOK: Duration = Duration::from_secs(5);
 
-/// A member to set draining: its Pod is not wanted, and it has been silent for the grace.
+/// Finds a member to drain: its Pod was removed by a scale-down, and it has been unreachable for the
+/// grace period.
 fn left_behind<'m>(
     members: &'m [Member],
     set: &str,
@@ -35,7 +36,7 @@ fn left_behind<'m>(
     })
 }
 
-/// Looks for such members while this node leads. Never returns.
+/// Drains orphaned members while this node is the leader. Never returns.
 pub async fn finish_leaving(kubernetes: Kubernetes, metadata: Metadata, silence: SinceContact) {
     let (started, mut trouble) = (Instant::now(), Trouble::default());
     loop {

@@ -1,12 +1,12 @@
-//! The names of this node's objects, which all follow from that of its StatefulSet.
+//! The names of this node's Kubernetes objects, all derived from the name of its StatefulSet.
 
 use trow_api_admin::pod_name::ordinal;
 
-/// Where this node is in Kubernetes.
+/// This node's identity in Kubernetes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Names {
     pub(super) namespace: String,
-    /// The StatefulSet, the disruption budget, and the policy as an object.
+    /// The name of the StatefulSet, which the PodDisruptionBudget and the `ImagePolicy` share.
     pub(super) set: String,
     /// This node's Pod.
     pub(super) pod: String,
@@ -14,7 +14,7 @@ pub(super) struct Names {
     pub(super) ordinal: i32,
 }
 
-/// The Pod is none of the StatefulSet.
+/// The error for a Pod that does not belong to the StatefulSet.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the Pod name {pod:?} does not match the StatefulSet {set} ({set}-0, {set}-1 and so on): correct \
@@ -36,23 +36,23 @@ impl Names {
         })
     }
 
-    /// The objects that belong to no namespace.
+    /// Returns the name of the cluster-scoped objects.
     pub(super) fn wide(&self) -> String {
         format!("{}.{}", self.set, self.namespace)
     }
 
-    /// The Secret with the cluster's keys.
+    /// Returns the name of the Secret with the cluster's keys.
     pub(super) fn secret(&self) -> String {
         format!("{}-cluster", self.set)
     }
 
-    /// That Secret, for messages.
+    /// Returns the Secret's name for use in messages.
     pub(super) fn shown_secret(&self) -> String {
         format!("Secret {}/{}", self.namespace, self.secret())
     }
 
-    /// The object that the policy may come from, for messages, and as whoever sets that policy. No user has white space in
-    /// the name.
+    /// Returns the `ImagePolicy`'s name, for messages and as the actor that sets the policy. It cannot collide with
+    /// a user name, which never contains whitespace.
     pub(super) fn shown_policy(&self) -> String {
         format!("ImagePolicy {}/{}", self.namespace, self.set)
     }

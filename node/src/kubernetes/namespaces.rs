@@ -1,7 +1,8 @@
-//! The labels of namespaces, for policies that ask for some.
+//! Provides namespace labels for policies that use them.
 //!
-//! While there is such a policy each node watches the metadata of all namespaces, so that a review waits for no question. What
-//! the watch has not told, or cannot tell because it was interrupted, is asked for within the review.
+//! While such a policy is set, each node watches the metadata of all namespaces, so that admission
+//! reviews do not
+//! wait for the API. On a cache miss, or after the watch was interrupted, the review queries the API itself.
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -22,19 +23,19 @@ use super::in_force::InForce;
 use super::trouble::Trouble;
 use super::{ApiError, Kubernetes};
 
-/// How often it is looked whether the policy asks for labels.
+/// The interval at which to check whether the policy uses labels.
 const LOOK: Duration = Duration::from_secs(1);
-/// After this time the API ends the watch, which then begins anew. It bounds how long an old label may count if the connection
-/// died and nobody noticed.
+/// The duration of a watch, after which it is restarted. This bounds the staleness of labels if the connection
+/// dies unnoticed.
 const WATCH: Duration = Duration::from_secs(30);
-/// How much later the API may end it.
+/// The additional time allowed for the API to end a watch.
 const LATE: Duration = Duration::from_secs(5);
 
-/// The labels that the present watch has told, by namespace.
+/// The labels received by the current watch, by namespace.
 #[derive(Default)]
 pub(super) struct Watched {
     labels: Mutex<HashMap<String, Labels>>,
-    /// The API refused the last question about namespaces for lack of the right.
+    /// Whether the API denied the last namespace request for lack of permission.
     is_forbidden: AtomicBool,
 }
 
@@ -49,11 +50,11 @@ impl Watched {
     }
 }
 
-/// Knows the labels of namespaces.
+/// The source of namespace labels.
 pub struct NamespaceLabels(pub Kubernetes);
 
 impl NamespaceLabels {
-    /// Finds out whether this node may read namespaces, so that whoever sets a policy with labels is warned if not.
+    /// Checks whether this node may read namespaces, so that setting a policy with labels can warn if it may not.
     pub async fn check_right(&self) {
         let api = &self.0.api;
         self.note_right(&api.ask(api.everywhere::<Namespace>().get_metadata(&self.0.names.namespace)).await);
@@ -64,7 +65,7 @@ impl NamespaceLabels {
         self.0.namespaces.is_forbidden.store(is_forbidden, Ordering::Relaxed);
     }
 
-    /// Watches the namespaces while the policy asks for labels. Never returns.
+    /// Watches namespaces while the policy uses labels. Never returns.
     pub async fn watch(self, metadata: Metadata) {
         let (mut policy, mut trouble) = (InForce::default(), Trouble::default());
         loop {
@@ -76,7 +77,7 @@ impl NamespaceLabels {
                 self.0.namespaces.all().clear();
                 trouble.note("watch namespace labels", &ended);
                 if ended.is_err_and(|error| !error.may_pass()) {
-                    // The right is missing. Each review that needs a label asks, and says so.
+                    // The permission is missing. Each review that needs a label queries the API and reports the error.
                     sleep(WATCH).await;
                 }
             }
@@ -84,7 +85,7 @@ impl NamespaceLabels {
         }
     }
 
-    /// Notes all labels as they are and as they change, until the API ends the watch.
+    /// Lists all labels and applies changes to them until the API ends the watch.
     async fn follow_namespaces(&self) -> Result<(), ApiError> {
         let (api, watched) = (&self.0.api, &self.0.namespaces);
         let namespaces = api.everywhere::<Namespace>();
@@ -95,7 +96,7 @@ impl NamespaceLabels {
             watched.all().insert(metadata.name.unwrap_or_default(), metadata.labels.unwrap_or_default());
         }
         let params = WatchParams::default().timeout(u32::try_from(WATCH.as_secs()).unwrap_or(u32::MAX));
-        // Without a version the API would begin with what there is, but not with every etcd.
+        // A watch without a version should start with the current state, but does not with every etcd.
         let version = there.metadata.resource_version.unwrap_or_default();
         let events = api.ask(namespaces.watch_metadata(&params, &version)).await?;
         let mut events = pin!(events.take_until(sleep(WATCH + LATE)));
@@ -117,7 +118,7 @@ impl NamespaceLabels {
 }
 
 async fn uses_labels(policy: &mut InForce, metadata: &Metadata) -> bool {
-    // A state that cannot be read ends the process elsewhere.
+    // An unreadable metadata store terminates the process elsewhere.
     policy.traits(&metadata.local()).await.is_ok_and(|traits| traits.is_some_and(|traits| traits.uses_labels))
 }
 

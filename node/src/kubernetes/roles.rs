@@ -1,7 +1,7 @@
-//! Rights from the Roles of Kubernetes: the leader watches them and their bindings, and proposes the rules that they amount to.
+//! Permissions from Kubernetes RBAC. The leader watches Roles and bindings, and proposes the equivalent rules.
 //!
-//! Always holds: rules are proposed only from complete lists of all four kinds, so while the API is away or refuses the last
-//! translation stays in force. No request of a client waits for the API.
+//! **Invariant:** rules are proposed only from complete lists of all four kinds, so the last translation remains
+//! in effect while the API is unreachable or denies access. No client request waits for the API.
 
 mod fit;
 mod objects;
@@ -25,24 +25,24 @@ use super::{ApiError, Kubernetes, leads};
 use objects::{Kind, Objects};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
-/// Who the log shows as the author.
+/// The actor recorded in the log.
 const ACTOR: &str = "kubernetes";
-/// How often changes are looked for. Those that come in between are proposed together.
+/// The interval between checks for changes. Changes within an interval are proposed together.
 const LOOK: Duration = Duration::from_millis(500);
-/// The pause before all is listed again.
+/// The delay before relisting.
 const RETRY: Duration = Duration::from_secs(3);
 
-/// What the watches have told since they began.
+/// The objects received since the watches started.
 #[derive(Default)]
 struct Known {
-    /// Shared with a translation that is under way.
+    /// Shared with any translation in progress.
     objects: Arc<Objects>,
     is_listed: [bool; Kind::ALL.len()],
-    /// How often `objects` changed.
+    /// The number of changes to `objects`.
     changes: u64,
 }
 
-/// Keeps the agreed rules of the Roles as Kubernetes has them.
+/// Keeps the rules in the metadata in sync with the Kubernetes Roles.
 pub struct RoleWatch {
     kubernetes: Kubernetes,
     metadata: Metadata,
@@ -52,23 +52,23 @@ pub struct RoleWatch {
     known: Mutex<Known>,
 }
 
-/// What the log has said and is not to say again.
+/// The conditions already logged, to avoid repeating them.
 #[derive(Default)]
 struct Told {
-    /// That the Roles cannot be read, with the remedy.
+    /// The remedy that was logged for unreadable Roles.
     unread: Option<&'static str>,
-    /// How many bindings are left out.
+    /// The number of omitted bindings.
     left_out: usize,
     trouble: Trouble,
 }
 
 impl RoleWatch {
-    /// Nothing is watched before [`RoleWatch::run`].
+    /// Creates the watcher, which does nothing until [`RoleWatch::run`].
     pub fn new(kubernetes: Kubernetes, metadata: Metadata, rules: CurrentRules, is_on: bool) -> RoleWatch {
         RoleWatch { kubernetes, metadata, rules, is_on, known: Mutex::default() }
     }
 
-    /// Translates while this node leads and the access document believes the tokens of Kubernetes. Never returns.
+    /// Syncs the rules while this node is the leader and the access policy trusts Kubernetes tokens. Never returns.
     pub async fn run(self) {
         let mut told = Told::default();
         loop {
@@ -84,7 +84,7 @@ impl RoleWatch {
                     }
                     sleep(RETRY).await;
                 }
-                // Or a binding that is deleted meanwhile would count again when the issuer comes back.
+                // Otherwise a binding deleted in the meantime would apply again when the provider is re-enabled.
                 Some(false) => {
                     told.trouble.note("clear permissions from Kubernetes Roles", &self.forget().await)
                 }
@@ -94,9 +94,9 @@ impl RoleWatch {
         }
     }
 
-    /// None unless this node leads.
+    /// Returns whether Roles should be synced, or `None` if this node is not the leader.
     fn is_wanted(&self) -> Option<bool> {
-        // A state that cannot be read ends the process elsewhere.
+        // An unreadable metadata store terminates the process elsewhere.
         let rules = leads(&self.metadata).then(|| self.rules.get().ok())??;
         Some(self.is_on && rules.issuers().iter().any(OidcProvider::is_kubernetes))
     }
@@ -105,7 +105,7 @@ impl RoleWatch {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Ends when the watch of any kind does.
+    /// Watches all four kinds until any watch ends.
     async fn watch(&self) -> Result<(), ApiError> {
         let watches = Kind::ALL.map(|kind| {
             Box::pin(async move {
@@ -116,7 +116,7 @@ impl RoleWatch {
         select_all(watches).await.0
     }
 
-    /// Proposes what is known whenever it changes, for as long as that is wanted.
+    /// Proposes the rules whenever the objects change, for as long as they should be synced.
     async fn keep(&self, told: &mut Told) {
         let mut agreed = None;
         while self.is_wanted() == Some(true) {
@@ -125,7 +125,7 @@ impl RoleWatch {
                 if told.unread.take().is_some() {
                     tracing::info!("Kubernetes Roles are readable again");
                 }
-                // The revision too: a former leader that was suspended may have proposed an older translation.
+                // Compare the revision too: a suspended former leader may have proposed an older translation.
                 let revision = self.metadata.local().access_versions().map(|versions| versions.roles);
                 let inputs = Some((changes, revision.ok()));
                 if inputs != agreed {
@@ -140,7 +140,7 @@ impl RoleWatch {
 
     async fn translate(&self, objects: Arc<Objects>, told: &mut Told) -> anyhow::Result<()> {
         let in_force = self.in_force()?;
-        // Thousands of bindings take long.
+        // Translating thousands of bindings is slow.
         let (fitted, in_force) =
             tokio::task::spawn_blocking(move || (fit::document(&objects, &in_force, POLICY_MAX), in_force))
                 .await?;
@@ -193,7 +193,7 @@ impl Known {
 }
 
 impl Told {
-    /// By the remedy and not by the cause, which differs with the kind whose watch happened to end first.
+    /// Logs a read failure. Deduplicates by remedy, because the cause depends on which watch happened to end first.
     fn cannot_read(&mut self, error: &ApiError) {
         let remedy = match error.may_pass() {
             true => "check that the API server is running and that no NetworkPolicy blocks access to it",

@@ -1,16 +1,16 @@
-//! What the StatefulSet asks for, and what follows for each of its Pods.
+//! The StatefulSet's desired scale, and its consequences for each Pod.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 
-/// The most nodes that begin a cluster. Others join, so that one that finds no machine holds nothing up.
+/// The maximum number of bootstrap nodes. The rest join later, so an unschedulable one blocks nothing.
 const FOUNDERS_MAX: i32 = 3;
 
-/// Which Pods a StatefulSet asks for.
+/// The desired Pods of a StatefulSet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Scale {
-    /// The number of the first Pod.
+    /// The ordinal of the first Pod.
     pub(super) start: i32,
-    /// How many Pods there should be.
+    /// The desired number of Pods.
     pub(super) replicas: i32,
     /// Whether the set itself is being deleted.
     pub(super) is_deleted: bool,
@@ -22,32 +22,32 @@ impl Scale {
         let start = spec.and_then(|spec| spec.ordinals.as_ref()).and_then(|ordinals| ordinals.start);
         Scale {
             start: start.unwrap_or(0),
-            // Without a number Kubernetes takes one.
+            // Kubernetes defaults to one replica.
             replicas: spec.and_then(|spec| spec.replicas).unwrap_or(1),
             is_deleted: set.metadata.deletion_timestamp.is_some(),
         }
     }
 
-    /// The position of a Pod among those that are asked for.
+    /// Returns a Pod's position among the desired Pods.
     fn position(&self, ordinal: i32) -> Option<i32> {
         let position = ordinal.checked_sub(self.start)?;
         (0..self.replicas).contains(&position).then_some(position)
     }
 
-    /// With how many nodes the Pod begins a new cluster, itself included; none if it only joins one.
+    /// Returns the number of nodes that this Pod bootstraps with, including itself, or `None` if it only joins.
     pub(super) fn founders(&self, ordinal: i32) -> Option<usize> {
         let founders = self.replicas.min(FOUNDERS_MAX);
         let founds = !self.is_deleted && self.position(ordinal)? < founders;
         founds.then(|| usize::try_from(founders).ok())?
     }
 
-    /// Whether the Pod is gone for good. It is not while the set is being deleted or has no Pods at all, because both are
-    /// how people stop a cluster that they start again later.
+    /// Returns whether a scale-down has permanently removed the Pod. Deleting the set or scaling it to zero does not
+    /// count, because both are ways to stop a cluster temporarily.
     pub(super) fn is_scaled_away(&self, ordinal: i32) -> bool {
         !self.is_deleted && self.replicas > 0 && self.position(ordinal).is_none()
     }
 
-    /// Whether all Pods are to stop.
+    /// Returns whether all Pods are being stopped.
     pub(super) fn stops(&self) -> bool {
         self.is_deleted || self.replicas <= 0
     }

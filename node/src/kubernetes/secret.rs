@@ -1,8 +1,11 @@
-//! The Secret with the cluster's keys, by which new nodes find into the cluster.
+//! The Secret with the cluster's keys, which new nodes need in order to join.
 //!
-//! The first node that starts makes it. Each node keeps a copy in its cluster directory, and the leader puts back what is
-//! missing. A node that never was in a cluster follows the Secret, so keys that it made while the Secret of a living cluster was
-//! gone do no harm. Always holds: keys by which a cluster was founded are never replaced, and nothing is deleted.
+//! The first node to start creates it. Each node keeps a copy in its cluster directory, and the leader restores
+//! missing entries. A node that has never been a member adopts the Secret's keys, so keys that it
+//! generated while
+//! a running cluster's Secret was missing are harmless.
+//!
+//! **Invariant:** the keys that a cluster was bootstrapped with are never replaced, and nothing is deleted.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,38 +21,39 @@ use super::trouble::Trouble;
 use super::{ApiError, Kubernetes, founding, leads};
 use crate::cluster::directory::{self, ClusterFiles};
 
-/// The entry that says which nodes founded the cluster.
+/// The key of the bootstrap record, which lists the nodes that bootstrapped the cluster.
 pub(super) const BIRTH: &str = "birth";
-/// How often the leader looks whether the Secret is complete.
+/// The interval at which the leader checks that the Secret is complete.
 const LOOK: Duration = Duration::from_secs(30);
-/// How often a node looks whether it leads.
+/// The interval at which a node checks whether it is the leader.
 const LEADS: Duration = Duration::from_secs(1);
-/// How often a node without a cluster looks whether the Secret has other keys.
+/// The interval at which a node without a cluster checks the Secret for new keys.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
-/// How long a node that starts waits for the administrator's present token.
+/// The time that a starting node waits for the current admin token.
 const ASK: Duration = Duration::from_secs(2);
 
 /// The entries of a Secret.
 pub(super) type Data = BTreeMap<String, ByteString>;
 
-/// What is to be done about the Secret.
+/// The action needed to reconcile the Secret.
 #[derive(Debug, PartialEq)]
 enum Correction {
     Nothing,
     Write(Data),
-    /// It has the keys of another cluster, which was founded with them.
+    /// The Secret contains the keys of another, already bootstrapped cluster.
     Foreign,
 }
 
-/// The entry [`BIRTH`] as a member would write it.
+/// The [`BOOTSTRAP_KEY`] entry as a member would write it.
 enum Birth {
-    /// The founders are not known any more, and an entry that is there stays.
+    /// The bootstrap nodes are no longer known, so an existing record is kept.
     IfMissing(String),
-    /// The node that began the cluster by a recovery or a restore. It takes the place of the old cluster's founders.
+    /// The node that created the cluster by a recovery or restore, which replaces the old cluster's record.
     Replacing(String),
 }
 
-/// Compares what was found with what a member knows. `copy` is its cluster directory, or none if nodes get that in another way.
+/// Compares the Secret with a member's state. `copy` is its cluster directory, or `None` if that is provided
+/// externally.
 fn correction(found: Option<&Data>, copy: Option<&ClusterFiles>, birth: &Birth) -> Correction {
     let (Birth::IfMissing(nodes) | Birth::Replacing(nodes)) = birth;
     let mut all = copy.map(entries).unwrap_or_default();
@@ -58,7 +62,7 @@ fn correction(found: Option<&Data>, copy: Option<&ClusterFiles>, birth: &Birth) 
     let same =
         |name: &str| found.get(name).is_none_or(|there| all.get(name).is_none_or(|ours| ours == there));
     if !ClusterFiles::KEYS.into_iter().all(same) {
-        // A node without data made new keys while the Secret was gone. Nobody was founded with them.
+        // A node without data generated new keys while the Secret was missing. No cluster uses them.
         return if found.contains_key(BIRTH) { Correction::Foreign } else { Correction::Write(all) };
     }
     all.extend(found.clone());
@@ -72,7 +76,7 @@ fn entries(files: &ClusterFiles) -> Data {
     files.iter().map(|(name, text)| (name.to_owned(), ByteString(text.into()))).collect()
 }
 
-/// The cluster directory in a Secret.
+/// Extracts the cluster directory from a Secret.
 fn files(data: &Data, shown: &str) -> Result<ClusterFiles, String> {
     let missing: Vec<&str> =
         ClusterFiles::NAMES.into_iter().filter(|name| !data.contains_key(*name)).collect();
@@ -94,7 +98,7 @@ fn files(data: &Data, shown: &str) -> Result<ClusterFiles, String> {
 pub struct ClusterSecret(pub Kubernetes);
 
 impl ClusterSecret {
-    /// The cluster's Secret, if there is one.
+    /// Reads the cluster's Secret, if it exists.
     pub(super) async fn read(&self) -> Result<Option<Secret>, ApiError> {
         match self.0.api.get::<Secret>(&self.0.names.secret()).await {
             Err(error) if error.is_absent() => Ok(None),
@@ -102,7 +106,7 @@ impl ClusterSecret {
         }
     }
 
-    /// Makes the Secret, or changes the one that was found. Fails if somebody else does so at the same time.
+    /// Creates the Secret, or updates `found`. Fails on a concurrent write.
     pub(super) async fn write(&self, found: Option<Secret>, data: Data) -> Result<(), ApiError> {
         let (api, name) = (&self.0.api, self.0.names.secret());
         let Some(found) = found else {
@@ -114,7 +118,7 @@ impl ClusterSecret {
         api.ask(api.here::<Secret>().replace(&name, &PostParams::default(), &secret)).await.map(|_| ())
     }
 
-    /// The cluster directory from the Secret. If there is no Secret, a node that may found the cluster makes it.
+    /// Reads the cluster directory from the Secret. If there is no Secret, a bootstrap node creates it.
     pub(super) async fn read_or_make_files(&self) -> Result<ClusterFiles, String> {
         let shown = self.0.names.shown_secret();
         let read = async || {
@@ -143,8 +147,8 @@ impl ClusterSecret {
         }
     }
 
-    /// Takes the administrator's token from the Secret, where people change it, into the cluster directory at `dir`. Without an
-    /// answer the node starts with the one that it has.
+    /// Copies the admin token from the Secret, where operators change it, to the cluster directory at `dir`.
+    /// If the API does not respond, the node starts with its existing token.
     pub async fn take_token(&self, dir: &Path) {
         let shown = self.0.names.shown_secret();
         let Ok(Ok(Some(found))) = timeout(ASK, self.read()).await else { return };
@@ -161,7 +165,7 @@ impl ClusterSecret {
         }
     }
 
-    /// Returns when the Secret has other keys than `copy`, the cluster directory of a node that has no cluster yet.
+    /// Waits until the Secret's keys differ from `copy`, the cluster directory of a node without a cluster.
     pub async fn keys_replaced(&self, copy: &ClusterFiles) {
         let shown = self.0.names.shown_secret();
         loop {
@@ -174,7 +178,7 @@ impl ClusterSecret {
         }
     }
 
-    /// Has the leader put back what is missing in the Secret. `copy` is as for [`correction`]. Never returns.
+    /// Restores missing entries while this node is the leader. `copy` is as for [`correction`]. Never returns.
     pub async fn keep(self, metadata: Metadata, copy: Option<ClusterFiles>) {
         let mut trouble = Trouble::default();
         loop {
@@ -196,7 +200,7 @@ impl ClusterSecret {
         if members.is_empty() {
             return Ok(());
         }
-        // Any entry keeps a new cluster from being founded.
+        // Any record prevents a new cluster from being bootstrapped.
         let founder = metadata.local().founder().map_err(|error| error.to_string())?;
         let birth = match founder {
             Some(founder) => Birth::Replacing(founding::text(&[founder].into())),

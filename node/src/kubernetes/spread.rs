@@ -1,4 +1,4 @@
-//! Warns when the scheduler has put nodes together that should fail apart.
+//! Warns when the scheduler has placed several Trow nodes in the same zone.
 
 use std::time::Duration;
 
@@ -8,10 +8,11 @@ use trow_raft_consensus::Metadata;
 
 use super::{Kubernetes, events, leads};
 
-/// How often the leader looks.
+/// The interval between the leader's checks.
 const LOOK: Duration = Duration::from_secs(10);
 
-/// Writes an event whenever other nodes share a zone than before, while this node leads. Never returns.
+/// Emits an event whenever the set of nodes that share a zone changes, while this node is the leader.
+/// Never returns.
 pub async fn watch_spread(kubernetes: Kubernetes, metadata: Metadata) {
     let mut told = None;
     loop {

@@ -1,19 +1,19 @@
-//! Logs the failures of a task that tries again and again.
+//! Deduplicated logging for the failures of a retrying task.
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
-/// How often the same trouble is logged again.
+/// The interval at which the same failure is logged again.
 const REPEAT: Duration = Duration::from_secs(600);
 
-/// Logs what cannot be done, once for each reason and now and then again.
+/// Logs a failure when its cause changes, and periodically while it persists.
 #[derive(Default)]
 pub(super) struct Trouble {
     last: Option<(String, Instant)>,
 }
 
 impl Trouble {
-    /// Notes how it went to do `what`, as in "look at the StatefulSet".
+    /// Records the result of the operation `what`, such as "read the StatefulSet".
     pub(super) fn note<T>(&mut self, what: &str, result: &Result<T, impl Display>) {
         let Err(error) = result else {
             if self.last.take().is_some() {

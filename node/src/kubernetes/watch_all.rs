@@ -1,4 +1,4 @@
-//! Follows all objects of a kind, in all namespaces: a list in pages, then watches that go on from it.
+//! Lists and watches all objects of a kind across all namespaces: a paginated list, followed by watches.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -10,26 +10,26 @@ use trow_raft_consensus::Metadata;
 
 use super::{ApiError, Kubernetes, leads};
 
-/// After so many seconds the API ends a watch. That shows that it is still there.
+/// The server-side watch timeout in seconds. A clean end shows that the API is still reachable.
 const WATCH: u32 = 30;
-/// How long a kind counts as known after the API last answered.
+/// How long the objects of a kind count as current after the API last responded.
 const FRESH: Duration = Duration::from_secs(WATCH as u64 + 10);
-/// The least time from one watch to the next.
+/// The minimum interval between watches.
 const PAUSE: Duration = Duration::from_secs(5);
-/// How many objects are listed at a time.
+/// The page size for lists.
 const PAGE: u32 = 200;
 
-/// What is learnt about a kind.
+/// An update from a watch.
 pub(super) enum Seen<'a> {
-    /// An object is there, or has changed.
+    /// An object exists or has changed.
     Object(&'a DynamicObject),
     Deleted(&'a DynamicObject),
-    /// All objects were told, and changes will be until this time.
+    /// All objects have been reported, and changes will be until this time.
     AllUntil(Instant),
 }
 
 impl Kubernetes {
-    /// Lists the objects of a kind, and follows them until this node leads no more or they must be listed again.
+    /// Lists the objects of a kind and watches them until this node loses leadership or a relist is needed.
     pub(super) async fn watch_all(
         &self,
         (group, kind): (&str, &str),
@@ -64,13 +64,13 @@ impl Kubernetes {
                         object.metadata.resource_version
                     }
                     WatchEvent::Bookmark(mark) => Some(mark.metadata.resource_version),
-                    // The version is too old to go on from.
+                    // The resource version has expired.
                     WatchEvent::Error(status) if status.code == 410 => return Ok(()),
                     WatchEvent::Error(status) => return Err(ApiError::of(kube::Error::Api(status))),
                 };
                 version = seen.unwrap_or(version);
             }
-            // An API that ends each watch at once is not asked without a pause.
+            // Avoid a busy loop if the API ends each watch immediately.
             sleep_until(began + PAUSE).await;
         }
         Ok(())

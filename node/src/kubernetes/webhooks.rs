@@ -1,7 +1,11 @@
-//! The webhook configurations: filled in while a policy is in force, and emptied when it is not or when Trow goes.
+//! Manages the webhook configurations. They are populated while a policy is set, and cleared when there is none
+//! or Trow is being stopped.
 //!
-//! The chart owns the objects, and the leader their `webhooks`. Always holds: a webhook that nobody answers is not left behind,
-//! and what others add to our entries stays until we have something new to say.
+//! The chart owns the objects, and the leader owns their `webhooks` field.
+//!
+//! **Invariant:** no webhook is left registered without a server. Additions that others make to Trow's
+//! entries are
+//! preserved until Trow's own configuration changes.
 
 use std::fmt::Debug;
 use std::path::PathBuf;
@@ -31,19 +35,19 @@ use crate::config::Webhooks;
 use crate::server::webhook_tls::{Trust, TrustError};
 use crate::watch;
 
-/// How often the leader looks. When a namespace is deleted, Kubernetes waits 5 s before it takes away what is in it
-/// (`namespaceDeletionGracePeriod`), our rights included.
+/// The interval between the leader's checks. When a namespace is deleted, Kubernetes waits 5 s
+/// (`namespaceDeletionGracePeriod`) before deleting its contents, including Trow's permissions.
 const LOOK: Duration = Duration::from_secs(2);
-/// How often the objects are read although nothing changed here.
+/// The interval at which the objects are reread even if the desired state has not changed.
 const READ: Duration = Duration::from_secs(30);
 /// API servers learn of a changed configuration through a watch, and do not report when they have.
 const PROPAGATION: Duration = Duration::from_secs(1);
 /// How often a warning is repeated. Kubernetes keeps events for an hour.
 const REPEAT: Duration = Duration::from_secs(1800);
-/// What the leader wrote last, as a hash.
+/// The annotation with the hash of the webhooks that the leader last wrote.
 const WRITTEN: &str = "trow.io/webhooks";
 
-/// The webhooks to register; none without a policy. `authority` is the PEM that callers must trust.
+/// Returns the webhooks to register, or none without a policy. `authority` is the CA bundle in PEM.
 fn wanted(listed: &[Value], policy: Option<Traits>, stops: bool, authority: &str) -> Vec<Value> {
     let Some(Traits { denies, .. }) = policy.filter(|_| !stops) else { return Vec::new() };
     let registered = |webhook: &Value| {
@@ -61,24 +65,25 @@ fn hash(webhooks: &[Value]) -> String {
     hex::encode(Sha256::digest(Value::from(webhooks).to_string()))
 }
 
-/// Whether the object must be written. `written` is the hash in it, and `is_empty` says whether it has webhooks now.
+/// Returns whether the object must be written. `written` is its hash annotation, and `is_empty` is set if it
+/// currently has no webhooks.
 fn differs(written: Option<&str>, is_empty: bool, wanted: &[Value]) -> bool {
     match written {
-        // Platforms add to selectors, so the webhooks themselves are not compared.
+        // Some platforms modify selectors, so the webhooks themselves are not compared.
         Some(written) => written != hash(wanted),
         None => !(is_empty && wanted.is_empty()),
     }
 }
 
-/// What the task needs to know of this node.
+/// The node's inputs to the webhook configurations.
 pub struct WebhookSources {
     /// The file of `kubernetes.webhooks`.
     pub file: PathBuf,
     /// The certificates that callers must trust.
     pub trust: Trust,
-    /// The webhook's certificate, if it is from a file. Its CA may be beside it, as `ca.crt`.
+    /// The webhook's certificate file, if any. Its CA may be in `ca.crt` in the same directory.
     pub certificate: Option<PathBuf>,
-    /// Whether this node's webhook answers.
+    /// Whether this node's webhook is serving.
     pub is_open: Arc<AtomicBool>,
 }
 
@@ -98,14 +103,14 @@ impl WebhookSources {
     }
 }
 
-/// The last comparison of an object with what is wanted.
+/// The last comparison of an object with its desired state.
 struct Comparison {
-    /// The hash of what was wanted.
+    /// The hash of the desired webhooks.
     wanted: String,
     at: Instant,
-    /// When people were last told that Kubernetes does not ask Trow; none if it does.
+    /// The time of the last warning that Kubernetes does not call the webhook, or `None` if it does.
     warned: Option<Instant>,
-    /// Why it does not.
+    /// The reason why Kubernetes does not call the webhook.
     obstacle: Option<String>,
 }
 
@@ -115,14 +120,14 @@ type Compared = Option<Comparison>;
 pub struct WebhookConfigurations(pub Kubernetes);
 
 impl WebhookConfigurations {
-    /// Keeps both configurations while this node leads. Never returns.
+    /// Reconciles both configurations while this node is the leader. Never returns.
     pub async fn keep(self, metadata: Metadata, sources: WebhookSources, enforcement: Sender<Enforcement>) {
         let (mut seen, mut policy, mut trouble) = ((None, None), InForce::default(), Trouble::default());
         loop {
             if !leads(&metadata) {
                 seen = (None, None);
                 enforcement.send_replace(Enforcement::Pending);
-                // Stopping Trow is how people get out when it has no quorum, and so no leader who would do this.
+                // Stopping Trow is the operator's way out of a lost quorum, when there is no leader to do this.
                 if !metadata.leadership().quorum && self.is_ending().await {
                     trouble.note("clear the webhook configurations", &self.empty().await);
                 }
@@ -179,13 +184,13 @@ impl WebhookConfigurations {
         self.register::<MutatingWebhookConfiguration>(&[], &mut None).await
     }
 
-    /// Whether all of Trow is about to go or to stop, so that nobody answers soon.
+    /// Returns whether all Trow nodes are being stopped or deleted, so that the webhook will soon be unreachable.
     async fn is_ending(&self) -> bool {
         let stops = self.0.scale.borrow().is_some_and(|scale| scale.stops());
         stops || self.0.is_namespace_deleted().await
     }
 
-    /// Writes the webhooks into the configuration of this kind, if they are not there.
+    /// Writes the webhooks to the configuration of kind `K`, unless it is up to date.
     async fn register<K>(&self, wanted: &[Value], seen: &mut Compared) -> Result<(), ApiError>
     where
         K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Serialize,
@@ -206,7 +211,7 @@ impl WebhookConfigurations {
         Ok(())
     }
 
-    /// Returns what somebody did to the object so that it has no webhooks, and how to undo that.
+    /// Updates the object if needed. If it was deleted or emptied externally, returns a message with the remedy.
     async fn write<K>(&self, wanted: &[Value], now: &str) -> Result<Option<String>, ApiError>
     where
         K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Serialize,
@@ -215,7 +220,7 @@ impl WebhookConfigurations {
         let objects: Api<K> = api.everywhere();
         let shown = format!("{} {name}", K::kind(&()).to_lowercase());
         let object = match api.ask(objects.get(&name)).await {
-            // It is taken away before the nodes are. No node makes it again.
+            // An uninstall deletes the object before the Pods. Nodes never recreate it.
             Err(error) if error.is_absent() => {
                 return Ok(Some(format!("{shown} was deleted; run `helm upgrade` to recreate it")));
             }

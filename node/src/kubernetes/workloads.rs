@@ -1,6 +1,6 @@
-//! Which images run in Kubernetes, or would: the leader watches Pods and all that makes them.
+//! Tracks the images in use in Kubernetes. The leader watches Pods and the objects that create them.
 //!
-//! Always holds: a kind counts as known only after it was listed whole, and while its watch goes on.
+//! **Invariant:** a kind counts as known only after a complete list, and only while its watch continues.
 
 mod images;
 
@@ -26,13 +26,13 @@ const KINDS: [(&str, &str); 5] = [
     ("batch", "Job"),
     ("batch", "CronJob"),
 ];
-/// The pause before the next attempt.
+/// The delay before a retry.
 const RETRY: Duration = Duration::from_secs(5);
 
 /// The objects of one kind.
 #[derive(Default)]
 struct Objects {
-    /// By their names as users read them.
+    /// The images of each object, by its display name.
     images: HashMap<String, Vec<ImageUse>>,
     known_until: Option<Instant>,
 }
@@ -44,12 +44,12 @@ pub struct WorkloadWatch {
 }
 
 impl WorkloadWatch {
-    /// Nothing is known before [`WorkloadWatch::run`].
+    /// Creates the watcher, which has no data until [`WorkloadWatch::run`].
     pub fn new(kubernetes: Kubernetes) -> WorkloadWatch {
         WorkloadWatch { kubernetes, kinds: Default::default() }
     }
 
-    /// What runs now; none unless all of it is known.
+    /// Returns the images in use, or `None` unless all kinds are known.
     pub fn list(&self) -> Option<Workloads> {
         let mut workloads = Workloads::new();
         for kind in 0..KINDS.len() {
@@ -68,7 +68,7 @@ impl WorkloadWatch {
         Some(workloads)
     }
 
-    /// Watches while this node leads. Never returns.
+    /// Watches workloads while this node is the leader. Never returns.
     pub async fn run(&self, metadata: &Metadata) {
         join_all((0..KINDS.len()).map(|kind| async move {
             let mut trouble = Trouble::default();

@@ -15,23 +15,23 @@ use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 use trow_api_oci::http::ACCESS_LOG;
 
-/// How long lines of requests are gathered.
+/// The time for which access log lines are batched.
 const GATHER: Duration = Duration::from_millis(10);
-/// The longest wait for a line.
+/// The maximum time that a caller waits for its line to be written.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// A pipe keeps so many bytes together when others write to it too (`PIPE_BUF`).
+/// The largest write that is atomic on a pipe shared with other writers (`PIPE_BUF`).
 const ATOMIC: usize = 4096;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Urgency {
     Request,
     Other,
-    /// It may say why the process ends.
+    /// An error, which may explain why the process exits.
     Error,
 }
 
 impl Urgency {
-    /// A line is dropped if so many bytes wait already.
+    /// Returns the queue size in bytes at which lines of this urgency are dropped.
     fn room(self) -> usize {
         match self {
             Urgency::Request => 4 << 20,
@@ -45,7 +45,7 @@ pub(super) struct Queue {
     state: Mutex<State>,
     /// Wakes the thread.
     work: Condvar,
-    /// Wakes those who wait for their lines.
+    /// Wakes callers that are waiting for their lines to be written.
     done: Condvar,
 }
 
@@ -53,18 +53,19 @@ pub(super) struct Queue {
 struct State {
     lines: Vec<u8>,
     dropped: u64,
-    /// How often the thread has taken all lines, and how often it has written them.
+    /// The number of batches that the thread has taken, and the number that it has written.
     taken: u64,
     written: u64,
     is_awaited: bool,
-    /// Somebody waited in vain: the reader has not caught up since, or has taken nothing at all.
+    /// Set when a wait times out. `is_stalled` lasts until the reader catches up, and `is_stuck` until it accepts
+    /// a batch.
     is_stalled: bool,
     is_stuck: bool,
     thread: Option<ThreadId>,
 }
 
 impl Queue {
-    /// Starts the thread. It tells `report` how many lines were dropped, once `out` takes lines again.
+    /// Starts the thread. Once `out` accepts lines again, it calls `report` with the number dropped.
     pub(super) fn start(
         out: impl Write + Send + 'static,
         report: impl Fn(u64) + Send + 'static,
@@ -97,7 +98,7 @@ impl Queue {
         }
     }
 
-    /// Waits a moment until all lines are written.
+    /// Waits briefly for all queued lines to be written.
     pub(super) fn flush(&self) {
         self.wait(self.state());
     }
@@ -134,7 +135,7 @@ impl Queue {
 
             let mut state = self.state();
             (state.written, state.is_stuck) = (state.written + 1, false);
-            // A reader that is merely slow is not waited for either, until it has caught up.
+            // Callers do not wait for a slow reader either, until it has caught up.
             state.is_stalled &= state.lines.len() > ATOMIC;
             state.dropped += failed;
             let dropped = if failed == 0 { std::mem::take(&mut state.dropped) } else { 0 };
@@ -151,8 +152,8 @@ impl Queue {
     }
 }
 
-/// Writes `lines` in pieces that end with a line, so that the audit trail can go to the same pipe. Returns those that
-/// could not be written.
+/// Writes `lines` in chunks that end on line boundaries, so that the audit log can share the pipe. Returns the
+/// lines that could not be written.
 fn write_whole_lines<'a>(out: &mut impl Write, mut lines: &'a [u8]) -> &'a [u8] {
     let is_end = |byte: &u8| *byte == b'\n';
     while !lines.is_empty() {
@@ -169,10 +170,10 @@ fn write_whole_lines<'a>(out: &mut impl Write, mut lines: &'a [u8]) -> &'a [u8] 
     lines
 }
 
-/// The queue as `tracing` writes to it.
+/// The `tracing` adapter for the queue.
 pub(super) struct Lines(pub(super) Arc<Queue>);
 
-/// Takes one whole line at a time.
+/// A writer that accepts one whole line per write.
 pub(super) struct Line<'a> {
     queue: &'a Queue,
     urgency: Urgency,

@@ -1,15 +1,16 @@
-//! The cache of other registries. What one node has fetched is available to all.
+//! The cluster-wide cache of upstream content. Content fetched by one node is available to all.
 //!
-//! - [`manifests`] serves a manifest by tag or digest. [`refresh`] asks the upstream where a tag points.
+//! - [`manifests`] serves manifests by tag or digest. [`refresh`] revalidates tags against the upstream.
 //! - [`blobs`] serves layers and configs.
-//! - [`lists`] serves lists of tags and referrers.
-//! - [`fetcher_ring`] picks the *fetcher* of a repository or blob: the node that asks the upstream for all.
-//! - [`local_manifests`] and [`local_blobs`] read what this node has.
-//! - [`origins`] and [`logins`] protect *private* content: what was fetched with credentials.
+//! - [`lists`] serves tag and referrer lists.
+//! - [`fetcher_ring`] selects the *fetcher* of a repository or blob: the node that contacts the upstream on
+//!   behalf of the cluster.
+//! - [`local_manifests`] and [`local_blobs`] read this node's content.
+//! - [`origins`] and [`credential_sync`] protect *private* content, which was fetched with credentials.
 //!
 //! A node never forwards a peer's request to another fetcher, so requests cannot loop when nodes disagree
-//! about who that is. A pull never waits for the Raft log. The API authorizes callers, and
-//! [`crate::proxy::upstream`] talks to the registries.
+//! about the fetcher. A pull never waits for the Raft log. The API authorizes callers, and the `upstream`
+//! module is the registry client.
 
 mod blobs;
 mod errors;
@@ -63,30 +64,30 @@ pub struct Cache {
     manifests: Arc<Manifests>,
     lists: Arc<Lists>,
     blobs: Arc<UpstreamBlobs>,
-    /// The task that learns from other nodes which repositories have had credentials.
+    /// The task that learns from other nodes which repositories have ever had credentials.
     pub logins: SharedLogins,
 }
 
-/// What a cache is made of.
+/// The dependencies of a [`Cache`].
 pub struct Parts {
-    /// This node.
+    /// This node's ID.
     pub me: NodeId,
-    /// Its files.
+    /// This node's blob store.
     pub store: Store,
-    /// The agreed state.
+    /// The cluster's metadata.
     pub agreed: AgreedState,
-    /// The other nodes.
+    /// The client for other nodes.
     pub peers: PeerBlobs,
-    /// The blobs that the cluster keeps.
+    /// The cluster's durable blobs.
     pub blobs: ClusterBlobs,
-    /// The upstreams.
+    /// The client for upstream registries.
     pub registries: Registries,
-    /// Who may pull what.
+    /// The access rules in effect.
     pub rules: CurrentRules,
 }
 
 impl Cache {
-    /// Needs a Tokio runtime.
+    /// Creates the cache. Must be called within a Tokio runtime.
     pub fn new(parts: Parts) -> Cache {
         let Parts { me, store, agreed, peers, blobs, registries, rules } = parts;
         let ring = FetcherRing::new(me, agreed.clone(), peers.silence_unless_slow());
@@ -131,7 +132,7 @@ impl Cache {
         Cache { registries, local_manifests, local_blobs, manifests, lists, blobs, logins }
     }
 
-    /// The routes for other nodes, on the HTTP/1.1 side of the peer listener.
+    /// Returns the routes for the HTTP/1.1 side of the peer listener.
     pub fn peer_router(&self) -> Router {
         let answers = serve_peers::manifests::Answers {
             registries: self.registries.clone(),
@@ -144,7 +145,7 @@ impl Cache {
         serve_peers::router(blobs.merge(serve_peers::manifests::routes(answers)))
     }
 
-    /// Drops the manifests that are kept in memory.
+    /// Clears the in-memory manifest cache.
     pub fn forget_manifests(&self) {
         self.local_manifests.forget_recent();
     }
@@ -156,8 +157,8 @@ impl Cache {
         registry.register_collector(Box::new(self.blobs.metrics()));
     }
 
-    /// Waits briefly until the store knows which blobs are cached; before that they would look like pushed
-    /// ones. The wait is limited, since clients can try other mirrors.
+    /// Waits for the store to load its index of cached blobs, without which they would look like pushed blobs.
+    /// The wait is short, because clients can try other mirrors.
     async fn indexed(&self) -> Result<(), PullError> {
         let unavailable = |_| PullError::Unavailable {
             why: "this node is still loading its cache: try again or use another node".to_owned(),

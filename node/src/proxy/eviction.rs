@@ -1,15 +1,15 @@
-//! Evicting cached blobs when the disk is full: the least recently read first.
+//! Evicts cached blobs when the disk is full, least recently read first.
 //!
-//! Above the high watermark blobs are evicted until the disk is at the low one (`watermarks.rs`). Blobs that the cluster
-//! keeps stay. When they alone fill the disk, new blobs of other registries are passed on without being cached.
+//! Above the high watermark, blobs are evicted until usage reaches the low watermark (`watermarks.rs`). Durable
+//! blobs are never evicted. If they alone fill the disk, new upstream blobs are streamed without being cached.
 //!
-//! Eviction does not wait for reads: whoever has a file open reads it to its end, and the disk has the space afterwards.
+//! Eviction does not wait for reads. An open file remains readable, and its space is freed when it is closed.
 //!
-//! - **Invariant:** a blob is evicted only under its digest's lock, with the state of that moment, and if `rule.rs` allows
-//!   it: not if the state knows it, if it was acknowledged lately, or if it belongs to a pinned image. `store/delete.rs`
-//!   also requires that it is a cache entry of this cluster.
-//! - **Invariant:** nothing is evicted before this process has fenced the store, since it does not know what earlier
-//!   processes acknowledged.
+//! - **Invariant:** a blob is evicted only under its digest's lock, against the current metadata, and if
+//!   `rule.rs` allows it. It is kept if the metadata lists it, if it was recently acknowledged, or if it
+//!   belongs to a pinned image. `store/delete.rs` also requires it to be a cache entry of this cluster.
+//! - **Invariant:** nothing is evicted before this process has fenced the store, because it does not know what
+//!   earlier processes acknowledged.
 
 mod meter;
 mod orphans;
@@ -38,24 +38,24 @@ pub(crate) use rule::pinned;
 use unlink::Unlinker;
 pub use watermarks::Watermarks;
 
-/// How often the disk is looked at.
+/// The interval between disk usage checks.
 const LOOK: Duration = Duration::from_secs(1);
-/// How long to wait before trying again after no room could be made.
+/// The delay before another attempt after eviction failed to free enough space.
 const STUCK: Duration = Duration::from_secs(10);
-/// The longest that a pull waits for room. Then it goes on without caching.
+/// The time that a pull waits for free space before it continues without caching.
 const ROOM_WAIT: Duration = Duration::from_secs(2);
-/// How often to look for blobs that no cached manifest names any more.
+/// The interval between scans for blobs that no cached manifest references.
 const ORPHANS: Duration = Duration::from_secs(600);
-/// The least time between two fences that only serve to evict acknowledged blobs.
+/// The minimum interval between fences whose only purpose is to evict acknowledged blobs.
 const FENCE_PAUSE: Duration = Duration::from_secs(60);
 
-/// Why blobs could not be evicted. It is tried again.
+/// An eviction failure. Eviction is retried.
 #[derive(Debug, thiserror::Error)]
 pub enum EvictError {
     /// The store could not be fenced.
     #[error("fence the store")]
     Fence(#[from] RemovalError),
-    /// The state cannot be read.
+    /// The metadata store cannot be read.
     #[error("read the metadata store")]
     State(#[from] StateError),
     /// The files cannot be read or unlinked.
@@ -63,14 +63,14 @@ pub enum EvictError {
     Store(#[from] StoreError),
 }
 
-/// What was evicted.
+/// The result of an eviction pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Evicted {
     /// Number of blobs.
     pub blobs: u64,
-    /// Their bytes.
+    /// Their total size in bytes.
     pub bytes: u64,
-    /// How many other blobs stay only because they were acknowledged lately.
+    /// The number of other blobs kept only because they were recently acknowledged.
     pub acknowledged: u64,
 }
 
@@ -85,16 +85,16 @@ struct Inner {
     state: AgreedState,
     room: Room,
     unlinker: Unlinker,
-    /// Held by the task that makes room. Others wait for it.
+    /// The lock that serializes eviction passes.
     turn: tokio::sync::Mutex<()>,
-    /// After no room could be made, the time before which it is not tried again.
+    /// The end of the backoff period after a pass failed to free enough space.
     stuck_until: Mutex<Option<Instant>>,
-    /// When this last fenced the store to evict acknowledged blobs.
+    /// The time of the last fence made to evict acknowledged blobs.
     fenced_at: Mutex<Option<Instant>>,
 }
 
 impl Evictor {
-    /// For the store of this node. The store asks it for room from now on.
+    /// Creates an evictor and registers it with `store`, which then reserves cache space through it.
     pub fn new(store: Store, state: AgreedState, watermarks: Watermarks) -> Evictor {
         let files = store.clone();
         let disk = move || {
@@ -104,7 +104,7 @@ impl Evictor {
         Evictor::with_disk(store, state, watermarks, Arc::new(disk))
     }
 
-    /// As [`Evictor::new`], with another disk.
+    /// Like [`Evictor::new`], with a custom source of disk usage.
     pub fn with_disk(store: Store, state: AgreedState, watermarks: Watermarks, disk: Disk) -> Evictor {
         let fence = Fence::new(store.clone(), state.clone());
         let (files, agreed, meter) = (store.clone(), state.clone(), Meter::default());
@@ -118,7 +118,7 @@ impl Evictor {
             stuck_until: Mutex::default(),
             fenced_at: Mutex::default(),
         });
-        // A weak reference, since the store must close when everybody else has dropped it.
+        // Use a weak reference, because the store must close when all other handles are dropped.
         let weak = Arc::downgrade(&inner);
         let make: MakeRoom = Arc::new(move |bytes| {
             let evictor = weak.upgrade().map(|inner| Evictor { inner });
@@ -128,7 +128,7 @@ impl Evictor {
         Evictor { inner }
     }
 
-    /// The metrics.
+    /// Returns the eviction metrics.
     pub fn meter(&self) -> &Meter {
         &self.inner.unlinker.meter
     }
@@ -166,7 +166,7 @@ impl Evictor {
         }
     }
 
-    /// Reserves `bytes` for a cached blob. Makes room if that is needed and possible.
+    /// Reserves `bytes` for a cached blob, evicting other blobs if necessary and possible.
     pub async fn room_for(&self, bytes: u64) -> Option<Reserved> {
         let Inner { store, room, turn, .. } = &*self.inner;
         if let Some(reserved) = room.reserve(bytes) {
@@ -177,31 +177,31 @@ impl Evictor {
             if let Some(reserved) = room.reserve(bytes) {
                 return Some(reserved);
             }
-            // Nothing should go for a blob that will not fit anyway.
+            // Do not evict anything for a blob that cannot fit anyway.
             if self.is_stuck() || room.excess(bytes) > store.cached().totals().bytes {
                 return None;
             }
             report("to free space for another blob", self.make_room(bytes).await);
             room.reserve(bytes)
         });
-        // After a timeout somebody else may have made room.
+        // After a timeout, another task may have freed space.
         made.await.unwrap_or_else(|_| room.reserve(bytes))
     }
 
-    /// Evicts down to the low watermark, or further if `bytes` more need it. The caller holds the turn.
+    /// Evicts down to the low watermark, or further if needed to fit `bytes`. The caller must hold `pass_lock`.
     async fn make_room(&self, bytes: u64) -> Result<Evicted, EvictError> {
         let Inner { room, unlinker, .. } = &*self.inner;
         let evicted = unlinker.evict(room.to_evict(bytes)).await;
         let is_short = room.excess(bytes) > 0;
         *self.stuck_until() = (is_short || evicted.is_err()).then(|| Instant::now() + STUCK);
         if is_short && evicted.as_ref().is_ok_and(|evicted| evicted.acknowledged > 0) && self.may_fence() {
-            // After a second fence the acknowledged blobs may go.
+            // After a second fence, the acknowledged blobs can be evicted.
             unlinker.fence.raise().await?;
         }
         evicted
     }
 
-    /// Evicts blobs that no cached manifest names and nobody read within `age`.
+    /// Evicts blobs that no cached manifest references and that were not read within `age`.
     async fn evict_orphans(&self, age: Duration) -> Result<Evicted, EvictError> {
         let Inner { store, state, unlinker, turn, .. } = &*self.inner;
         let (store, state) = (store.clone(), state.clone());
@@ -222,7 +222,7 @@ impl Evictor {
         self.stuck_until().is_some_and(|until| Instant::now() < until)
     }
 
-    /// Whether the last such fence was long ago; the caller fences now if so.
+    /// Returns whether enough time has passed for another fence, and if so records that the caller fences now.
     fn may_fence(&self) -> bool {
         let mut fenced_at = self.inner.fenced_at.lock().unwrap_or_else(PoisonError::into_inner);
         let may = fenced_at.is_none_or(|at| at + FENCE_PAUSE <= Instant::now());

@@ -1,12 +1,12 @@
-//! Removing cached manifests that nobody pulls any more from the agreed state, which would grow for ever otherwise.
+//! Expires unused cached manifests from the metadata store, which would otherwise grow without bound.
 //!
-//! Neither age nor tags say whether a manifest is in use: an image that is pulled by digest every day has no tag, and
-//! an old build may still have one. So nodes record when a manifest was last pulled (`usage.rs`), and the leader removes
-//! those that were not pulled for [`KEEP`]. When cached manifests take too much room, the least recently pulled go
-//! earlier.
+//! Neither age nor tags show whether a manifest is in use. An image pulled daily by digest has no tag, and an
+//! old build may still have one. Nodes therefore record when each manifest was last pulled (`usage.rs`), and
+//! the leader removes those not pulled for [`KEEP`]. If cached manifests use too much space, the least recently
+//! pulled expire early.
 //!
-//! Pinned manifests stay, and so do those that an index names as long as the index stays. Blobs are not removed here:
-//! see `eviction.rs`. All times are times of the agreed state.
+//! Pinned manifests are kept, as are the children of a cached index. Blobs are removed by `eviction.rs`.
+//! All times are cluster time.
 
 #[cfg(test)]
 mod tests;
@@ -28,19 +28,19 @@ use crate::blobs::store::blocking;
 pub use usage::UsageRecorder;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
-/// How long a cached manifest stays after it was last pulled.
+/// How long a cached manifest is kept after its last pull.
 pub const KEEP: Duration = Duration::from_secs(30 * 24 * 3600);
-/// A manifest that was pulled within this time always stays. Pulls are recorded about once a day, so with
-/// less a flood of new manifests could push out those in use.
+/// The minimum time that a manifest is kept after its last pull. Pulls are recorded about once a day, so a
+/// shorter time would let a flood of new manifests displace those in use.
 const KEEP_MIN: Duration = Duration::from_secs(2 * 24 * 3600);
-/// How much room cached manifests may take in the state.
+/// The watermarks for the size of cached manifests in the metadata store.
 const ROOM: Room = Room { high: CACHED_MAX / 4 * 3, low: CACHED_MAX / 2 };
-/// How often the leader looks for manifests to remove.
+/// The interval between the leader's expiry passes.
 const EVERY: Duration = Duration::from_secs(3600);
 /// How many manifests are read at a time, and removed by one log entry.
 const BATCH: usize = 1000;
 
-/// Why nothing was removed this time. It is tried again.
+/// A failed expiry pass, which is retried.
 #[derive(Debug, thiserror::Error)]
 enum ExpiryError {
     #[error(transparent)]
@@ -51,17 +51,17 @@ enum ExpiryError {
     Propose(#[from] ProposeError),
 }
 
-/// Above `high` bytes, manifests are removed until there are `low`.
+/// Size watermarks. Above `high` bytes, manifests are removed until `low` bytes remain.
 #[derive(Clone, Copy)]
 struct Room {
     high: u64,
     low: u64,
 }
 
-/// Where to go on in the list of cached manifests; none at its end.
+/// A cursor in the list of cached manifests, or `None` at its end.
 type Position = Option<(RepoName, Digest)>;
 
-/// Removes what has expired, again and again, while this node is the leader.
+/// Periodically removes expired manifests while this node is the leader.
 pub async fn run(metadata: Metadata) {
     let state = AgreedState::from(&metadata);
     loop {
@@ -81,7 +81,7 @@ pub async fn run(metadata: Metadata) {
     }
 }
 
-/// Goes once through all cached manifests. Returns how many it proposed to remove.
+/// Makes one pass over all cached manifests. Returns the number proposed for removal.
 async fn remove_expired(state: &AgreedState, room: Room) -> Result<u64, ExpiryError> {
     let crowded = crowded_out(state, room).await?;
     let (mut position, mut count) = (None, 0);
@@ -101,7 +101,7 @@ async fn remove_expired(state: &AgreedState, room: Room) -> Result<u64, ExpiryEr
     }
 }
 
-/// Manifests that were last pulled before this time must go to make room; 0 when there is enough.
+/// Returns the last-pull time before which manifests must expire to free space, or 0 if there is enough.
 async fn crowded_out(state: &AgreedState, room: Room) -> Result<u64, ExpiryError> {
     let view = (state.confirmed)().await?;
     let total = view.cached_bytes()?;
@@ -141,14 +141,14 @@ async fn crowded_out(state: &AgreedState, room: Room) -> Result<u64, ExpiryError
     Ok(before)
 }
 
-/// The next cached manifests, and where to go on after them.
+/// Returns the next batch of cached manifests and the position after it.
 fn batch(view: &View, from: Position) -> Result<(Vec<Cached>, Position), StateError> {
     let batch = view.cached(CACHED_PREFIX, from.as_ref().map(|(repo, digest)| (repo, digest)), BATCH)?;
     let next = batch.last().filter(|_| batch.len() == BATCH).map(|last| (last.repo.clone(), last.digest));
     Ok((batch, next))
 }
 
-/// The time of the last pull and the size of each manifest in a batch that was last pulled before `limit`.
+/// Returns the last-pull time and size of each manifest in a batch that was last pulled before `limit`.
 fn sizes(view: &View, from: Position, limit: u64) -> Result<(Vec<(u64, u64)>, Position), StateError> {
     let (batch, next) = batch(view, from)?;
     let mut sizes = Vec::new();
@@ -159,7 +159,7 @@ fn sizes(view: &View, from: Position, limit: u64) -> Result<(Vec<(u64, u64)>, Po
     Ok((sizes, next))
 }
 
-/// Of one batch, those that may be removed. The state checks it again when it applies the command.
+/// Returns the removable manifests in one batch. They are checked again when the command is applied.
 fn expired(
     view: &View,
     from: Position,
@@ -170,7 +170,7 @@ fn expired(
     let mut expired = Vec::new();
     for one in batch.into_iter().filter(|one| one.requested_at < before) {
         let key = (one.repo, one.digest);
-        // What an index names goes in the next round, after the index.
+        // The children of an index are removed in the next pass, after the index itself.
         if !pinned.contains(&key) && view.parents(&key.0, &key.1)?.is_empty() {
             expired.push(key);
         }

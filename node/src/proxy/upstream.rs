@@ -1,10 +1,10 @@
-//! The HTTP client for other registries.
+//! The HTTP client for upstream registries.
 //!
-//! It only reads from them, and only the repositories that the settings allow, at addresses that they allow. It returns
-//! what the registries send: `cache` keeps it, verifies blobs, and decides who may have it.
+//! It is read-only, and contacts only the repositories and addresses that the settings allow. It returns what
+//! the registries send. `cache` stores that content, verifies blobs, and decides to whom it may be served.
 //!
-//! A request goes from [`Registries`] by way of the current settings (`active_config.rs`) to one `registry.rs`, which
-//! waits for its turn (`budget.rs`), authenticates (`tokens.rs`) and sends (`transport.rs`).
+//! A request passes from [`Registries`] through the current settings (`active_config.rs`) to a `registry.rs`,
+//! which applies rate limits (`rate_limit.rs`), authenticates (`tokens.rs`) and sends it (`transport.rs`).
 
 mod active_config;
 mod address;
@@ -66,27 +66,27 @@ use registry::Registry;
 use reload::Reloader;
 use shared::Shared;
 
-/// The upstream registries, as they are configured now. Cheap to clone; clones are the same.
+/// The client for all upstream registries, using the current configuration. Clones share the same state.
 #[derive(Clone)]
 pub struct Registries {
     active: Arc<ArcSwap<ActiveConfig>>,
     shared: Arc<Shared>,
 }
 
-/// Logs what is wrong with the files that `settings` name, as a start does.
+/// Logs any problems with the files that `settings` refers to, as at startup.
 pub fn warn_of_files(settings: &UpstreamSettings) {
     drop(Files::load(settings, &Files::default(), watch::read));
 }
 
 impl Registries {
-    /// With the machine's resolver, and the proxies that the environment variables name.
+    /// Creates a client with the system resolver and the proxies set in the environment.
     pub fn new(settings: UpstreamSettings) -> Registries {
         Registries::with(settings, Arc::new(System), Proxies::of_process())
     }
 
-    /// With another resolver and other proxies.
+    /// Creates a client with a custom resolver and proxies.
     pub fn with(settings: UpstreamSettings, lookup: Arc<dyn Lookup>, proxies: Proxies) -> Registries {
-        // The program has done this already, but not a test of this part alone.
+        // The binary has already installed the provider, but a unit test has not.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let shared = Arc::new(Shared::new(lookup, proxies));
         let files = Files::load(&settings, &Files::default(), watch::read);
@@ -94,8 +94,8 @@ impl Registries {
         Registries { active: Arc::new(ArcSwap::from_pointee(active)), shared }
     }
 
-    /// Reads the settings and their files again when they change, until `closing`. `file` is that of the configuration,
-    /// and `read_settings` gives what it says now, or None if it is not valid.
+    /// Reloads the settings and their files when they change, until `closing` is cancelled. `file` is the
+    /// configuration file. `read_settings` returns its current settings, or `None` if it is invalid.
     pub async fn reload_on_change(
         self,
         file: Option<PathBuf>,
@@ -106,23 +106,23 @@ impl Registries {
         Reloader { active, shared, file, read_settings, is_behind: false }.run(closing).await;
     }
 
-    /// Marks all requests from now on as this cluster's.
+    /// Sets the `Via` name that identifies this cluster in all later requests.
     pub fn mark_requests(&self, via: ViaName) {
         self.shared.via.store(Some(Arc::new(via)));
     }
 
-    /// Whether a client's request was made by this cluster, because an upstream leads back to it. Such a request must
-    /// be refused with 508 (Loop Detected) before any upstream is asked.
+    /// Returns whether a client request came from this cluster, because an upstream points back to it. Such a
+    /// request must be rejected with 508 (Loop Detected) before any upstream is contacted.
     pub fn is_own_request(&self, headers: &HeaderMap) -> bool {
         self.shared.via.load().as_ref().is_some_and(|via| via.is_in(headers))
     }
 
-    /// For which repositories there ever were credentials.
+    /// Returns the record of which repositories have ever had credentials.
     pub fn login_history(&self) -> &LoginHistory {
         &self.shared.logins
     }
 
-    /// What was fetched and given out, and how the registries answered.
+    /// Returns the traffic and health statistics of the upstreams.
     pub fn tally(&self) -> &tally::Tally {
         &self.shared.meter.tally
     }
@@ -132,33 +132,33 @@ impl Registries {
         self.shared.meter.register(registry);
     }
 
-    /// Uses the credential helpers of a directory.
+    /// Uses the credential helpers in `dir`.
     #[cfg(test)]
     fn helpers_in(&self, dir: &std::path::Path) {
         self.shared.helpers.store(Arc::new(credential_helper::CredentialHelpers::of(dir.to_owned())));
     }
 
-    /// The first components of repository names that stand for registries. They change with the settings.
+    /// Returns the repository name prefixes that map to registries. They follow configuration changes.
     pub fn prefixes(&self) -> Prefixes {
         self.shared.prefixes.clone()
     }
 
-    /// What the settings say about a repository.
+    /// Returns the effective settings for a repository.
     pub fn rules(&self, name: &UpstreamName) -> Rules {
         self.active.load().rules(name)
     }
 
-    /// Whether the repository is private: it is, or was, fetched with credentials that are not `public`.
+    /// Returns whether the repository is private: it is or was fetched with credentials that are not `public`.
     pub fn needs_user(&self, name: &UpstreamName) -> bool {
         self.active.load().needs_user(name)
     }
 
-    /// Whether there are, were or may have been credentials for any upstream.
+    /// Returns whether any upstream has, had or may have had credentials.
     pub fn had_logins(&self) -> bool {
         self.active.load().had_logins()
     }
 
-    /// Asks what a manifest is, without fetching it if the upstream answers HEAD.
+    /// Resolves a manifest's digest, type and size, without fetching it if the upstream supports HEAD.
     ///
     /// # Errors
     /// See [`UpstreamError`].
@@ -171,10 +171,10 @@ impl Registries {
         manifests::describe(&registry, name, reference).await
     }
 
-    /// Whether a manifest may be fetched now, as far as the upstream's rate limit goes.
+    /// Checks that the upstream's rate limit currently allows fetching a manifest.
     ///
     /// # Errors
-    /// `Unavailable` if it may not.
+    /// `Unavailable` if it does not.
     pub fn may_fetch(&self, name: &UpstreamName) -> Result<(), UpstreamError> {
         self.registry(name)?.may_fetch()
     }
@@ -192,7 +192,7 @@ impl Registries {
         manifests::fetch(&registry, name, reference).await
     }
 
-    /// The bytes of a blob from offset `from` on. They are not verified.
+    /// Streams a blob from offset `from`. The data is not verified.
     ///
     /// # Errors
     /// See [`UpstreamError`].
@@ -206,7 +206,7 @@ impl Registries {
         blobs::open(&registry, name, digest, from).await
     }
 
-    /// The size of a blob in bytes.
+    /// Returns the size of a blob in bytes.
     ///
     /// # Errors
     /// See [`UpstreamError`].
@@ -215,7 +215,7 @@ impl Registries {
         blobs::size(&registry, name, digest).await
     }
 
-    /// The tags after `last`: `n` of them if there are so many, or those of one page without `n`.
+    /// Lists up to `n` tags after `last`, or one upstream page if `n` is not set.
     ///
     /// # Errors
     /// See [`UpstreamError`].
@@ -229,10 +229,10 @@ impl Registries {
         lists::tags::list(&registry, name, n, last).await
     }
 
-    /// The referrers of a manifest, from `last` on if an earlier answer said so.
+    /// Lists the referrers of a manifest, continuing from the cursor `last` of an earlier response.
     ///
     /// # Errors
-    /// See [`UpstreamError`]; `NotFound` also if the upstream has no such lists.
+    /// See [`UpstreamError`]. Also returns `NotFound` if the upstream has no referrers API.
     pub async fn referrers(
         &self,
         name: &UpstreamName,
@@ -244,7 +244,7 @@ impl Registries {
         lists::referrers::list(&registry, name, subject, artifact_type, last).await
     }
 
-    /// The registry of a repository, if the settings allow to ask it.
+    /// Returns the registry for a repository, if the settings allow requests to it.
     fn registry(&self, name: &UpstreamName) -> Result<Arc<Registry>, UpstreamError> {
         self.active.load().registry(name)
     }

@@ -1,6 +1,6 @@
-//! Warming the cache: pulling images of other registries before anybody needs them.
+//! Cache warming: pulls upstream images before they are needed.
 //!
-//! An image that fails does not stop the others. The work ends when the client goes away.
+//! A failed image does not stop the others. The work is cancelled when the client disconnects.
 
 mod platform;
 #[cfg(test)]
@@ -24,15 +24,15 @@ use trow_raft_types::{Digest, Reference};
 pub use platform::Platforms;
 pub use trow_api_admin::types::warm::Event;
 
-/// How many images are pulled at once.
+/// The number of images pulled concurrently.
 const IMAGES: usize = 4;
-/// How many blobs are pulled at once, of all images.
+/// The number of blobs pulled concurrently, across all images.
 const BLOBS: usize = 8;
-/// How deep indexes may be nested.
+/// The maximum nesting depth of indexes.
 const DEPTH: usize = 4;
-/// How often the progress of an image is reported.
+/// The interval between progress reports for an image.
 const PROGRESS: Duration = Duration::from_millis(500);
-/// How many events may wait for the client. Beyond that, progress is not reported.
+/// The maximum number of events queued for the client. Beyond that, progress reports are dropped.
 const EVENTS: usize = 256;
 
 /// Pulls images. Cheap to clone.
@@ -42,7 +42,7 @@ pub struct Warmer {
     blobs: Arc<Semaphore>,
 }
 
-/// Why an image could not be pulled.
+/// A failure to pull an image.
 #[derive(Debug, thiserror::Error)]
 enum WarmError {
     #[error(transparent)]
@@ -58,12 +58,12 @@ enum WarmError {
 }
 
 impl Warmer {
-    /// For this node.
+    /// Creates a warmer that pulls through `upstreams`.
     pub fn new(upstreams: Arc<dyn Upstreams>) -> Self {
         Warmer { upstreams, blobs: Arc::new(Semaphore::new(BLOBS)) }
     }
 
-    /// Pulls `images`, and reports what happens until all are done or have failed.
+    /// Pulls `images`, and returns a stream of events that ends when all have completed or failed.
     pub fn warm(
         &self,
         images: Vec<UpstreamImage>,
@@ -110,7 +110,7 @@ impl Warmer {
         let _ = events.send(event).await;
     }
 
-    /// Pulls an image; its digest, the number of its blobs, and why it may be out of date.
+    /// Pulls an image. Returns its digest, its number of blobs, and the reason why it may be stale.
     async fn pull(
         &self,
         image: &UpstreamImage,
@@ -130,7 +130,7 @@ impl Warmer {
                 return Err(WarmError::TooDeep);
             }
             for child in children {
-                // Indexes may name an image several times.
+                // An index may list an image more than once.
                 if !seen.insert(child) {
                     continue;
                 }
@@ -154,9 +154,9 @@ impl Warmer {
         Ok((digest, count, stale))
     }
 
-    /// Reads a blob to its end, so that it is cached. The end comes only if the digest is right.
+    /// Reads a whole blob so that it is cached. The stream ends successfully only if the digest matches.
     async fn blob(&self, name: &UpstreamName, digest: Digest, arrived: &AtomicU64) -> Result<(), WarmError> {
-        // This cannot fail, since nobody closes the semaphore.
+        // This cannot fail, because the semaphore is never closed.
         let _permit = self.blobs.acquire().await.ok();
         let mut content = self.upstreams.blob(name, &digest, &|size| Some(0..size)).await?;
         while let Some(piece) = content.body.next().await {
@@ -167,11 +167,11 @@ impl Warmer {
     }
 }
 
-/// What a manifest names.
+/// The blobs and manifests that a manifest references.
 struct Named {
-    /// With their sizes.
+    /// The blobs, with their sizes.
     blobs: Vec<(Digest, u64)>,
-    /// The images of an index that are for the wanted platforms.
+    /// The images of an index that match the requested platforms.
     children: Vec<Digest>,
 }
 

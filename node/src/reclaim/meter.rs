@@ -1,6 +1,7 @@
-//! Metrics of reclaiming: what went, and what waits.
+//! Garbage collection metrics: collected blobs, and unreferenced blobs awaiting collection.
 //!
-//! What waits is counted by the leader now and then, and never by a scrape: that takes as long as there is garbage.
+//! The leader counts unreferenced blobs periodically, never during a scrape, because the time taken is
+//! proportional to their number.
 
 use std::time::Duration;
 
@@ -15,14 +16,14 @@ use trow_raft_consensus::Metadata;
 use super::{LOOK, Settings};
 use crate::blobs::store::blocking;
 
-/// The least time between two counts, unless `gc.interval` is shorter.
+/// The minimum interval between counts, unless `gc.interval` is shorter.
 const EVERY: Duration = Duration::from_secs(60);
-/// After a count it rests at least so many times as long as that took.
+/// The minimum pause after a count, as a multiple of its duration.
 const REST: u32 = 20;
 
 type ByFate = Family<[(&'static str, &'static str); 1], Gauge>;
 
-/// The metrics of one node. Clones share them.
+/// A node's garbage collection metrics. Clones share the same values.
 #[derive(Clone, Default)]
 pub struct Meter {
     blobs: Counter,
@@ -32,7 +33,7 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// Adds the metrics to `registry`, which has no prefix of its own.
+    /// Registers the metrics in `registry`, which must not have a prefix.
     pub fn register(&self, registry: &mut Registry) {
         self.show(&Report::default());
         let this = self.clone();
@@ -55,13 +56,13 @@ impl Meter {
         );
     }
 
-    /// A blob of `bytes` was reclaimed.
+    /// Records the collection of a blob of `bytes` bytes.
     pub(super) fn reclaimed(&self, bytes: u64) {
         self.blobs.inc();
         self.bytes.inc_by(bytes);
     }
 
-    /// Counts what waits while this node leads. Never returns.
+    /// Periodically counts unreferenced blobs while this node is the leader. Never returns.
     pub(super) async fn count_unused(&self, metadata: &Metadata, settings: Settings) {
         let every = if settings.interval.is_zero() { EVERY } else { settings.interval.min(EVERY) };
         let mut next = Instant::now();
@@ -73,7 +74,7 @@ impl Meter {
                 next = began;
             } else if next <= began {
                 let view = metadata.local();
-                // A state that cannot be read ends the process elsewhere.
+                // An unreadable metadata store terminates the process elsewhere.
                 self.show(
                     &blocking(move || crate::reclaim::report::compute(&view, settings))
                         .await

@@ -13,10 +13,10 @@ use super::steps::{ReclaimError, Steps};
 /// One step reads at most this many manifests, and ends early after this many bytes.
 const READ_MAX: (usize, usize) = (16 * STEP, 8 << 20);
 
-/// Continues the migration where it stopped. Returns false if the time is up before it is complete.
+/// Resumes the migration. Returns false if the time limit expires before it is complete.
 ///
 /// # Errors
-/// [`ReclaimError::Paused`] below feature level 10.
+/// [`GcError::Paused`] below feature level 10.
 pub async fn run(steps: &Steps) -> Result<bool, ReclaimError> {
     steps.metadata.check_level(DATA_SAFETY_LEVEL).map_err(ReclaimError::Paused)?;
     while let Some(step) = steps.read(next_step).await? {

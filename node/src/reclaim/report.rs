@@ -1,4 +1,5 @@
-//! How much reclaiming would free, and why the rest of what is unused stays. Everything here blocks.
+//! Reports how much garbage collection would free, and why other unreferenced blobs are kept.
+//! All functions block.
 
 use std::collections::HashSet;
 
@@ -17,7 +18,7 @@ pub(super) fn add_blob(amount: &mut Amount, view: &View, blob: &Digest) -> Resul
     Ok(())
 }
 
-/// Reads the indexes. Until they are made after an upgrade, it reads all links and blobs.
+/// Builds the report from the indexes. After an upgrade, it scans all links and blobs until they exist.
 pub fn compute(view: &View, settings: Settings) -> Result<Report, StateError> {
     let mut report = Report {
         log_id: view.applied()?,

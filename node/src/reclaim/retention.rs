@@ -1,4 +1,5 @@
-//! Carries out the rules of retention, one repository after another: gives notice, takes it back, and deletes.
+//! Enforces the retention policy, one repository at a time: starts and cancels notice periods, and deletes
+//! images.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -12,7 +13,7 @@ use super::Settings;
 use super::running::{self, ListWorkloads};
 use super::steps::{ReclaimError, Steps};
 
-/// Goes through all repositories once.
+/// Makes one pass over all repositories.
 pub(super) async fn run(
     steps: &Steps,
     settings: Settings,
@@ -44,7 +45,7 @@ pub(super) async fn run(
         if !rules.deletion_enabled || !settings.may_delete || !due.iter().any(is_over) {
             continue;
         }
-        // Silence must not look as if nothing ran. The plan is made again, by the list of this moment.
+        // A failure to list workloads must not be mistaken for no images in use. Plan again with the fresh list.
         if !running::update(steps, workloads).await? {
             tracing::warn!(%repo, "retention paused because Kubernetes workloads cannot be listed");
             continue;

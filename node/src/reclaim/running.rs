@@ -1,7 +1,9 @@
-//! Keeps the agreed list of what runs in Kubernetes, so that every node and the next leader know it.
+//! Maintains the list of images in use in Kubernetes. It is stored in the metadata, so that every node and
+//! the next leader have it.
 //!
-//! A Pod counts by the digest that it reports. Pods and templates also count by every digest that their tag has had since it
-//! was first seen, under whatever host name. Both count for [`KEEP`] after they are gone.
+//! A Pod protects the digest that it reports. Pods and templates also protect every digest that their tag has
+//! pointed to since it was first seen, regardless of host name. Protection lasts for [`KEEP`] after their
+//! deletion.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,33 +15,33 @@ use trow_raft_types::{Command, Digest, RepoName, Tag};
 
 use super::steps::{ReclaimError, Steps};
 
-/// How long an image counts after its last user is gone, in milliseconds.
+/// How long an image stays protected after its last workload is deleted, in milliseconds.
 const KEEP: u64 = 14 * 24 * 3_600_000;
-/// How many users of an image are named.
+/// The maximum number of workloads listed for an image.
 pub const USERS_MAX: usize = 10;
 
-/// How a workload names an image.
+/// A workload's reference to an image.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ImageUse {
-    /// By its digest.
+    /// A reference by digest.
     Digest(Digest),
-    /// By a tag, at whichever registry.
+    /// A reference by tag, regardless of registry.
     Tag(RepoName, Tag),
 }
 
-/// The images in Kubernetes, each with some of its users.
+/// The images in use in Kubernetes, each with some of the workloads that use it.
 pub type Workloads = BTreeMap<ImageUse, BTreeSet<String>>;
 
-/// What runs now; none unless all of it is known.
+/// A function that returns the images in use, or `None` unless the list is complete.
 pub type ListWorkloads = Arc<dyn Fn() -> Option<Workloads> + Send + Sync>;
 
-/// Whether the leader confirmed the list within the last few ticks.
+/// Returns whether the leader confirmed the list within the last few ticks.
 pub fn is_fresh(view: &View, tick: std::time::Duration) -> Result<bool, StateError> {
     let (time, limit) = (view.time()?, 2 * tick.max(super::RUNNING).as_millis() as u64);
     Ok(view.running_at()?.is_some_and(|at| time.saturating_sub(at) <= limit))
 }
 
-/// Brings the list up to date. False if Kubernetes does not say what runs. Where nobody asks it, old entries expire.
+/// Updates the list. Returns false if the workloads cannot be listed. Without `list`, old entries expire.
 pub(crate) async fn update(steps: &Steps, list: Option<&ListWorkloads>) -> Result<bool, ReclaimError> {
     let Some(workloads) = list.map_or_else(|| Some(Workloads::new()), |list| list()) else {
         return Ok(false);
@@ -65,7 +67,7 @@ pub(crate) async fn update(steps: &Steps, list: Option<&ListWorkloads>) -> Resul
     Ok(true)
 }
 
-/// The entries to write, and those to remove.
+/// Returns the entries to write and the entries to remove.
 fn changes(view: &View, workloads: &Workloads) -> Result<(Vec<RunningImage>, Vec<RunningImage>), StateError> {
     let (time, applied) = (view.time()?, view.applied()?);
     let mut known: BTreeMap<String, BTreeMap<Digest, RunningImage>> = BTreeMap::new();
@@ -91,7 +93,7 @@ fn changes(view: &View, workloads: &Workloads) -> Result<(Vec<RunningImage>, Vec
             let first_seen = old.as_ref().map_or(applied, |old| old.first_seen);
             let users = users.iter().cloned().collect();
             let new = RunningImage { digest, via: via.clone(), users, first_seen, gone_since: None };
-            // Each run of a CronJob is another user, which is not worth writing for all earlier builds.
+            // Each CronJob run is a new workload, which does not justify rewriting the entries of all earlier builds.
             if old.is_none_or(|old| old != new && current == Some(digest)) {
                 set.push(new);
             }
@@ -107,7 +109,7 @@ fn changes(view: &View, workloads: &Workloads) -> Result<(Vec<RunningImage>, Vec
     Ok((set, remove))
 }
 
-/// The digests that a tag had since it was first seen. `known` are the entries of that name so far.
+/// Returns the digests that a tag has pointed to since it was first seen. `known` has its existing entries.
 fn earlier(
     view: &View,
     image: &ImageUse,
@@ -116,7 +118,7 @@ fn earlier(
     let ImageUse::Tag(repo, tag) = image else { return Ok(BTreeSet::new()) };
     let present = known.values().filter(|row| row.gone_since.is_none());
     let first_seen = present.clone().map(|row| row.first_seen).min().unwrap_or(u64::MAX);
-    // The tag may have moved more than once since the last look.
+    // The tag may have moved more than once since the last update.
     let former = view.former_tag(repo, tag)?.into_iter().filter(|former| former.change.index > first_seen);
     let earlier = present.map(|row| row.digest).chain(former.map(|former| former.tag.digest));
     Ok(earlier.collect())

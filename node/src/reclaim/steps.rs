@@ -1,4 +1,4 @@
-//! Long work on the state in short steps, between which clients have the log to themselves.
+//! Splits long-running metadata changes into short steps, with pauses that leave the Raft log to clients.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -11,61 +11,61 @@ use trow_raft_types::{Command, Outcome, Rejection, TagPatterns};
 
 use crate::blobs::store::blocking;
 
-/// How long a read waits for a quorum.
+/// The time that a read waits for a quorum.
 const CONFIRM: Duration = Duration::from_secs(5);
-/// After a step it rests so many times as long as that took, up to a limit.
+/// The pause after a step, as a multiple of the step's duration, and its upper limit.
 const REST: (u32, Duration) = (4, Duration::from_millis(500));
-/// How long one request works. The command line then asks again.
+/// The time limit for one request. The CLI then sends another.
 const REQUEST: Duration = Duration::from_secs(5);
 
-/// Why the work did not get to its end. It can be begun again.
+/// An error that interrupted the operation. The operation can be retried.
 #[derive(Debug, thiserror::Error)]
 pub enum ReclaimError {
     /// There is no quorum.
     #[error(transparent)]
     Unconfirmed(#[from] Unconfirmed),
-    /// The state cannot be read.
+    /// The metadata store cannot be read.
     #[error(transparent)]
     State(#[from] StateError),
-    /// A step may or may not have been taken.
+    /// A step may or may not have been committed.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// The cluster is below the feature level at which it knows all layers that are in use.
+    /// The cluster is below the feature level at which it tracks all layers in use.
     #[error(
         "garbage collection is paused until the upgrade is finished, because layers with `urls` would look unused; {0}"
     )]
     Paused(ProposeError),
-    /// Something changed meanwhile.
+    /// A command was rejected because of a concurrent change.
     #[error(transparent)]
     Refused(#[from] Rejection),
 }
 
-/// Takes the steps of one piece of work.
+/// Executes the steps of one operation.
 pub struct Steps {
-    /// What the cluster agrees on.
+    /// The cluster's metadata.
     pub metadata: Metadata,
     actor: String,
-    /// Counted from the first step, since finding out what to do may take long.
+    /// The deadline, counted from the first step because planning may be slow.
     end: Option<OnceLock<Instant>>,
 }
 
 impl Steps {
-    /// For what a node does by itself, however long it takes.
+    /// Creates a runner without a time limit, for a background task.
     pub fn by_system(metadata: &Metadata) -> Steps {
         Steps { metadata: metadata.clone(), actor: SYSTEM.to_owned(), end: None }
     }
 
-    /// For one request of `actor`.
+    /// Creates a time-limited runner for one request by `actor`.
     pub fn of_request(metadata: &Metadata, actor: &str) -> Steps {
         Steps { metadata: metadata.clone(), actor: actor.to_owned(), end: Some(OnceLock::new()) }
     }
 
-    /// Whether the rest is left to the next request.
+    /// Returns whether the time limit has expired, leaving the remaining work to the next request.
     pub fn is_time_up(&self) -> bool {
         self.end.as_ref().is_some_and(|end| *end.get_or_init(|| Instant::now() + REQUEST) <= Instant::now())
     }
 
-    /// Reads the state with all that was acknowledged so far, in a thread that may block.
+    /// Performs a linearizable read of the metadata on a blocking thread.
     pub async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&View) -> Result<T, StateError> + Send + 'static,
@@ -74,12 +74,12 @@ impl Steps {
         Ok(blocking(move || read(&view)).await?)
     }
 
-    /// Commits a command, and rests. Returns its log index.
+    /// Commits a command, then pauses. Returns the command's log index.
     pub async fn take(&self, command: Command) -> Result<u64, ReclaimError> {
         self.take_keeping(command, TagPatterns::default()).await
     }
 
-    /// As [`Steps::take`], but the command is refused if it would move or remove one of the `fixed` tags.
+    /// Like [`StepRunner::commit`], but the command is rejected if it would move or delete a `fixed` tag.
     pub async fn take_keeping(&self, command: Command, fixed: TagPatterns) -> Result<u64, ReclaimError> {
         let began = Instant::now();
         let applied = self.metadata.propose_with_immutable_tags(&self.actor, command, fixed).await?;

@@ -1,4 +1,5 @@
-//! How much untagged manifests hold. CI that moves a tag leaves them, and only retention deletes them.
+//! Measures the space used by untagged manifests. CI jobs that move a tag leave these behind, and only
+//! retention deletes them automatically.
 
 use std::collections::{HashMap, HashSet};
 
@@ -10,10 +11,10 @@ use trow_raft_types::Digest;
 
 use super::report::add_blob;
 
-/// Reads all manifests. Blocks.
+/// Counts untagged manifests by scanning all manifests. Blocks.
 pub fn count(view: &View) -> Result<Untagged, StateError> {
     let mut untagged = Untagged::default();
-    // In how many repositories only untagged manifests have a blob.
+    // For each blob, the number of repositories in which only untagged manifests reference it.
     let mut held: HashMap<Digest, usize> = HashMap::new();
     for repo in view.repos(None, usize::MAX)? {
         let contents = RepositoryContents::read(view, &repo)?;

@@ -1,6 +1,6 @@
-//! Reclaims what was unused for `gc.grace`: first what is kept for undo, then links, then blobs.
+//! Collects data that has been unreferenced for `gc.grace`: first undo history, then links, then blobs.
 //!
-//! Each of the three is indexed by age, so a run reads little more than what goes.
+//! Each is indexed by age, so a run reads little more than it deletes.
 
 use trow_api_admin::types::gc::Reclaimed;
 use trow_raft_state::{Position, StateError, View};
@@ -9,7 +9,7 @@ use trow_raft_types::{Command, Digest};
 use super::steps::{ReclaimError, Steps};
 use super::{Meter, Settings, migration};
 
-/// Adds what became unused at a lower feature level to the index, unless that was done.
+/// Indexes the links and blobs that became unreferenced at a lower feature level, unless already done.
 pub(super) async fn index(steps: &Steps) -> Result<(), ReclaimError> {
     if steps.metadata.local().indexed_at()?.is_some() {
         return Ok(());
@@ -37,8 +37,9 @@ pub(super) async fn index(steps: &Steps) -> Result<(), ReclaimError> {
     Ok(())
 }
 
-/// What was unused before this state time is due. None during the first grace after the upgrade that brought reclaiming,
-/// and until all foreign layers are referenced.
+/// Returns the cluster time before which unreferenced data is due for collection. Returns `None` during the
+/// first grace period after the upgrade that added garbage collection, and until all foreign layers are
+/// referenced.
 pub(crate) fn due_before(view: &View, settings: Settings) -> Result<Option<u64>, StateError> {
     if !view.are_layers_migrated()? {
         return Ok(None);
@@ -47,7 +48,8 @@ pub(crate) fn due_before(view: &View, settings: Settings) -> Result<Option<u64>,
     Ok(before.filter(|before| began.is_some_and(|began| began < *before)))
 }
 
-/// Reclaims what is due. With `give_up`, also what was deleted up to that log index, whatever its age.
+/// Collects all data that is due. With `give_up`, also collects data deleted up to that log index, regardless
+/// of its age.
 pub async fn reclaim(
     steps: &Steps,
     settings: Settings,
@@ -60,7 +62,7 @@ pub async fn reclaim(
     }
     let before = steps.read(move |view| due_before(view, settings)).await?;
     if undo(steps, before, give_up).await? && links(steps, before.unwrap_or_default()).await? {
-        // No client can ask for a blob without a link, so none waits for it.
+        // Clients cannot request an unlinked blob, so none can depend on it.
         reclaimed.done = match give_up.map(|_| u64::MAX).or(before) {
             Some(before) => blobs(steps, before, meter, &mut reclaimed).await?,
             None => true,
@@ -69,7 +71,7 @@ pub async fn reclaim(
     Ok(reclaimed)
 }
 
-/// This and the next two return false if the time is up.
+/// Discards expired undo history. Like the next two functions, returns false if the time limit expires.
 async fn undo(steps: &Steps, before: Option<u64>, give_up: Option<u64>) -> Result<bool, ReclaimError> {
     loop {
         let oldest = steps.read(|view| view.undoable(&Position::default())).await?.items;
@@ -131,7 +133,7 @@ async fn blobs(
     Ok(true)
 }
 
-/// Blobs with their sizes, and where more of them may be.
+/// Blobs with their sizes, and the position of the next page.
 type DueBlobs = (Vec<(Digest, u64)>, Option<Position>);
 
 pub(crate) fn due_blobs(view: &View, from: &Position, before: u64) -> Result<DueBlobs, StateError> {

@@ -1,4 +1,4 @@
-//! How a recovery reaches other nodes, also those that the local state does not list as members.
+//! Connections from a recovery to other nodes, including those that the local metadata does not list.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use trow_raft_types::{Member, NodeId};
 
 use crate::cluster::peers::{HelloAnswer, Peers, discovery};
 
-/// The largest response. One may list every image of the registry.
+/// The maximum response size. A response may list every image in the registry.
 const RESPONSE_MAX: usize = 1 << 30;
 
 type Find = dyn Fn(Vec<Member>) -> BoxFuture<'static, Vec<HelloAnswer>> + Send + Sync;
@@ -24,7 +24,7 @@ pub struct Links {
 }
 
 impl Links {
-    /// Over the connections of `peers`.
+    /// Creates a transport that uses the connections of `peers`.
     pub fn over(peers: &Peers) -> Links {
         let (finder, caller) = (peers.clone(), peers.clone());
         Links {
@@ -39,7 +39,7 @@ impl Links {
         }
     }
 
-    /// For a node without a peer port.
+    /// Creates a transport for a node without a peer port.
     #[cfg(test)]
     pub(crate) fn none() -> Links {
         Links {
@@ -53,7 +53,7 @@ impl Links {
         (self.find)(named).await
     }
 
-    /// Sends a request and reads the JSON of the response, without a time limit. `None` if the node lacks the route.
+    /// Sends a request and parses the JSON response, without a timeout. Returns `None` if the node lacks the route.
     pub(super) async fn ask<T: DeserializeOwned>(
         &self,
         node: NodeId,

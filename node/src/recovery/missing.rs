@@ -1,4 +1,4 @@
-//! Finds the blobs of which no survivor has a copy, and the images that have them.
+//! Finds the blobs that no survivor stores, and the images that use them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -51,8 +51,8 @@ pub(super) async fn find(
     .await
 }
 
-/// The images that need `blob`: the tags of its manifests and of the indexes above them, or else the manifest's digest.
-/// Deleted manifests are left out.
+/// Returns the images that need `blob`: the tags of its manifests and their parent indexes, or the digest of an
+/// untagged manifest. Deleted manifests are excluded.
 pub(crate) fn images_using(view: &View, blob: &Digest) -> Result<BTreeSet<String>, StateError> {
     let mut images = BTreeSet::new();
     for (repo, manifest) in view.manifests_referencing(blob)? {

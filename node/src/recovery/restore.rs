@@ -1,7 +1,7 @@
-//! A restore: a cluster without images is given the blobs of a backup, and then replaced by one with its metadata.
+//! Restores a backup: an empty cluster receives its blobs, and is then replaced by a cluster with its metadata.
 //!
-//! The blobs are pushed like any others, so they are durable and spread over however many nodes there are. Always holds: no tag
-//! is there before all of its content, and no change is acknowledged that the backup would undo.
+//! The blobs are pushed normally, so they are durable and distributed over any number of nodes. Invariants: no
+//! tag exists before all of its content, and no change is acknowledged that the backup would undo.
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -24,23 +24,23 @@ use super::RecoveryError::{self, Refused, Unavailable};
 /// How long a read waits for a quorum.
 const CONFIRM: Duration = Duration::from_secs(5);
 
-/// Lets nodes without data found a cluster where the record of an earlier one keeps them from it.
+/// Allows nodes without data to bootstrap a cluster when the record of an earlier cluster prevents it.
 pub type AllowFounding = Arc<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
-/// Restores through this node. Cheap to clone.
+/// Restores a backup through this node. Cheap to clone.
 #[derive(Clone)]
 pub struct Restore {
-    /// Begins the new cluster.
+    /// Creates the new cluster.
     pub founder: Founder,
-    /// For nodes in Kubernetes whose volumes are all new.
+    /// Allows a bootstrap on Kubernetes, where all volumes are new.
     pub allow_founding: AllowFounding,
 }
 
 impl Restore {
-    /// How far the restore of `backup` is.
+    /// Returns the progress of the restore of `backup`.
     ///
     /// # Errors
-    /// It cannot be restored here.
+    /// The backup cannot be restored to this cluster.
     pub async fn look(&self, backup: BackupId) -> Result<RestoreDocument, RecoveryError> {
         let metadata = &self.founder.metadata;
         if metadata.local().member(metadata.id())?.is_none() {
@@ -60,18 +60,18 @@ impl Restore {
         }
     }
 
-    /// Lets nodes that have no cluster found one.
+    /// Allows nodes without a cluster to bootstrap one.
     ///
     /// # Errors
-    /// The Kubernetes API refuses, or does not answer.
+    /// The Kubernetes API rejects the request or is unreachable.
     pub async fn allow_founding(&self) -> Result<(), RecoveryError> {
         (self.allow_founding)().await.map_err(Unavailable)
     }
 
-    /// Begins the restore, or goes on with it.
+    /// Starts or resumes the restore.
     ///
     /// # Errors
-    /// As [`Restore::look`].
+    /// See [`Restore::status`].
     pub async fn begin(&self, backup: BackupId) -> Result<RestoreDocument, RecoveryError> {
         match self.look(backup).await? {
             other @ (RestoreDocument::NoCluster | RestoreDocument::Done { .. }) => Ok(other),
@@ -79,7 +79,7 @@ impl Restore {
         }
     }
 
-    /// Lets the cluster accept pushes again. The blobs that it was given are reclaimed like any that are unused.
+    /// Cancels the restore, so that the cluster accepts pushes again. Its blobs are garbage-collected as unused.
     ///
     /// # Errors
     /// Another node is finishing the restore.
@@ -87,10 +87,11 @@ impl Restore {
         take_step(&self.founder.metadata, RestoreStep::Cancel).await
     }
 
-    /// Replaces the cluster by one with the metadata in `rows`. It must have all blobs of the backup but `may_lack`.
+    /// Replaces the cluster with one that has the metadata in `rows`. At most `may_lack` of the backup's blobs may
+    /// be missing.
     ///
     /// # Errors
-    /// The restore is not over, and can go on.
+    /// The restore is incomplete and can be resumed.
     pub async fn finish(
         &self,
         backup: BackupId,
@@ -131,7 +132,7 @@ fn refusal(view: &View, why: &Rejection) -> RecoveryError {
     })
 }
 
-/// The body of a request, for a thread that may block.
+/// A blocking reader for a request body.
 struct Received {
     pieces: mpsc::Receiver<io::Result<Bytes>>,
     piece: Bytes,

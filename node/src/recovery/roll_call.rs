@@ -1,4 +1,5 @@
-//! Decides from the survivors' reports whether a recovery is allowed, and whose state it takes. It has no side effects.
+//! Decides from the survivors' reports whether a recovery is allowed and whose metadata it uses, without side
+//! effects.
 //!
 //! The members and voters are those of the most advanced survivor. Any other node's may be out of date.
 
@@ -8,22 +9,22 @@ use serde::{Deserialize, Serialize};
 use trow_raft_state::lineage::LogEnd;
 use trow_raft_types::{Member, NodeId};
 
-/// What a survivor says about itself. Versions before feature level 10 send only `end`.
+/// A survivor's report on its log. Versions before feature level 10 send only `end`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Report {
     #[serde(flatten)]
     pub end: LogEnd,
-    /// As of the end of its log.
+    /// The members as of the end of its log.
     #[serde(default)]
     pub members: Vec<Member>,
     #[serde(default)]
     pub voters: BTreeSet<NodeId>,
-    /// It does not vote, so it does not help to form a quorum.
+    /// Whether it abstains from elections, and therefore does not count towards a quorum.
     #[serde(default)]
     pub abstains: bool,
 }
 
-/// A node of this cluster that is running.
+/// A running node of this cluster.
 #[derive(Clone, Debug)]
 pub(super) struct Survivor {
     pub id: NodeId,
@@ -38,7 +39,7 @@ pub(super) struct RollCall {
 }
 
 impl RollCall {
-    /// `me` comes first among equally advanced survivors.
+    /// Creates the survey. `me` comes first among equally advanced survivors.
     pub(super) fn new(me: Survivor, mut survivors: Vec<Survivor>) -> RollCall {
         survivors.sort_by(|a, b| a.name.cmp(&b.name));
         survivors.insert(0, me);
@@ -46,12 +47,12 @@ impl RollCall {
         RollCall { survivors }
     }
 
-    /// The most advanced survivor.
+    /// Returns the most advanced survivor.
     pub(super) fn source(&self) -> &Survivor {
         &self.survivors[0]
     }
 
-    /// That survivor and those with the same log, and then the others.
+    /// Splits the survivors into those with the most advanced log and the rest.
     pub(super) fn sources_and_others(&self) -> (&[Survivor], &[Survivor]) {
         let end = self.source().report.end;
         self.survivors.split_at(self.survivors.partition_point(|survivor| survivor.report.end == end))
@@ -61,7 +62,7 @@ impl RollCall {
         self.survivors.iter().map(|survivor| survivor.id).collect()
     }
 
-    /// The members that are running, or else those that are not, by name.
+    /// Returns the members that are or are not `running`, ordered by name.
     fn members(&self, running: bool) -> Vec<&Member> {
         let ids = self.running();
         let mut members: Vec<&Member> = self
@@ -79,20 +80,20 @@ impl RollCall {
         self.members(running).into_iter().map(|member| member.name.clone()).collect()
     }
 
-    /// The survivors whose logs may have lost entries that they had acknowledged.
+    /// Returns the names of the survivors whose logs may have lost acknowledged entries.
     pub(super) fn with_incomplete_log(&self) -> Vec<String> {
         self.survivors.iter().filter(|one| one.report.abstains).map(|one| one.name.clone()).collect()
     }
 
-    /// The nodes that are not in the new cluster: the unreachable members, and running nodes that the most advanced
-    /// survivor does not list. The logs of those are known to have nothing that it lacks.
+    /// Returns the nodes excluded from the new cluster: unreachable members, and running nodes that the most
+    /// advanced survivor does not list. The logs of the latter are known to contain nothing that it lacks.
     pub(super) fn left_out(&self) -> BTreeSet<NodeId> {
         let members: BTreeSet<NodeId> = self.source().report.members.iter().map(|member| member.id).collect();
         &members ^ &self.running()
     }
 
-    /// Checks that a recovery is needed, and that `lost` names exactly the unreachable members; in a dry run it may name
-    /// fewer. Returns the names without those of former members, which only a less advanced survivor still lists.
+    /// Checks that a recovery is needed and that `lost` names exactly the unreachable members, or fewer in a dry
+    /// run. Returns the names without former members, which only a less advanced survivor still lists.
     pub(super) fn check(&self, lost: &[String], dry_run: bool) -> Result<Vec<String>, String> {
         let voters = &self.source().report.voters;
         let votes = |survivor: &&Survivor| voters.contains(&survivor.id) && !survivor.report.abstains;

@@ -17,19 +17,20 @@ use crate::image_layout::{Blob, BlobList, Entry, LayoutError, LayoutWriter, Mani
 /// The file that marks a layout as salvaged. Another run may replace the index of such a layout.
 pub const MARKER: &str = "trow-salvaged";
 
-/// Which images were copied.
+/// The result of a salvage.
 #[derive(Debug, Default, Serialize)]
 pub struct Salvaged {
-    /// Those that the layout has completely.
+    /// The images that were copied completely.
     pub images: Vec<String>,
-    /// Those that its index leaves out, because a part was not found or is corrupt.
+    /// The images omitted from the index, because a part is missing or corrupt.
     pub incomplete: Vec<String>,
     /// See [`write_policies`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub policies: BTreeMap<&'static str, PathBuf>,
 }
 
-/// Writes to `dir` the policies that were set after the log index `after`. Returns each file by the command that sets it.
+/// Writes the policies set after the log index `after` to `dir`. Returns each file, keyed by the CLI command
+/// that sets it.
 ///
 /// # Errors
 /// The metadata cannot be read, or a file cannot be written.
@@ -96,7 +97,7 @@ struct Copier<'a> {
 }
 
 impl Copier<'_> {
-    /// Copies all parts of an image that can be found, and returns its entry if those are all.
+    /// Copies every available part of an image, and returns its index entry if it is complete.
     fn image(
         &mut self,
         repo: &RepoName,

@@ -1,7 +1,8 @@
-//! Recovery from the loss of a majority: the members that are running go on as a new cluster.
+//! Recovery from a lost quorum, in which the running members continue as a new cluster.
 //!
-//! The most advanced survivor with an intact state does it, and any other node forwards the request. Always holds: nothing
-//! is changed while a majority of the voters responds, or while an unreachable member is not named as lost.
+//! The most advanced survivor with intact metadata performs it, and any other node forwards the request.
+//! Invariant: nothing changes while a majority of the voters responds, or while an unreachable member is not
+//! declared lost.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -27,37 +28,37 @@ use crate::blobs::peers::answer::only_peers;
 use crate::blobs::store::Store;
 use crate::cluster::peers::HelloAnswer;
 
-/// How long a running node may take to send its report.
+/// The timeout for a running node's report.
 const ANSWER: Duration = Duration::from_secs(10);
 
-/// Recovers, or asks another survivor to. Cheap to clone.
+/// Performs a recovery, or forwards it to another survivor. Cheap to clone.
 #[derive(Clone)]
 pub struct Survivors {
-    /// Begins the new cluster.
+    /// Creates the new cluster.
     pub founder: Founder,
     /// The other nodes.
     pub peers: PeerBlobs,
-    /// The same, and nodes that are not members by the local state.
+    /// Connections to the other nodes, including those that the local metadata does not list.
     pub links: Links,
     /// This node's blobs.
     pub store: Store,
-    /// Whether the scrub has found that this node's state differs from the majority's.
+    /// Returns whether the scrub found that this node's metadata differs from the majority's.
     pub state_differs: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
-/// The outcome on the survivor whose state is to be taken.
+/// The outcome on the survivor whose metadata is to be used.
 #[derive(Serialize, Deserialize)]
 enum Attempt {
     Done(Box<RecoveryDocument>),
-    /// Nothing was changed, because of this defect in its state.
+    /// Nothing was changed, because its metadata has this defect.
     Corrupt(String),
 }
 
 impl Survivors {
-    /// Does what `request` asks for, here or on the most advanced survivor.
+    /// Executes `request`, on this node or on the most advanced survivor.
     ///
     /// # Errors
-    /// Why nothing was changed.
+    /// The reason why nothing was changed.
     pub async fn recover(&self, request: RecoveryRequest) -> Result<RecoveryDocument, RecoveryError> {
         let call = self.roll_call().await?;
         // A source of an earlier version reports no voters, and checks the request itself.
@@ -86,7 +87,7 @@ impl Survivors {
         Err(no_intact_source(&call, &corrupt))
     }
 
-    /// Has `source` recover. That may take hours, so the wait ends only when the node stops responding.
+    /// Forwards the recovery to `source`. It may take hours, so the wait ends only if the node stops responding.
     async fn forward(&self, source: &Survivor, request: &RecoveryRequest) -> Result<Attempt, RecoveryError> {
         let post = |path| Request::post(path).header(header::CONTENT_TYPE, "application/json");
         let body = || Body::from(serde_json::json!(request).to_string());
@@ -118,7 +119,7 @@ impl Survivors {
         })?
     }
 
-    /// Recovers with this node's state.
+    /// Recovers with this node's metadata.
     async fn attempt(&self, request: &RecoveryRequest, call: &RollCall) -> Result<Attempt, RecoveryError> {
         let metadata = &self.founder.metadata;
         let source = call.source();
@@ -161,7 +162,7 @@ impl Survivors {
             let (draft, blobs, missing) = this.draft(dir, &others).await?;
             let _ = found.send(missing);
             let cluster = draft.finish(Losses { nodes: nodes.clone(), blobs }).await?;
-            // Writing a large state takes long enough for a machine to boot.
+            // Writing a large metadata store takes long enough for a lost node to boot.
             let call = this.roll_call().await?;
             if call.running() != running || call.left_out() != nodes || call.source().report.end != end {
                 return Err(Unavailable(
@@ -177,7 +178,7 @@ impl Survivors {
         Ok(Attempt::Done(Box::new(document)))
     }
 
-    /// Copies this node's state to `dir`, and finds its blobs that neither this node nor the `others` have.
+    /// Copies this node's metadata to `dir`, and finds the blobs that neither this node nor the `others` have.
     async fn draft(
         &self,
         dir: PathBuf,
@@ -201,7 +202,7 @@ impl Survivors {
         };
         let mut named = report.members.clone();
         let (me, mut others) = (Survivor { id, name, report }, Vec::new());
-        // A report may name members that are only in its log, and those may name more.
+        // A report may name members that appear only in that node's log, and those may name further members.
         loop {
             let mut found = self.links.reachable(named.clone()).await;
             found.retain(|answer| {
@@ -259,7 +260,7 @@ impl Survivors {
         Ok(Report { end, members, voters: metadata.voters(), abstains: metadata.is_abstaining() })
     }
 
-    /// The routes for the peer listener.
+    /// Returns the routes for the peer listener.
     pub fn peer_router(&self) -> Router {
         let report = async |State(this): State<Survivors>| {
             this.report()
@@ -281,7 +282,7 @@ impl Survivors {
     }
 }
 
-/// What is left to do after this recovery.
+/// Returns the steps that remain for the operator after this recovery.
 fn pending(document: &RecoveryDocument) -> Vec<String> {
     let mut steps = Vec::new();
     if !document.lost.is_empty() {
@@ -315,7 +316,8 @@ fn pending(document: &RecoveryDocument) -> Vec<String> {
     steps
 }
 
-/// The error when the state of every most advanced survivor is corrupt, each given with its name.
+/// Builds the error for when every most advanced survivor has corrupt metadata. `corrupt` has each name and
+/// cause.
 fn no_intact_source(call: &RollCall, corrupt: &[(String, String)]) -> RecoveryError {
     let found: Vec<String> =
         corrupt.iter().map(|(name, why)| format!("the metadata of {name} is corrupt ({why})")).collect();

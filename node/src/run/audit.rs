@@ -1,4 +1,4 @@
-//! The audit trail, and the events that are sent from it.
+//! Starts the audit log and event delivery.
 
 use std::sync::Arc;
 
@@ -16,14 +16,15 @@ use crate::config::Config;
 use crate::events::Events;
 use crate::server::admin::audit::AuditQueries;
 
-/// Opens the trail, before the log is applied. Nothing is written yet: this version may still refuse the state.
+/// Opens the audit log before the Raft log is applied. Nothing is written yet, because this version may still
+/// reject the metadata store.
 pub(super) async fn open(config: &Config, disk: &OnDisk) -> anyhow::Result<Arc<Audit>> {
     let (dir, name, settings) = (disk.data.path().join("audit"), config.cluster.name.clone(), config.audit);
     let failed = format!("read the audit log in {} (move it away to start a new one)", dir.display());
     blocking(move || Audit::open(&dir, &name, settings)).await.context(failed)
 }
 
-/// Starts to write the trail and to send events, and returns what answers queries.
+/// Starts the audit log writer and event delivery, and returns the handler for audit queries.
 pub(super) fn start(
     config: &Config,
     cluster: &Cluster,

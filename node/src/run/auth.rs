@@ -1,4 +1,4 @@
-//! Who callers are, and what they may do.
+//! Sets up authentication and authorization.
 
 use std::sync::Arc;
 
@@ -9,7 +9,6 @@ use trow_api_policy::access::oidc::TokenVerifier;
 use super::cluster::Cluster;
 use super::disk::OnDisk;
 
-/// Puts it together.
 pub(super) fn build(
     settings: &AuthSettings,
     disk: &OnDisk,

@@ -1,4 +1,4 @@
-//! Leaving a cluster that was replaced, and reporting afterwards what the new one lacks.
+//! Leaves a cluster that was replaced, and afterwards reports the changes that the new cluster lacks.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -16,10 +16,10 @@ use crate::cluster::replacement::{Replacement, next_dir};
 use crate::problems::Problems;
 
 const UNRECOVERED_CHANGES: &str = "unrecovered_changes";
-/// How often it is checked whether the operator has deleted the previous metadata.
+/// The interval at which to check whether the operator has deleted the previous metadata.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Records durably that this node leaves its cluster, with a summary of what it has.
+/// Durably records that this node is leaving its cluster, with a summary of its log.
 pub(super) async fn begin(
     replacement: &Replacement,
     data_dir: &Path,
@@ -32,10 +32,11 @@ pub(super) async fn begin(
     replacement.note(data_dir).context("record that this node's cluster was replaced")
 }
 
-/// Writes the summary beside the log. To be repeated after consensus has stopped: the log grows until then.
+/// Writes the summary next to the log. Must be repeated after consensus has stopped, as the log grows
+/// until then.
 pub(super) async fn summarize(data_dir: &Path, peers: &Peers, metadata: &Metadata) -> anyhow::Result<()> {
     let history = metadata.history(peers.cluster().unwrap_or_default()).await;
-    // A recovery that this node has begun contains its own log.
+    // A recovery started by this node includes its own log.
     let is_founder = next_dir(data_dir).exists();
     let comparison = metadata.fork().filter(|_| !is_founder).map(|Fork { after, .. }| {
         match history.last_change.index > after {
@@ -82,7 +83,7 @@ pub(super) async fn report_unrecovered(
     }
 }
 
-/// The directories that may have the only copy of changes, each with a description.
+/// Returns the directories that may contain the only copy of some changes, each with a description.
 fn unrecovered(
     data_dir: &Path,
     ancestors: &[Ancestor],
@@ -101,7 +102,7 @@ fn unrecovered(
         let Comparison::Diverged(divergence) = summary.compare(dir, ancestors) else { return None };
         let until = summary.left_at.checked_add(grace).unwrap_or(summary.left_at);
         let blobs = match until.duration_since(SystemTime::now()) {
-            // The format ends with the year 9999.
+            // RFC 3339 cannot represent years after 9999.
             Ok(left) if left > Duration::from_secs(100 * 365 * 24 * 3600) => {
                 "are kept for gc.grace".to_owned()
             }

@@ -1,4 +1,4 @@
-//! The listener for clients: the registry's API, administration and the console.
+//! The client listener, which serves the registry API, the admin API and the console.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,10 +28,10 @@ use crate::server::webhook_tls::Trust;
 use crate::tls::certificate::ServerTls;
 use crate::{scrub, traces};
 
-/// Connections that may wait in the kernel to be accepted.
+/// The listen backlog.
 pub(super) const BACKLOG: u32 = 1024;
 
-/// All that clients and administrators can ask for.
+/// Builds the router for clients and administrators.
 pub(super) fn router(
     (settings, has_console): (trow_api_oci::Settings, bool),
     (auth, audit): (Auth, admin::audit::AuditQueries),
@@ -96,8 +96,8 @@ pub(super) fn router(
     trow_api_oci::router_with(api, |api| if has_console { console::router(node, api) } else { Router::new() })
 }
 
-/// Listens from the moment that this node has caught up until `closing`, and sets `open` then. Requests that are under
-/// way at the end are finished. Clients that are refused before can go to another node, which serves them better.
+/// Listens from the time this node has caught up until `closing`, and sets `open` when it starts. In-flight
+/// requests are completed at shutdown. Earlier connections are refused, so that clients use an up-to-date node.
 pub(super) fn serve(
     socket: TcpSocket,
     router: Router,

@@ -1,4 +1,4 @@
-//! The other nodes, the metadata that all agree on, and this node's membership.
+//! Sets up the peers, the replicated metadata and this node's membership.
 
 use std::sync::Arc;
 
@@ -19,25 +19,25 @@ use crate::kubernetes::{Founding, Kubernetes};
 use crate::problems::Problems;
 use crate::server::ops::Readiness;
 
-/// The other nodes, and what all agreed on.
+/// The peer connections and the replicated metadata.
 pub(super) struct Cluster {
     pub peers: Peers,
     pub metadata: Metadata,
-    /// Who may do what, by the metadata.
+    /// The access rules in the metadata.
     pub rules: CurrentRules,
-    /// The account of what was agreed, and asked for.
+    /// The audit log.
     pub audit: Arc<Audit>,
-    /// Whether this node is ready, for its status.
+    /// This node's readiness, for its status.
     pub readiness: Readiness,
-    /// What needs an operator's attention on this node.
+    /// The conditions on this node that need an operator's attention.
     pub problems: Problems,
 }
 
-/// Whether the data directory has blobs that forbid a bootstrap, in case this node has no log.
+/// Returns whether the data directory has blobs that prevent a bootstrap if this node has no log.
 ///
 /// # Errors
-/// It has, and there is neither metadata nor a node to join. This is found before an empty `raft` is created, so that the
-/// operator can move the old one back.
+/// Fails if it does, and there is neither metadata nor a node to join. This is checked before an empty `raft`
+/// directory is created, so that the operator can move the old one back.
 pub(super) fn check_blobs(config: &Config, disk: &OnDisk) -> anyhow::Result<bool> {
     let dir = disk.data.path();
     let has_blobs = !config.cluster.bootstrap_with_blobs && bootstrap::has_blobs(dir);
@@ -51,7 +51,7 @@ pub(super) fn check_blobs(config: &Config, disk: &OnDisk) -> anyhow::Result<bool
     Ok(has_blobs)
 }
 
-/// Opens both. The other nodes are answered only once [`super::peer_server`] has started.
+/// Opens the peer connections and the metadata. Peers are served only once [`super::peer_server`] has started.
 pub(super) async fn open(
     config: &Config,
     disk: &OnDisk,
@@ -90,7 +90,7 @@ pub(super) async fn open(
         journal: Some(audit.clone()),
     })
     .await?;
-    // Before any peer is answered: it may be one of another cluster that has the same members.
+    // Set this before serving any peer, which could belong to another cluster with the same members.
     if let Some(cluster) = metadata.local().cluster()? {
         peers.set_cluster(cluster);
         audit.has_run_before();
@@ -106,7 +106,7 @@ pub(super) async fn open(
 }
 
 impl Cluster {
-    /// Starts to found the cluster or to join it. The task ends when this node is a member.
+    /// Starts bootstrapping or joining the cluster. The task ends when this node is a member.
     pub(super) fn bootstrap(
         &self,
         config: &Config,

@@ -1,4 +1,4 @@
-//! The parts that work with blobs: serving, the pull-through cache, and the upkeep in the background.
+//! Builds the components that handle blobs: serving, the pull-through cache and background maintenance.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -32,45 +32,45 @@ use crate::recovery::{Founder, Links};
 use crate::scrub::Scrub;
 use crate::scrub::state::StateScrub;
 
-/// The parts that answer clients and other nodes.
+/// The components that serve clients and peers.
 pub(super) struct Content {
     pub store: Store,
     pub blobs: ClusterBlobs,
     pub cache: Cache,
     /// The upstream registries.
     pub registries: Registries,
-    /// Which blobs are missing here, and which should be elsewhere.
+    /// Counts of missing and surplus replicas on this node.
     pub counts: ReplicaCounter,
     /// This node's own status.
     pub status: StatusFn,
-    /// Decides about images as the webhook does.
+    /// Evaluates images in the same way as the webhook.
     pub explainer: Explainer,
-    /// What this node has observed, and the way to ask the others.
+    /// Collects statistics from this node and its peers.
     pub observer: Observer,
-    /// How space is given back.
+    /// The garbage collection settings.
     pub reclaim: reclaim::Settings,
-    /// Deletes the files that this node need not keep, and reports on them.
+    /// Deletes the files that this node no longer needs, and reports on them.
     pub removal: Removal,
-    /// Looks for damage in what this node keeps.
+    /// Checks this node's data for corruption.
     pub scrub: Scrub,
     /// Recovers from the loss of a majority.
     pub survivors: Survivors,
-    /// Whose disks are slow.
+    /// Tracks the members with slow disks.
     pub disks: SlowDisks,
-    /// The manifests that are kept in memory.
+    /// The in-memory manifest cache.
     pub manifest_cache: ManifestCache,
-    /// What was reclaimed, and what waits for it.
+    /// The garbage collection metrics.
     pub reclaim_meter: reclaim::Meter,
 }
 
-/// The parts that fetch and delete blobs in the background, from [`Upkeep::start`] on.
+/// The components that fetch and delete blobs in the background, once [`Maintenance::start`] is called.
 pub(super) struct Upkeep {
     pub repair: Repair,
     pub evictor: Evictor,
     data_dir: PathBuf,
 }
 
-/// Builds all parts over `store`.
+/// Builds all components on top of `store`.
 pub(super) fn build(
     config: &Config,
     disk: &OnDisk,
@@ -179,7 +179,7 @@ pub(super) fn build(
 }
 
 impl Upkeep {
-    /// Starts the work in the background.
+    /// Starts the background tasks.
     pub(super) fn start(self, cluster: &Cluster, content: &Content, tasks: &mut JoinSet<()>) {
         tasks.spawn(content.counts.clone().run());
         tasks.spawn(content.scrub.clone().run(cluster.problems.clone()));

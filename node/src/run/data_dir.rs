@@ -1,6 +1,7 @@
-//! The data directory as a whole: used by one process at a time, for one cluster, in a layout that this version knows.
+//! Guards the data directory: one process at a time, one cluster, and a layout that this version supports.
 //!
-//! The files `LOCK`, `VERSION` and `CLUSTER` say so. Nothing else in the directory is touched before they are found right.
+//! The files `LOCK`, `VERSION` and `CLUSTER` enforce this. Nothing else in the directory is touched until they
+//! have been checked.
 
 mod lock;
 
@@ -11,7 +12,7 @@ use std::path::{Path, PathBuf};
 use sha2::Digest as _;
 use trow_raft_disk::atomic_file;
 
-/// The layout of the directory that this version writes.
+/// The layout version that this binary writes.
 const VERSION: u32 = 1;
 
 /// A data directory that is locked as long as this value lives.
@@ -21,20 +22,20 @@ pub struct DataDir {
     _lock: File,
 }
 
-/// Why a data directory is refused.
+/// The reason why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
-    /// Another process has it.
+    /// Another process has locked the directory.
     #[error(
         "the data directory {} is in use by another process{}: stop that process, or use another --data-dir", path.display(), pid(*holder)
     )]
     InUse {
         /// The directory.
         path: PathBuf,
-        /// The id of that process, if it is known.
+        /// The ID of that process, if known.
         holder: Option<u32>,
     },
-    /// A newer version wrote it.
+    /// The directory was written by a newer version.
     #[error(
         "the data directory {} was written by a newer version of Trow (layout {found}, this version supports \
          {VERSION}): run that version or a later one", path.display()
@@ -42,10 +43,10 @@ pub enum DataDirError {
     Newer {
         /// The directory.
         path: PathBuf,
-        /// Its layout.
+        /// The directory's layout version.
         found: u32,
     },
-    /// It belongs to another cluster.
+    /// The directory belongs to another cluster.
     #[error(
         "the data directory {} belongs to another cluster: its CA does not match {}. Pass the correct \
          --cluster-dir, or use another --data-dir",
@@ -57,31 +58,31 @@ pub enum DataDirError {
         /// The cluster directory that was given.
         cluster_dir: PathBuf,
     },
-    /// It is something else than a data directory.
+    /// The directory is not a Trow data directory.
     #[error("{}: {why}", path.display())]
     Strange {
-        /// Which file.
+        /// The invalid file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the problem.
         why: &'static str,
     },
-    /// One of its files is not text.
+    /// One of the files is not text.
     #[error(
         "{} is corrupt (not a text file); restore it, or delete only this file and the node recreates it. First \
          make sure that the Trow version and the cluster directory are the same as in the last run", path.display()
     )]
     Damaged {
-        /// Which file.
+        /// The corrupt file.
         path: PathBuf,
     },
-    /// It cannot be read or written.
+    /// An I/O operation failed.
     #[error("{action} {}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation.
         action: &'static str,
-        /// On what.
+        /// The affected path.
         path: PathBuf,
-        /// Why it failed.
+        /// The underlying error.
         source: io::Error,
     },
 }
@@ -91,10 +92,10 @@ fn pid(holder: Option<u32>) -> String {
 }
 
 impl DataDir {
-    /// Takes the directory `path`, making it when it is not there.
+    /// Locks the directory `path`, creating it if necessary.
     ///
     /// # Errors
-    /// It is in use, of a newer version, or not usable.
+    /// Fails if the directory is in use, was written by a newer version, or is otherwise unusable.
     pub fn open(path: &Path) -> Result<DataDir, DataDirError> {
         fs::create_dir_all(path).map_err(io_error("create directory", path))?;
         let path = path.canonicalize().map_err(io_error("find", path))?;
@@ -103,16 +104,16 @@ impl DataDir {
         Ok(DataDir { path, _lock: lock })
     }
 
-    /// The absolute path.
+    /// Returns the absolute path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Ties the directory to the cluster with the CA certificate `ca` (in DER or PEM, the same each time), which is in
-    /// `cluster_dir`. After the first time no other cluster is accepted.
+    /// Binds the directory to the cluster whose CA certificate, in `cluster_dir`, is `ca`. It may be DER or PEM, but
+    /// must be the same each time. After the first call, no other cluster is accepted.
     ///
     /// # Errors
-    /// It is tied to another cluster.
+    /// Fails if the directory is bound to another cluster.
     pub fn tie(&self, ca: &[u8], cluster_dir: &Path) -> Result<(), DataDirError> {
         let file = self.path.join("CLUSTER");
         let mine = format!("{}\n", hex::encode(sha2::Sha256::digest(ca)));
@@ -127,10 +128,10 @@ impl DataDir {
         }
     }
 
-    /// Lets the directory belong to another cluster. Nothing of the former one may be in it.
+    /// Unbinds the directory from its cluster. It must not contain any data of that cluster.
     ///
     /// # Errors
-    /// It may still be tied to the former.
+    /// On failure, the directory may still be bound.
     pub fn untie(&self) -> Result<(), DataDirError> {
         atomic_file::remove(&self.path, "CLUSTER").map_err(io_error("remove", &self.path.join("CLUSTER")))
     }

@@ -1,7 +1,7 @@
-//! The directories of this node.
+//! Opens this node's directories.
 //!
-//! Always holds: the lock on the data directory is taken first and kept as long as [`OnDisk`] lives, and nothing in the
-//! directory is used before it is known to belong to the given cluster.
+//! **Invariant:** the data directory is locked first, and stays locked while [`OnDisk`] lives. Nothing in it is
+//! used until it is known to belong to the given cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,20 +17,23 @@ use crate::config::Config;
 use crate::kubernetes::{ClusterSecret, Kubernetes, provide_cluster_dir};
 use crate::run::data_dir::DataDir;
 
-/// The log alone takes up to 256 MiB, and its reserve 64.
+/// The minimum disk size. The Raft log alone takes up to 256 MiB, and its reserve 64 MiB.
 const DISK_MIN: u64 = 512 << 20;
-/// How often it is looked whether the disk has grown.
+/// The interval at which to check whether the disk has grown.
 const LOOK: Duration = Duration::from_secs(30);
 
-/// The open directories, and this node's identity, which is in one of them.
+/// The open directories and this node's identity.
 pub(super) struct OnDisk {
     pub data: DataDir,
     pub cluster_dir: Arc<ClusterDir>,
     pub identity: Arc<Identity>,
 }
 
-/// Opens the directories and makes the data directory if there is none. A missing cluster directory is made only for a
-/// node that joins nobody: the others would not accept a new one. In Kubernetes it comes from a Secret, which may take a while.
+/// Opens the directories, creating the data directory if necessary. A missing cluster directory is
+/// generated only
+/// for a node without join addresses, because existing nodes would reject new keys. In Kubernetes it
+/// comes from a
+/// Secret, which may take a while.
 pub(super) async fn open(config: &Config, kubernetes: Option<&Kubernetes>) -> anyhow::Result<OnDisk> {
     let data = DataDir::open(&config.data_dir)?;
     super::end::enter_new_cluster(config, &data)?;
@@ -52,7 +55,7 @@ pub(super) async fn open(config: &Config, kubernetes: Option<&Kubernetes>) -> an
 }
 
 impl OnDisk {
-    /// Opens the blob store. The part whose time grows with the number of blobs goes on in the background.
+    /// Opens the blob store. The work that scales with the number of blobs continues in the background.
     pub(super) async fn open_store(&self, planted: Planted) -> anyhow::Result<Store> {
         let dir = self.data.path().to_owned();
         let store = tokio::task::spawn_blocking(move || Store::begin(&dir, planted)).await??;
@@ -70,12 +73,12 @@ impl OnDisk {
     }
 }
 
-/// This node's share of the blobs goes by this: the size of its disk in GiB.
+/// Returns the disk size in GiB, which determines this node's share of the blobs.
 pub(super) fn weight(store: &Store) -> u32 {
     u32::try_from(store.disk().total >> 30).unwrap_or(u32::MAX).max(1)
 }
 
-/// Tells the cluster when the disk has grown. Never returns.
+/// Updates this node's weight when its disk grows. Never returns.
 pub(super) async fn follow_growth(store: Store, metadata: Metadata) {
     let mut told = weight(&store);
     loop {

@@ -1,7 +1,7 @@
-//! Why a run ends, and what comes after it.
+//! The reasons why a run ends, and the steps that follow.
 //!
-//! A run ends when it is told to, when this node was removed from its cluster or that was replaced, and when a part ends
-//! that must not. A removed node runs again only under a new id, and only if it has nodes to join.
+//! A run ends on a signal, when this node is removed or its cluster is replaced, or when an essential component
+//! stops. A removed node runs again only with a new ID, and only if it has join addresses.
 
 use anyhow::Context as _;
 use futures::future::BoxFuture;
@@ -18,19 +18,19 @@ use crate::cluster::{directory, previous};
 use crate::config::Config;
 use crate::run::data_dir::DataDir;
 
-/// How a run ended, if it did not fail.
+/// The reason why a run ended without an error.
 pub(super) enum Ended {
-    /// It was told to.
+    /// The node received a signal.
     Stopped,
-    /// The node was removed from its cluster before this run, which never was part of it.
+    /// The node was removed from its cluster before this run, which was never part of the cluster.
     Removed,
-    /// The node had no cluster yet, and the keys by which it would find one are others now.
+    /// The node had no cluster yet, and the cluster's keys have changed.
     OtherKeys,
     /// A recovery or a restore has replaced the node's cluster.
     Replaced(Replacement),
 }
 
-/// The signals that tell a node to end, caught from the moment that this is made.
+/// The termination signals, which are caught from the time this value is created.
 pub(super) struct Signals(mpsc::Receiver<()>);
 
 impl Signals {
@@ -58,7 +58,7 @@ impl Signals {
         Signals(signals)
     }
 
-    /// Returns when this node is told to end, once for each signal.
+    /// Waits for the next termination signal.
     pub(super) async fn next(&mut self) {
         if self.0.recv().await.is_none() {
             std::future::pending().await
@@ -66,8 +66,9 @@ impl Signals {
     }
 }
 
-/// Waits until the run has to end. `membership` ends when this node is a member of a cluster; `listeners` must not end at
-/// all. `confirmed` says whether this run was part of its cluster. `other_keys` ends when a node without one needs others.
+/// Waits until the run must end. `membership` completes when this node is a member, and `listeners` must never
+/// complete. `confirmed` returns whether this run was part of its cluster. `other_keys` completes when the keys
+/// of a node without a cluster have changed.
 pub(super) async fn wait(
     signals: &mut Signals,
     mut membership: JoinHandle<Result<ClusterId, BootstrapError>>,
@@ -105,8 +106,8 @@ pub(super) async fn wait(
     }
 }
 
-/// A node that finds out at its start that it was removed joins again under a new id. One that is removed while it runs
-/// ends, because somebody wants it to leave; it joins again if it is started again.
+/// A node that learns of its removal at startup rejoins with a new ID. A node removed while running exits,
+/// because an operator wants it to leave. It rejoins if it is restarted.
 fn after_removal(confirmed: bool) -> anyhow::Result<Ended> {
     if confirmed {
         anyhow::bail!(
@@ -135,7 +136,7 @@ pub(super) fn prepare_to_join_again(config: &Config) -> anyhow::Result<()> {
     bootstrap::forget(data.path(), &raft).context("delete the old identity")
 }
 
-/// Before a run: if the node's cluster was replaced, makes the data directory one of the new cluster.
+/// Switches the data directory to the new cluster before a run, if the node's cluster was replaced.
 pub(super) fn enter_new_cluster(config: &Config, data: &DataDir) -> anyhow::Result<()> {
     let dir = data.path();
     if let Some(noted) = Replacement::noted(dir).context("read replaced.json in the data directory")? {
@@ -157,8 +158,8 @@ pub(super) fn enter_new_cluster(config: &Config, data: &DataDir) -> anyhow::Resu
     replacement::discard_next(dir).context("clean up after an unfinished recovery or restore")
 }
 
-/// Forgets the keys of a node that never was in a cluster, and what it promised to others that have them. The next run gets the
-/// present ones.
+/// Deletes the keys of a node that was never a member, and its bootstrap promises to nodes with those keys.
+/// The next run loads the current keys.
 pub(super) fn forget_keys(config: &Config) -> anyhow::Result<()> {
     tracing::info!("cluster credentials changed before bootstrap, loading the new ones");
     let data = DataDir::open(&config.data_dir)?;

@@ -1,7 +1,7 @@
-//! The ops port: health and metrics.
+//! The ops listener, which serves health checks and metrics.
 //!
-//! It answers before the state is open, however long that takes, and until the last request is finished. Each metric
-//! appears once its part is open. Whether the node is ready is decided in [`super::ready`].
+//! It serves from before the metadata store is opened, however long that takes, until the last request has
+//! finished. Each metric appears once its component is open. [`super::ready`] decides readiness.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -23,14 +23,14 @@ use crate::server::ops::{self, Ops, Readiness};
 use crate::server::webhook_tls::WebhookTls;
 use crate::tls::certificate::ServerTls;
 
-/// The ops port while it is served.
+/// The state of the running ops listener.
 pub(super) struct Health {
     pub readiness: Readiness,
     pub problems: Problems,
     registry: Arc<Mutex<Registry>>,
 }
 
-/// The metrics that the API keeps itself.
+/// The metrics that the API updates itself.
 pub(super) struct ApiMetrics {
     pub requests: HttpMetrics,
     pub manifest_cache: ManifestCache,
@@ -55,12 +55,12 @@ pub(super) fn serve(config: &Config, id: NodeId, listener: TcpListener, tasks: &
 }
 
 impl Health {
-    /// For a part that adds its metrics itself.
+    /// Returns the metrics registry, for a component that registers its own metrics.
     pub(super) fn registry(&self) -> anyhow::Result<MutexGuard<'_, Registry>> {
         self.registry.lock().map_err(|_| anyhow::anyhow!("the metrics registry is unavailable"))
     }
 
-    /// Adds the metrics of all parts. `certificates` are those of the clients' listener and of the webhook.
+    /// Registers the metrics of all components. `certificates` belong to the client listener and the webhook.
     pub(super) fn register(
         &self,
         config: &Config,

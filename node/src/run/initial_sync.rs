@@ -1,12 +1,12 @@
-//! Watches how a node that joined gets its share of the blobs.
+//! Monitors the initial replication of a node that has joined.
 //!
-//! Until it has them it is not ready: in a rolling replacement the next machine to go may have the last copy of a blob.
-//! The node is done when the placement table says that its partitions are complete, and that other nodes have replaced
-//! the copies that went with the node whose place this one takes. Only two kinds of missing blobs are not waited for:
-//! those that every member says it does not have, and those that only members may have that have been silent for longer
-//! than `repair.grace`.
+//! The node is not ready until it has its share of the blobs, because in a rolling replacement the next host to
+//! be removed may have the last replica of a blob. It is done when the placement table shows that its partitions
+//! are complete, and that other nodes have replaced the replicas of the node that it succeeds. It does not wait
+//! for blobs that every member reports as missing, or that may exist only on members that have been unreachable
+//! for longer than `repair.grace`.
 //!
-//! The blobs are fetched by repair (`blobs/repair.rs`).
+//! Repair fetches the blobs (`blobs/repair.rs`).
 
 use std::time::{Duration, Instant};
 
@@ -29,36 +29,36 @@ const POLL: Duration = Duration::from_millis(200);
 /// Missing blobs are counted at most this often, and for at most a twentieth of the time.
 const COUNT: Duration = Duration::from_secs(1);
 
-/// Watches one node, if it joined lately.
+/// Monitors the initial replication of this node.
 pub(super) struct InitialSync {
-    /// Whether this node joined lately.
+    /// Whether this node joined recently.
     newcomer: Newcomer,
     store: Store,
     agreed: AgreedState,
-    /// What keeps partitions from being complete.
+    /// The query for what prevents partitions from being complete.
     held_up: AskHeldUp,
-    /// How long each other member has been silent.
+    /// The time since the last contact with each other member.
     silence: SinceContact,
-    /// How long to wait for a silent member that may have the missing blobs.
+    /// How long to wait for an unreachable member that may have the missing blobs.
     grace: Duration,
-    /// The wrong rule in force, in a test build.
+    /// The deliberate protocol violation in effect, in a test build.
     planted: Planted,
 }
 
-/// One check.
+/// The result of one check.
 struct Progress {
     waits: Option<WaitingFor>,
-    /// Missing blobs that are not waited for any more.
+    /// The number of missing blobs that are no longer waited for.
     given_up: u64,
 }
 
-/// How many partitions of other nodes lack copies, and since when that number has not changed.
+/// The number of other nodes' partitions that are under-replicated, and the time when it last changed.
 struct Others {
     lacking: usize,
     since: Instant,
 }
 
-/// For this node, over its parts.
+/// Creates the monitor for this node.
 pub(super) fn new(
     config: &Config,
     cluster: &Cluster,
@@ -79,7 +79,7 @@ pub(super) fn new(
 }
 
 impl InitialSync {
-    /// Watches whenever this node is a newcomer. Never returns.
+    /// Monitors replication whenever this node is a new member. Never returns.
     pub(super) async fn watch(self) {
         let started = Instant::now();
         loop {
@@ -107,7 +107,7 @@ impl InitialSync {
                 }
                 waits @ Some(WaitingFor::OtherPartitions { .. }) => waits,
                 waits => {
-                    // Their time starts when this node waits for nothing else.
+                    // The grace period for other partitions starts once this node waits for nothing else.
                     others.lacking = 0;
                     waits
                 }
@@ -150,7 +150,7 @@ impl InitialSync {
                 readiness::NewMember { id, members: &members, partitions: &partitions, rf, planted };
             let waits = newcomer.waiting_for(|partition, row| {
                 let Some(found) = held_up.get(&partition) else { return false };
-                // It may be about an earlier change of the partition, which says nothing about this one.
+                // The report may concern an earlier assignment of the partition, which is irrelevant now.
                 let is_current =
                     row.owners.iter().any(|owner| owner.node == id && owner.added_at == found.added_at);
                 let gone = is_current
@@ -163,7 +163,7 @@ impl InitialSync {
         .await
     }
 
-    /// Missing blobs, and their bytes.
+    /// Returns the number and total size of the missing blobs.
     async fn missing(&self) -> Result<(u64, u64), StateError> {
         let (store, agreed) = (self.store.clone(), self.agreed.clone());
         blocking(move || repair::missing(&store, &(agreed.view)()?, agreed.me)).await
@@ -171,7 +171,7 @@ impl InitialSync {
 }
 
 impl Others {
-    /// Whether the number has changed within the grace.
+    /// Returns whether the number has changed within the grace period.
     fn make_progress(&mut self, lacking: usize, grace: Duration) -> bool {
         if lacking != self.lacking {
             *self = Others { lacking, since: Instant::now() };
@@ -180,8 +180,8 @@ impl Others {
     }
 }
 
-/// Whether a member that may have missing blobs is not waited for any more. The leader retires members that were silent
-/// for the grace; this process may not have run for that long.
+/// Returns whether to stop waiting for a member that may have missing blobs. The leader retires members that
+/// are unreachable for the grace period, which this process may not have been running for.
 fn is_gone(node: NodeId, members: &[Member], silent_for: Duration, grace: Duration) -> bool {
     let member = members.iter().find(|member| member.id == node);
     member.is_none_or(|member| member.state == MemberState::Retired) || silent_for >= grace

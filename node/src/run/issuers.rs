@@ -1,4 +1,4 @@
-//! The other issuers whose tokens are believed.
+//! Sets up the trusted OIDC providers.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::health::Health;
 use crate::issuers::{AskKubernetes, Issuers};
 use crate::kubernetes::Kubernetes;
 
-/// Starts to keep their keys, and returns what checks their tokens.
+/// Starts refreshing the providers' keys, and returns the token verifier.
 pub(super) fn start(
     disk: &OnDisk,
     cluster: &Cluster,

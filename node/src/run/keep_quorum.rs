@@ -65,7 +65,8 @@ async fn until_dispensable(kubernetes: &Kubernetes, Cluster { peers, metadata, p
     }
 }
 
-/// The voters whose absence makes `me` essential to the quorum. A voter is back once it has applied the entry `applied`.
+/// Returns the voters whose absence makes `me` essential to the quorum. A voter is back once it has applied the
+/// entry `applied`.
 fn awaited(
     me: NodeId,
     voters: &BTreeSet<NodeId>,

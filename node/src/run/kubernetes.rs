@@ -1,4 +1,4 @@
-//! Starts what a node does through the Kubernetes API, and connects it with the other parts.
+//! Starts the Kubernetes integration and connects it to the other components.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -23,7 +23,7 @@ use crate::server::admin::StatefulSet;
 use crate::server::admin::policy::{AskOrigin, Origin};
 use crate::server::webhook_tls::Trust;
 
-/// Starts the tasks in the background, most of which work only on the leader.
+/// Starts the background tasks, most of which are active only on the leader.
 pub(super) fn start(
     config: &Config,
     kubernetes: &Kubernetes,
@@ -72,7 +72,7 @@ pub(super) fn start(
     Ok(())
 }
 
-/// Ends when a node that never was in a cluster finds other keys in the Secret than those that it started with.
+/// Returns a future that completes when the Secret's keys change, for a node that has never been a member.
 pub(super) fn other_keys(
     config: &Config,
     kubernetes: Option<&Kubernetes>,
@@ -92,7 +92,7 @@ pub(super) fn other_keys(
     }))
 }
 
-/// Starts to watch which images run, if `retention.running` asks for it.
+/// Starts tracking the images in use, if `retention.running` is enabled.
 pub(super) fn workloads(
     config: &Config,
     kubernetes: Option<&Kubernetes>,
@@ -105,7 +105,7 @@ pub(super) fn workloads(
     Some(Arc::new(move || watch.list()))
 }
 
-/// Asks whether the policy comes from an object.
+/// Returns a function that checks whether an `ImagePolicy` object manages the policy.
 pub(super) fn policy_origin(kubernetes: Option<&Kubernetes>) -> AskOrigin {
     let kubernetes = kubernetes.cloned();
     Arc::new(move || {
@@ -119,7 +119,8 @@ pub(super) fn policy_origin(kubernetes: Option<&Kubernetes>) -> AskOrigin {
     })
 }
 
-/// Takes the record of an earlier cluster out of the Secret, if that keeps this node from founding one.
+/// Returns a function that removes an earlier cluster's bootstrap record from the Secret, if it blocks
+/// this node.
 pub(super) fn allow_founding(kubernetes: Option<&Kubernetes>) -> AllowFounding {
     let kubernetes = kubernetes.cloned();
     Arc::new(move || {
@@ -133,13 +134,13 @@ pub(super) fn allow_founding(kubernetes: Option<&Kubernetes>) -> AllowFounding {
     })
 }
 
-/// Says what the StatefulSet asks for.
+/// Returns a function that reports the StatefulSet's desired scale.
 pub(super) fn stateful_set(kubernetes: Option<&Kubernetes>) -> StatefulSet {
     let kubernetes = kubernetes.cloned();
     Arc::new(move || kubernetes.as_ref().map(Kubernetes::stateful_set))
 }
 
-/// Who knows the labels of namespaces.
+/// Returns the source of namespace labels.
 pub(super) fn namespaces(kubernetes: Option<&Kubernetes>) -> Arc<dyn Namespaces> {
     match kubernetes {
         Some(kubernetes) => Arc::new(NamespaceLabels(kubernetes.clone())),
@@ -147,7 +148,7 @@ pub(super) fn namespaces(kubernetes: Option<&Kubernetes>) -> Arc<dyn Namespaces>
     }
 }
 
-/// A check of whether the node is ready, with a better reason where Kubernetes knows one.
+/// Wraps a readiness check to report a more specific reason when the bootstrap record blocks this node.
 pub(super) fn with_its_reason<C: Fn() -> Option<String> + Send + Sync>(
     kubernetes: Option<&Kubernetes>,
     check: C,

@@ -1,4 +1,4 @@
-//! How a node leaves the cluster for good before it stops: its blobs go to other nodes, then its membership ends.
+//! Drains a node before it stops permanently: its blobs move to other nodes, then its membership ends.
 
 use std::time::Duration;
 
@@ -14,12 +14,12 @@ use super::end::Signals;
 use crate::kubernetes::{Kubernetes, do_all_stop, tell};
 use crate::server::admin::members::nobody_takes_over;
 
-/// How often progress is checked, and how often it is told.
+/// The intervals at which progress is checked and reported.
 const LOOK: Duration = Duration::from_millis(500);
 const TELL: Duration = Duration::from_secs(300);
 
-/// Lets this node leave, and returns when the cluster has removed it. A further signal ends it at once, and then the others
-/// finish it when this node has been silent for `repair.grace`.
+/// Drains this node and returns when the cluster has removed it. A second signal aborts the wait, and the other
+/// nodes then finish the drain once this node has been unreachable for `repair.grace`.
 pub(super) async fn leave(kubernetes: &Kubernetes, cluster: &Cluster, signals: &mut Signals) {
     tokio::select! {
         () = signals.next() => tracing::warn!("received second signal, exiting before drain completed"),

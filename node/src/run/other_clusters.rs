@@ -1,6 +1,8 @@
-//! What this node does about another cluster of the same origin: it reports it, rejects writes, stops, or joins it.
+//! Handles the discovery of another cluster of the same origin: the node reports it, rejects writes, stops, or
+//! joins it.
 //!
-//! Always holds: a node leaves its cluster only if a recovery counted it or declared it lost, or if the operator says so.
+//! **Invariant:** a node leaves its cluster only if a recovery included it or declared it lost, or if the
+//! operator requests it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -98,7 +100,7 @@ fn report(problems: &Problems, sightings: &[Sighting]) {
     }
 }
 
-/// Has `router` respond to writes with 503 while a second cluster has precedence.
+/// Makes `router` respond to writes with 503 while a second cluster has precedence.
 pub(super) fn reject_writes(peers: &Peers, router: Router) -> Router {
     let peers = peers.clone();
     router.layer(MapRequestLayer::new(move |mut request: Request| {
@@ -109,7 +111,8 @@ pub(super) fn reject_writes(peers: &Peers, router: Router) -> Router {
     }))
 }
 
-/// Logins, backups and queries stay possible: the operator needs them to save this side's images.
+/// Returns whether a request is a write. Logins, backups and queries do not count, because the operator needs
+/// them to save this cluster's images.
 fn is_write(method: &Method, path: &str) -> bool {
     if method.is_safe() || path == "/v2/token" {
         return false;

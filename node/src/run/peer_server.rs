@@ -1,6 +1,7 @@
-//! The peer port: consensus, blobs and control requests of the other nodes.
+//! The peer listener, which serves consensus, blob and control requests from other nodes.
 //!
-//! It opens after the log, the state and the store, so that a peer finds what it asks about.
+//! It starts after the Raft log, the metadata store and the blob store are open, so that it can serve
+//! any request.
 
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -13,13 +14,13 @@ use crate::cluster::peers::listener::{self, PeerRoutes};
 use crate::cluster::peers::poll;
 use crate::scrub;
 
-/// The peer port while it is served.
+/// The running peer listener.
 pub(super) struct PeerServer {
     task: JoinHandle<()>,
     closing: CancellationToken,
 }
 
-/// Starts to answer the other nodes.
+/// Starts serving the other nodes.
 pub(super) fn start(listener: TcpListener, cluster: &Cluster, content: &Content) -> PeerServer {
     let Cluster { peers, metadata, audit, .. } = cluster;
     poll::start(peers, metadata, content.status.clone());
@@ -40,7 +41,7 @@ pub(super) fn start(listener: TcpListener, cluster: &Cluster, content: &Content)
 }
 
 impl PeerServer {
-    /// Takes no more requests, and waits for those under way.
+    /// Stops accepting requests, and waits for those in flight.
     pub(super) async fn stop(self) {
         self.closing.cancel();
         let _ = self.task.await;

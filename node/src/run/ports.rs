@@ -1,7 +1,7 @@
-//! Takes the ports of a node, before anything that takes long, so that one in use is reported at once.
+//! Binds a node's ports before any slow startup step, so that a port in use is reported immediately.
 //!
-//! The ports for clients and for the webhook are reserved without listening: a client that is refused goes to another
-//! node, while one that is connected would wait.
+//! The client and webhook ports are bound without listening. A client whose connection is refused tries another
+//! node, whereas a connected one would wait.
 
 use std::net::SocketAddr;
 
@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, TcpSocket};
 
 use crate::config::Config;
 
-/// The ports. None of them is served yet.
+/// The bound ports, none of which is served yet.
 pub(super) struct Ports {
     pub clients: TcpSocket,
     pub peers: TcpListener,
@@ -19,7 +19,7 @@ pub(super) struct Ports {
     pub webhook: Option<TcpSocket>,
 }
 
-/// Their addresses, with the port that the system chose where 0 was configured.
+/// The bound addresses, with the port that the system chose where 0 was configured.
 pub(super) struct Addresses {
     pub clients: SocketAddr,
     pub peers: SocketAddr,
@@ -38,7 +38,7 @@ impl Ports {
     }
 }
 
-/// Takes them.
+/// Binds all ports.
 pub(super) async fn take(config: &Config) -> anyhow::Result<Ports> {
     Ok(Ports {
         clients: reserve(config.server.listen)
@@ -49,7 +49,8 @@ pub(super) async fn take(config: &Config) -> anyhow::Result<Ports> {
     })
 }
 
-/// Allows as many open files as the system grants. Each connection and each open blob needs one, and the default is low.
+/// Raises the open file limit to its maximum. Each connection and open blob needs a descriptor, and the default
+/// is low.
 pub(super) fn raise_file_limit() {
     use rustix::process::{Resource, getrlimit, setrlimit};
     let mut limit = getrlimit(Resource::Nofile);
@@ -59,7 +60,7 @@ pub(super) fn raise_file_limit() {
     }
 }
 
-/// Takes a port without listening on it.
+/// Binds a port without listening on it.
 fn reserve(address: SocketAddr) -> std::io::Result<TcpSocket> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     socket.set_reuseaddr(true)?;

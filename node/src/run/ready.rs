@@ -1,4 +1,4 @@
-//! When this node is ready, that is, when requests may be sent to it.
+//! Decides when this node is ready to receive requests.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,36 +18,36 @@ use crate::cluster::bootstrap::Newcomer;
 use crate::proxy::upstream::Registries;
 use crate::server::ops::Missing;
 
-/// How long one read waits for a quorum, and the pause before the next one.
+/// The time that a read waits for a quorum, and the delay before the next attempt.
 const READ: Duration = Duration::from_secs(1);
 const READ_PAUSE: Duration = Duration::from_millis(50);
-/// How often it is checked whether this node has caught up.
+/// The interval at which to check whether this node has caught up.
 const POLL: Duration = Duration::from_millis(10);
-/// For so long after the start this node waits for others to say which cached images are private.
+/// The time after startup for which this node waits to learn which cached images are private.
 const LOGINS_WAIT: Duration = Duration::from_secs(60);
 
-/// What a node waits for that belongs to no cluster.
+/// The reason reported by a node that belongs to no cluster.
 pub(super) const NO_MEMBER: &str = "not a member of a cluster yet: waiting for the other nodes";
 
-/// The same for one that must not bootstrap a cluster.
+/// The reason reported by such a node if it must not bootstrap a cluster.
 const ONLY_JOINS: &str = "not a member of a cluster yet: the data directory has blobs but no metadata, so this node \
     only joins an existing cluster; see its log if there is none";
 
-/// How far this process has come since it started.
+/// The startup progress of this process.
 pub(super) struct Startup {
-    /// A quorum confirmed a read of this process: it is part of its cluster.
+    /// Whether a quorum has confirmed a read by this process, which shows that it is part of its cluster.
     pub confirmed: Arc<AtomicBool>,
-    /// The listener for clients is open.
+    /// Whether the client listener is open.
     pub clients_open: Arc<AtomicBool>,
-    /// The webhook answers, or there is none.
+    /// Whether the webhook is serving or disabled.
     pub webhook_open: Arc<AtomicBool>,
-    /// Whether this node joined lately and still lacks blobs.
+    /// Whether this node joined recently and still lacks blobs.
     pub newcomer: Newcomer,
     is_stalled: Arc<AtomicBool>,
 }
 
 impl Startup {
-    /// Starts to look for a quorum.
+    /// Starts waiting for a quorum.
     pub(super) fn begin(
         disk: &OnDisk,
         cluster: &Cluster,
@@ -69,11 +69,11 @@ impl Startup {
         })
     }
 
-    /// Says why this node is not ready; nothing when it is.
+    /// Returns a check that yields the reason why this node is not ready, or `None` if it is ready.
     ///
     /// A rolling restart stops the next node as soon as this one is ready, so this one must have caught up and its
-    /// vote must count. After a join it must also have its share of the blobs, because the next machine may be
-    /// replaced then. Without a quorum the node is ready all the same: what it has can be served.
+    /// vote must count. After a join it must also have its share of the blobs, because the next host may then be
+    /// replaced. Without a quorum the node is still ready, because it can serve its local data.
     pub(super) fn check(
         &self,
         metadata: &Metadata,
@@ -105,7 +105,7 @@ impl Startup {
                         Some("starting: catching up with the cluster")
                     }
                     Some(_) if is_stalled.load(Ordering::Relaxed) => Some("not applying log entries"),
-                    // Until the others have answered, all cached images count as private.
+                    // Until the other nodes have responded, all cached images count as private.
                     Some(_)
                         if !registries.login_history().is_complete() && started.elapsed() < LOGINS_WAIT =>
                     {
@@ -126,8 +126,8 @@ fn are_open(listeners: &[Arc<AtomicBool>]) -> bool {
     listeners.iter().all(|open| open.load(Ordering::Relaxed))
 }
 
-/// Whether this node has yet to catch up: it has not looked for a leader, or there is one and no quorum has confirmed
-/// a read. Without a leader there is nothing to catch up with.
+/// Returns whether this node has yet to catch up: it has not looked for a leader, or there is one and no quorum
+/// has confirmed a read. Without a leader there is nothing to catch up with.
 fn is_behind(metadata: &Metadata, confirmed: &AtomicBool) -> bool {
     !metadata.is_caught_up() || (!confirmed.load(Ordering::Relaxed) && metadata.leadership().quorum)
 }
@@ -140,11 +140,12 @@ async fn confirm(metadata: Metadata, confirmed: Arc<AtomicBool>) {
     confirmed.store(true, Ordering::Relaxed);
 }
 
-/// Waits until a member has caught up with the cluster, or has looked for a quorum and found none. A node that is not a
-/// member yet does not wait, since it tells clients so. Neither does one with a diverged log, which never catches up.
+/// Waits until a member has caught up with the cluster, or has failed to find a quorum. A node that is not yet a
+/// member does not wait, because it reports that to clients. Nor does one with a diverged log, which never
+/// catches up.
 pub(super) async fn until_caught_up(metadata: &Metadata) {
     let is_member = || metadata.local().member(metadata.id()).ok().flatten().is_some();
-    // Files of purged blobs go before anything is served. That takes a quorum.
+    // Files of purged blobs must be deleted before anything is served, which requires a quorum.
     let has_purged = || {
         metadata.leadership().quorum
             && metadata.local().purged_on(metadata.id()).is_ok_and(|blobs| !blobs.is_empty())
@@ -154,7 +155,7 @@ pub(super) async fn until_caught_up(metadata: &Metadata) {
     }
 }
 
-/// Counts the blobs that this node lacks, as far as it knows without searching.
+/// Returns a function that counts the blobs known to be missing on this node, without scanning.
 pub(super) fn missing_blobs(
     metadata: &Metadata,
     repair: &Meter,

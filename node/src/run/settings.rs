@@ -1,4 +1,4 @@
-//! Translates the configuration into the settings of each part.
+//! Converts the configuration into the settings of each component.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::proxy::eviction::Watermarks;
 use crate::server::users;
 use crate::tls::certificate::{self, ServerTls};
 
-/// This node as it presents itself to the others.
+/// Returns this node's member record, as advertised to the others.
 pub(super) fn member(config: &Config, id: NodeId, listening: &Addresses, store: &Store) -> Member {
     let client = listening.clients;
     let peer = config.cluster.peer_advertise.clone().unwrap_or_else(|| listening.peers.to_string());
@@ -30,7 +30,7 @@ pub(super) fn member(config: &Config, id: NodeId, listening: &Addresses, store: 
         name: config.cluster.name.clone(),
         zone: config.cluster.zone.clone(),
         state: MemberState::Joining,
-        // What this node says about its blobs counts only with this generation, from the join on.
+        // From the join onwards, this node's confirmations of blobs are valid only with this generation.
         generation: store.generation(),
         max_level: max_level(),
         weight: super::disk::weight(store),
@@ -39,15 +39,15 @@ pub(super) fn member(config: &Config, id: NodeId, listening: &Addresses, store: 
     }
 }
 
-/// How often the cluster's time is advanced. It lags by up to one tick, which must be little beside the times that are
-/// measured in it.
+/// Returns the interval at which cluster time advances. It lags by up to one tick, which must be small compared
+/// with the durations that it measures.
 pub(super) fn tick(config: &Config) -> Duration {
     let level_delay = Some(config.cluster.level_delay).filter(|delay| !delay.is_zero());
     let shortest = level_delay.map_or(config.gc_grace, |delay| delay.min(config.gc_grace));
     (shortest / 8).clamp(Duration::from_secs(1), trow_raft_consensus::Settings::TICK)
 }
 
-/// How space is given back.
+/// Returns the garbage collection settings.
 pub(super) fn reclaim(config: &Config) -> crate::reclaim::Settings {
     crate::reclaim::Settings {
         grace: config.gc_grace,
@@ -58,13 +58,13 @@ pub(super) fn reclaim(config: &Config) -> crate::reclaim::Settings {
     }
 }
 
-/// How many nodes found the cluster. A node that joins nobody founds one alone.
+/// Returns the number of nodes that bootstrap the cluster. A node without join addresses bootstraps alone.
 pub(super) fn bootstrap_expect(config: &Config) -> Option<usize> {
     let expect = config.cluster.bootstrap_expect.and_then(|n| usize::try_from(n).ok());
     expect.or(config.cluster.join.is_empty().then_some(1))
 }
 
-/// The limits of uploads.
+/// Returns the upload limits.
 pub(super) fn limits(config: &Config) -> Limits {
     Limits {
         expiry: config.uploads.expiry,
@@ -73,19 +73,19 @@ pub(super) fn limits(config: &Config) -> Limits {
     }
 }
 
-/// How full the cache may make the disk.
+/// Returns the cache's disk usage watermarks.
 pub(super) fn watermarks(config: &Config) -> Watermarks {
     Watermarks { high: config.cache.high.0, low: config.cache.low.0 }
 }
 
-/// TLS for clients, if it is configured. The certificate is read again when it changes, until `closing`.
+/// Returns the TLS configuration for clients, if any. The certificate is reloaded on change until `closing`.
 pub(super) fn tls(config: &Config, closing: &CancellationToken) -> anyhow::Result<Option<ServerTls>> {
     let tls = config.server.tls.as_ref();
     Ok(tls.map(|tls| certificate::follow(tls, closing.clone())).transpose()?)
 }
 
-/// The settings of the API, without the prefixes, which come with the upstreams. The file of users is read again when it
-/// changes, until `closing`.
+/// Returns the API settings, except the prefixes, which come from the upstreams. The htpasswd file is reloaded
+/// on change until `closing`.
 pub(super) fn api(
     config: &Config,
     problems: &Problems,
@@ -102,7 +102,7 @@ pub(super) fn api(
     })
 }
 
-/// Who may pull and push, and how clients log in.
+/// Returns the authentication and authorization settings.
 fn auth(config: &Config, problems: &Problems, closing: &CancellationToken) -> anyhow::Result<AuthSettings> {
     let users =
         config.auth.htpasswd.clone().map(|file| users::serve(file, problems.clone(), closing.clone()));
@@ -110,7 +110,7 @@ fn auth(config: &Config, problems: &Problems, closing: &CancellationToken) -> an
         users.transpose().map_err(|problems| anyhow::anyhow!("auth.htpasswd: {}", problems.join("; ")))?;
     if config.server.tls.is_none() && !config.server.listen.ip().is_loopback() {
         let what = "passwords and the admin token are sent unencrypted unless a proxy terminates TLS: set server.tls";
-        // The chart begins so, and its nodes are reached from inside the Kubernetes cluster.
+        // This is the chart's default, and its nodes are reached from inside the Kubernetes cluster.
         match config.kubernetes.set.is_empty() {
             true => tracing::warn!("{what}"),
             false => tracing::info!("{what}"),

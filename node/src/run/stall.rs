@@ -32,7 +32,7 @@ pub(super) async fn watch(metadata: Metadata, peers: Peers, is_stalled: Arc<Atom
     }
 }
 
-/// The last entry that a leader with a quorum has committed and another voter has applied.
+/// Returns the last entry that a leader with a quorum has committed and another voter has applied.
 fn target(committed_as_leader: Option<u64>, voters: &[(NodeId, PeerStatus)]) -> Option<u64> {
     let leaders = voters.iter().filter(|(id, status)| status.leader == Some(*id));
     let committed = committed_as_leader.or(leaders.map(|(_, status)| status.committed).max());

@@ -1,8 +1,9 @@
-//! Stops a node, from the clients down.
+//! Graceful shutdown, from the clients down.
 //!
-//! It reports that it is not ready, hands leadership and open uploads to other nodes while requests are finished, and
-//! answers peers until consensus has written its checkpoint. The process ends within `server.stop_within` whatever hangs:
-//! everything that was acknowledged is on disk already.
+//! The node reports that it is not ready, and hands over leadership and open uploads while requests drain. It
+//! serves peers until consensus has written its checkpoint. The process exits within
+//! `server.shutdown_timeout` even if
+//! a step hangs, because all acknowledged data is already on disk.
 
 use std::time::Duration;
 
@@ -15,22 +16,22 @@ use super::health::Health;
 use super::peer_server::PeerServer;
 use crate::blobs::ClusterBlobs;
 
-/// The part of `server.stop_within` that is kept for what comes after the requests of clients.
+/// The part of `server.shutdown_timeout` reserved for the steps after client requests have drained.
 const AFTER_REQUESTS: Duration = Duration::from_secs(10);
-/// The part of it that is kept for the end of the process itself.
+/// The part of `server.shutdown_timeout` reserved for the process to exit.
 const SPARE: Duration = Duration::from_secs(2);
-/// How long open uploads are handed to other nodes: once while clients are served, and once more after.
+/// The time limit for handing over open uploads, which happens once while clients are served and once after.
 const HAND_ON: Duration = Duration::from_secs(3);
 
-/// How long requests that are under way may go on when the node has to stop within `stop_within`.
+/// Returns how long in-flight requests may continue if the node must stop within `stop_within`.
 pub(super) fn for_requests(stop_within: Duration) -> Duration {
     stop_within.saturating_sub(AFTER_REQUESTS)
 }
 
-/// The parts of a running node that have to be stopped.
+/// The components of a running node that must be stopped.
 pub(super) struct Running {
     pub health: Health,
-    /// Closes the listeners for clients and for the webhook, and ends the watching of files for them.
+    /// Closes the client and webhook listeners, and stops their file watchers.
     pub closing: CancellationToken,
     pub listeners: JoinHandle<anyhow::Result<()>>,
     pub uploads: ClusterBlobs,
@@ -56,7 +57,7 @@ impl Running {
     }
 }
 
-/// Hands leadership and uploads to other nodes while the requests of clients are finished.
+/// Hands over leadership and uploads to other nodes while client requests drain.
 async fn hand_over(listeners: JoinHandle<anyhow::Result<()>>, metadata: &Metadata, uploads: &ClusterBlobs) {
     let finished = async {
         if !listeners.is_finished() {
@@ -64,8 +65,8 @@ async fn hand_over(listeners: JoinHandle<anyhow::Result<()>>, metadata: &Metadat
         }
     };
     let (resigned, (), ()) = tokio::join!(metadata.transfer_leadership(), uploads.leave(HAND_ON), finished);
-    // Uploads may have begun meanwhile, and this node may have been elected again. If nobody took over the leadership the
-    // first time, nobody would now.
+    // Uploads may have started in the meantime, and this node may have been re-elected. If the first leadership
+    // transfer failed, a second would too.
     let again = async {
         if resigned {
             metadata.transfer_leadership().await;

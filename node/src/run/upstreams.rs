@@ -1,4 +1,4 @@
-//! The upstream registries that images are pulled through from.
+//! Sets up the upstream registries of the pull-through cache.
 
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -7,7 +7,7 @@ use crate::config::{Config, Sources, read_again};
 use crate::proxy::upstream::{Registries, ViaName};
 use crate::watch;
 
-/// Opens them as they are configured. A task watches their settings, and the files that these name, until `closing`.
+/// Creates the upstream client, and a task that reloads its settings and their files until `closing`.
 pub(super) fn open(
     config: &Config,
     sources: &Sources,
@@ -16,8 +16,8 @@ pub(super) fn open(
 ) -> Registries {
     let registries = Registries::new(config.upstream.clone());
     registries.login_history().keep_in(&config.data_dir);
-    // All nodes of a cluster have this file, and no other cluster has it. By the mark a node notices a request of its own
-    // cluster that comes back from an upstream.
+    // This file is common to all nodes and unique to the cluster. The name derived from it lets a node detect
+    // its own cluster's requests when they loop back from an upstream.
     match watch::read(&config.cluster.dir.join("ca.crt")) {
         Ok(authority) => registries.mark_requests(ViaName::of(&hex::encode(authority))),
         Err(why) => {

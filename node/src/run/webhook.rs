@@ -1,6 +1,6 @@
-//! The webhook's listener, where Kubernetes asks which images may run.
+//! The admission webhook's listener.
 //!
-//! It opens and closes with the listener for clients.
+//! It opens and closes together with the client listener.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,7 +27,7 @@ use crate::server::listener;
 use crate::server::webhook_tls::{self, ServerNames, Settings, Trust, WebhookTls};
 use crate::traces;
 
-/// How often it is checked whether there is a certificate.
+/// The interval at which to check for a certificate.
 const POLL: Duration = Duration::from_millis(20);
 
 /// The webhook before it listens.
@@ -36,7 +36,7 @@ pub(super) struct Webhook {
     pub(super) tls: Arc<WebhookTls>,
 }
 
-/// Starts to keep a certificate, if this node has a webhook.
+/// Starts managing the webhook's certificate, if the webhook is enabled.
 pub(super) fn open(
     config: &Config,
     socket: Option<TcpSocket>,
@@ -60,7 +60,7 @@ pub(super) fn open(
     Ok(Some(Webhook { socket, tls: Arc::new(tls) }))
 }
 
-/// Answers reviews.
+/// Builds the router for admission reviews.
 pub(super) fn router(
     config: &Config,
     prefixes: Prefixes,
@@ -86,15 +86,15 @@ pub(super) fn router(
     })
 }
 
-/// The certificates that callers of the webhook must trust, for administrators.
+/// Returns the certificates that callers of the webhook must trust, for administrators.
 pub(super) fn trust(config: &Config, disk: &OnDisk, cluster: &Cluster) -> Trust {
     let (listens, tls) = (config.webhook.listen.is_some(), config.webhook.tls.clone());
     Trust::new((&cluster.metadata).into(), disk.cluster_dir.clone(), listens, tls)
 }
 
 impl Webhook {
-    /// Listens from the moment that this node has caught up until `closing`; reviews that are under way then may go on
-    /// for `drain`. Sets `open` once there is a certificate to answer with, or it is known that there is none.
+    /// Listens from the time this node has caught up until `closing`, after which in-flight reviews may continue for
+    /// `drain`. Sets `open` once a certificate is available or is known to be missing.
     pub(super) fn serve(
         self,
         router: Router,
@@ -111,7 +111,7 @@ impl Webhook {
             }
             let listener = socket.listen(BACKLOG).context("webhook.listen: listen")?;
             let accepts = tls.accepts.clone();
-            // A review takes seconds, however long transfers may go on when the node stops.
+            // A review takes only seconds, however long blob transfers may drain at shutdown.
             let limits = listener::Limits::default();
             let limits = listener::Limits { drain: limits.drain.min(drain), ..limits };
             let set_open = async {
@@ -130,7 +130,7 @@ impl Webhook {
     }
 }
 
-/// Both listeners as one task: it ends when both have, and fails as soon as one does.
+/// Combines both listeners into one task, which ends when both have ended and fails as soon as one fails.
 pub(super) fn join(
     clients: JoinHandle<anyhow::Result<()>>,
     webhook: Option<JoinHandle<anyhow::Result<()>>>,

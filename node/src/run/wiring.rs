@@ -1,6 +1,6 @@
-//! Connects the parts of a node: each reaches the others through closures that are made here.
+//! Connects a node's components through closures.
 //!
-//! The closures only call and translate; they decide nothing.
+//! The closures only forward calls and convert types. They contain no logic.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,7 +29,7 @@ use crate::scrub::Scrub;
 use crate::server::admin::distinct;
 use crate::server::admin::survey::{BlobsIn, Holds, IsHeard, MemberReport, Question, Survey};
 
-/// The other nodes, as repair and removal use them.
+/// Returns the interface to other nodes that repair and removal use.
 pub(super) fn others(peers: &PeerBlobs) -> OtherNodes {
     let (fetch, confirm, verify) = (peers.clone(), peers.clone(), peers.clone());
     OtherNodes {
@@ -54,7 +54,8 @@ pub(super) fn others(peers: &PeerBlobs) -> OtherNodes {
     }
 }
 
-/// Drops purged manifests from consensus, from the metadata of a cluster before this one, and from the caches in memory.
+/// Returns a function that erases purged manifests from consensus, from previous clusters' metadata, and from
+/// the in-memory caches.
 pub(super) fn forget(
     data_dir: &std::path::Path,
     metadata: Metadata,
@@ -71,7 +72,7 @@ pub(super) fn forget(
                 .await
                 .map_err(|error| format!("raft.before: {error}"))?;
             let forgotten = metadata.purge_history_through(index).await;
-            // Last, since a request that began before the purge may still have put one there.
+            // Do this last, because a request that started before the purge may still have cached a manifest.
             pushed.drop_outdated();
             cache.forget_manifests();
             forgotten
@@ -79,12 +80,12 @@ pub(super) fn forget(
     })
 }
 
-/// How long a status with counts waits until they are up to date. Whoever asks waits a second for the answer.
+/// The time that a status request waits for up-to-date counts. The caller's timeout is one second.
 const COUNTED: Duration = Duration::from_millis(300);
-/// A member that was heard of within this time is late with its answer, and not gone.
+/// The maximum age of a member's last status for it to count as slow rather than unreachable.
 const LATE: Duration = Duration::from_secs(2);
 
-/// This node's own status, for peers and for administrators.
+/// Returns the function that reports this node's status to peers and administrators.
 pub(super) fn status(
     me: Member,
     cluster: &Cluster,
@@ -135,9 +136,9 @@ pub(super) fn status(
             }
         };
         Box::pin(async move {
-            // It reads from the state, which may block.
+            // Reading the metadata store may block.
             let mut status = blocking(work).await;
-            // After the applied index was read, so that the counts cover it.
+            // Count after reading the applied index, so that the counts cover it.
             let counted = if with_audit { counts.now(COUNTED).await } else { counts.latest() };
             status.counts = Some(peer_counts(&counted));
             if with_audit && counted.uncounted == 0 && counted.index >= status.applied {
@@ -165,7 +166,7 @@ fn peer_counts(counted: &ReplicaCounts) -> PeerCounts {
     }
 }
 
-/// Asks every member for its status, this node included.
+/// Returns a function that requests the status of every member, including this node.
 pub(super) fn survey(peers: &Peers, status: StatusFn) -> Survey {
     let (peers, started) = (peers.clone(), Instant::now());
     Arc::new(move |question, limit: Duration| {
@@ -192,19 +193,19 @@ pub(super) fn survey(peers: &Peers, status: StatusFn) -> Survey {
     })
 }
 
-/// Whether a member has answered a moment ago. Nobody is asked.
+/// Returns a function that checks whether a member responded recently, without sending a request.
 pub(super) fn is_heard(peers: &Peers) -> IsHeard {
     let peers = peers.clone();
     Arc::new(move |node| node == peers.id() || peers.last_status(node, LATE).is_some())
 }
 
-/// How many durable blobs each partition has.
+/// Returns a function that counts the durable blobs in a partition.
 pub(super) fn blobs_in(counts: &ReplicaCounter) -> BlobsIn {
     let counts = counts.clone();
     Arc::new(move |id| counts.blobs_in(id))
 }
 
-/// Asks every member which blobs are on its disk, this node included.
+/// Returns a function that queries every member, including this node, for the blobs on its disk.
 pub(super) fn holds(peers: &Peers, metadata: Metadata, store: Store) -> Holds {
     let (me, peers) = (peers.id(), PeerBlobs::over(peers));
     Arc::new(move |digests: Vec<Digest>| {

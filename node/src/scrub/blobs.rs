@@ -1,5 +1,5 @@
-//! The blobs' part of a pass: every file is checked against its digest, and the metadata against the files.
-//! The pass then waits for repair to replace what is corrupt or missing.
+//! The blob phase of a pass, which verifies every file against its digest and compares the metadata with the
+//! files. It then waits for repair to replace corrupt and missing blobs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,14 +15,14 @@ use crate::blobs::AgreedState;
 use crate::blobs::repair::{Limit, vanished};
 use crate::blobs::store::{Store, StoreError, blocking};
 
-/// How often the place is noted on disk. So much work is done again after a restart.
+/// The interval at which progress is saved. This much work is repeated after a restart.
 const SAVE: Duration = Duration::from_secs(5);
-/// How many damaged blobs a pass names. The log has all of them.
+/// The maximum number of corrupt blobs that a pass lists. The log has all of them.
 const NAMED: usize = 1000;
-/// How long the end of a pass waits for the next blob to heal, and how often it looks.
+/// How long the end of a pass waits for the next blob to be repaired, and the polling interval.
 const HEAL: Duration = Duration::from_secs(60);
 const LOOK: Duration = Duration::from_millis(200);
-/// The pauses before a file is read again after an error.
+/// The delays before a file is read again after an error.
 const RETRIES: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(1)];
 /// A pass is aborted after this many consecutive files that cannot be read: the disk is failing, not the files.
 const FAILURES_MAX: u32 = 5;
@@ -36,7 +36,7 @@ pub(super) struct BlobScrub {
 }
 
 impl BlobScrub {
-    /// Checks the blobs that the pass of this number has not come to yet.
+    /// Checks the blobs that the pass `number` has not reached yet.
     pub(super) async fn check_all(&self, number: u64) {
         let after = self.record.read(|passes| passes.running.as_ref()?.after);
         let mut saved = Instant::now();
@@ -55,7 +55,7 @@ impl BlobScrub {
                     self.note(number, |pass| pass.aborted = true);
                     break 'pass;
                 }
-                // Damage is noted at once: the file is gone, and would not be found again.
+                // Save corruption immediately: the file is quarantined, so it would not be found again.
                 if matches!(checked, Ok(Some(false))) || saved.elapsed() >= SAVE {
                     self.record.save().await;
                     saved = Instant::now();
@@ -66,7 +66,7 @@ impl BlobScrub {
         self.wait_for_repair(number, missing).await;
     }
 
-    /// Reports to repair the blobs that should have a file here and have none. Returns the first of them.
+    /// Reports to repair the blobs that should have a local file but do not. Returns up to [`LISTED_MAX`] of them.
     async fn find_missing(&self, number: u64) -> Vec<Damage> {
         let (corrupt, mut missing) = (self.record.get().running.unwrap_or_default().damage, Vec::new());
         for id in PartitionId::all() {
@@ -126,7 +126,7 @@ impl BlobScrub {
         });
     }
 
-    /// Records what becomes of the corrupt and the `missing` blobs, for as long as repair makes progress.
+    /// Tracks the outcome of the corrupt and `missing` blobs for as long as repair makes progress.
     async fn wait_for_repair(&self, number: u64, mut missing: Vec<Damage>) {
         let (mut fewest, mut since) = (usize::MAX, Instant::now());
         while since.elapsed() < HEAL {
@@ -142,7 +142,7 @@ impl BlobScrub {
             }
             sleep(LOOK).await;
         }
-        // The last replica of every new blob is missing for a moment, so one that has arrived is not reported.
+        // The last replica of every new blob is briefly missing, so blobs that have arrived are not reported.
         missing.retain(|one| matches!(one.outcome, Outcome::Waiting | Outcome::Lost));
         self.note(number, |pass| {
             pass.damaged += missing.len() as u64;

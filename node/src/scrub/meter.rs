@@ -1,4 +1,4 @@
-//! The scrub's status as metrics.
+//! Scrub metrics.
 
 use std::fmt;
 

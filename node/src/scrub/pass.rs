@@ -4,15 +4,15 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use trow_api_admin::types::scrub::{Pass, Passes};
 
-/// An aborted pass is repeated this long after it began, at the latest.
+/// The maximum time between the start of an aborted pass and the next pass.
 const AFTER_ABORT: Duration = Duration::from_secs(3600);
 
 pub(super) fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }
 
-/// Begins a pass if none runs. One that is `asked` for also takes the place of one that began by itself, which may
-/// have read its first blobs weeks ago.
+/// Starts a pass if none is running. A requested pass also replaces a scheduled one, which may have read its
+/// first blobs weeks ago.
 pub(super) fn begin(passes: &mut Passes, asked: bool) {
     if passes.running.as_ref().is_none_or(|running| asked && !running.asked) {
         let number = passes.number().wrapping_add(1);
@@ -20,14 +20,14 @@ pub(super) fn begin(passes: &mut Passes, asked: bool) {
     }
 }
 
-/// Changes the pass of this number, if it still runs.
+/// Updates the pass `number`, if it is still running.
 pub(super) fn note(passes: &mut Passes, number: u64, change: impl FnOnce(&mut Pass)) {
     if let Some(pass) = passes.running.as_mut().filter(|pass| pass.number == number) {
         change(pass);
     }
 }
 
-/// Ends the pass of this number, if it still runs.
+/// Ends the pass `number`, if it is still running.
 pub(super) fn end(passes: &mut Passes, number: u64) {
     if let Some(pass) = passes.running.take_if(|pass| pass.number == number) {
         let Pass { blobs, bytes, damaged, unchecked, .. } = pass;
@@ -44,7 +44,7 @@ pub(super) fn end(passes: &mut Passes, number: u64) {
     }
 }
 
-/// In how long the next pass is due: at once if this one began in the future, by a clock that was wrong.
+/// Returns the time until the next pass is due, or zero if a wrong clock put this pass's start in the future.
 pub(super) fn next_in(pass: &Pass, interval: Duration, now_ms: u64) -> Duration {
     let interval = if pass.aborted { interval.min(AFTER_ABORT) } else { interval };
     let age = now_ms.checked_sub(pass.began_at_ms).map(Duration::from_millis);

@@ -1,4 +1,4 @@
-//! Asking all members for a pass, or how far they are with it; and answering that.
+//! Starts a pass on all members or collects their progress, and serves these requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,14 +18,14 @@ use crate::blobs::peers::answer::only_peers;
 use crate::blobs::peers::wire::Fault;
 use crate::blobs::peers::{PeerBlobs, PeerError};
 
-/// How long a member that lives may take to answer.
+/// The response timeout for a reachable member.
 const ANSWER: Duration = Duration::from_secs(5);
 
-/// Asks every member for its passes; with `POST`, to begin one first.
+/// Collects every member's passes. With `POST`, each member first starts a pass.
 pub type AskMembers =
     Arc<dyn Fn(Method) -> BoxFuture<'static, Result<ScrubDocument, StateError>> + Send + Sync>;
 
-/// Asks through `peers`, and `scrub` for this node.
+/// Returns a callback that queries `scrub` for this node, and the other members through `peers`.
 pub fn ask_members(scrub: Scrub, peers: PeerBlobs) -> AskMembers {
     Arc::new(move |method| {
         let (scrub, peers) = (scrub.clone(), peers.clone());
@@ -49,7 +49,7 @@ async fn ask(scrub: &Scrub, peers: &PeerBlobs, member: Member, method: Method) -
     MemberPasses { id: member.id.to_string(), name: member.name, passes: passes.ok(), too_old }
 }
 
-/// The routes for the peer listener.
+/// Returns the routes for the peer listener.
 pub fn router(scrub: Scrub) -> Router {
     let routes = Router::new().route("/scrub", get(answer).post(answer));
     scrub.state.peer_router().merge(routes.with_state(scrub)).route_layer(middleware::from_fn(only_peers))

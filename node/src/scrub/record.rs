@@ -1,6 +1,6 @@
-//! What the scrub remembers across restarts, as a small file of JSON.
+//! Persists the scrub's progress and results in a small JSON file.
 //!
-//! A file that cannot be read or written never stops the node: the scrub then finds out again what it had noted.
+//! A file that cannot be read or written never stops the node. The scrub then recomputes its results.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use crate::blobs::store::blocking;
 
 const FILE: &str = "scrub.json";
 
-/// A value in memory, and its file. Clones share both.
+/// An in-memory value backed by a file. Clones share both.
 #[derive(Clone)]
 pub(super) struct Record<T> {
     value: watch::Sender<T>,
@@ -45,14 +45,14 @@ impl<T: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static> 
         read(&self.value.borrow())
     }
 
-    /// Changes the value in memory.
+    /// Updates the value in memory.
     pub(super) fn change(&self, change: impl FnOnce(&mut T)) {
         self.value.send_modify(change);
     }
 
-    /// Waits until `holds` says yes.
+    /// Waits until `holds` returns true.
     pub(super) async fn until(&self, holds: impl FnMut(&T) -> bool) {
-        // It cannot fail, since the sender is here.
+        // This cannot fail, because `self` owns the sender.
         let _ = self.value.subscribe().wait_for(holds).await;
     }
 

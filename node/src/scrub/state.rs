@@ -1,10 +1,12 @@
-//! The state's part of the scrub: this node's metadata is checked, compared with the voters', and fetched anew if it is
-//! the odd one.
+//! The metadata scrub, which verifies this node's metadata, compares it with the voters', and resyncs it if it
+//! differs from the majority's.
 //!
-//! - **Invariant:** a state is replaced only if a majority of the voters have whole rows and one hash at one log index,
-//!   and this node has another hash there or damaged rows (`judge`).
-//! - **Invariant:** from that verdict until the state is right again, no client is answered (`refuse`).
-//! - **Invariant:** no blob is deleted by a state that is known to be wrong.
+//! Invariants:
+//!
+//! - The metadata is replaced only if a majority of the voters have intact rows and the same hash at one log
+//!   index, and this node has a different hash there or corrupt rows (`decide`).
+//! - From that decision until the metadata is correct again, client requests are rejected (`reject`).
+//! - No blob is deleted based on metadata that is known to be wrong.
 
 mod compare;
 mod judge;
@@ -32,36 +34,38 @@ use compare::Comparison;
 use judge::Judgement;
 use trow_api_admin::types::scrub::{StateReport, Verdict};
 
-/// The file whose presence says that the state was fetched anew.
+/// The marker file that records that the metadata was resynced.
 const FETCHED: &str = "state-fetched";
-/// How often a state is compared again that is not known to be right.
+/// The interval at which metadata that is not known to be correct is compared again.
 const AGAIN: Duration = Duration::from_secs(30);
-/// Rows are not read again for that if they were within this time.
+/// A recheck does not read the rows again if they were verified within this time.
 pub(super) const LATELY: Duration = Duration::from_secs(24 * 3600);
-/// The same when a member has refused the state, which it does again and again if it lacks room.
+/// The same after a member rejected a snapshot, which it does repeatedly if it lacks free space.
 const AFTER_REFUSAL: Duration = Duration::from_secs(300);
-/// How often each member is asked for its state in one go, and the pause in between.
+/// The number of attempts per member in one resync, and the delay between attempts.
 const TRIES: usize = 5;
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Looks after the state of one node. Cheap to clone.
+/// The metadata scrub of one node. Cheap to clone.
 #[derive(Clone)]
 pub struct StateScrub {
     metadata: Metadata,
     store: Store,
     comparison: Comparison,
-    /// `scrub.rate`, which the blobs share: other members have the rows read at any time.
+    /// The `scrub.rate` limiter, shared with the blob scrub because peers can trigger a row verification at any
+    /// time.
     pub(super) limit: Arc<Limit>,
     dir: PathBuf,
     report: Record<StateReport>,
-    /// What the report says about that, for every request to look at.
+    /// Whether the report requires rejecting clients, cached because every request checks it.
     refuses: Arc<AtomicBool>,
-    /// Whether the state was fetched anew. Locked during a check.
+    /// Whether the metadata was resynced. Locked during a check.
     was_fetched: Arc<Mutex<bool>>,
 }
 
 impl StateScrub {
-    /// Goes on from what is noted in `dir`. That is the directory of consensus, so the notes go when the state goes.
+    /// Opens the scrub with the results saved in `dir`. That is the Raft directory, so they are deleted together
+    /// with the metadata.
     pub fn open(dir: &Path, metadata: Metadata, store: Store, peers: PeerBlobs, rate: u64) -> StateScrub {
         let limit = Arc::new(Limit::new(rate));
         let scrub = StateScrub {
@@ -78,22 +82,23 @@ impl StateScrub {
         scrub
     }
 
-    /// What the last check found.
+    /// Returns the result of the last check.
     pub fn report(&self) -> StateReport {
         self.report.get()
     }
 
-    /// Checks the file of the Raft log, and returns what is corrupt in it.
+    /// Verifies the Raft log file, and returns a description of any corruption.
     pub(super) async fn check_log(&self) -> Option<String> {
         self.metadata.verify_log().await
     }
 
-    /// What other nodes ask in order to compare.
+    /// Returns the routes that peers use to compare their metadata.
     pub(super) fn peer_router(&self) -> Router {
         self.comparison.router()
     }
 
-    /// Checks again and again while something is open or a member refuses the state, and gives leadership away while the state is wrong.
+    /// Rechecks the metadata while it is not known to be correct, or when a member rejects a snapshot. Transfers
+    /// leadership away while the metadata is wrong.
     pub async fn run(self) {
         let check_again = async {
             loop {
@@ -110,7 +115,7 @@ impl StateScrub {
                 sleep(PAUSE).await;
             }
         };
-        // A leader with a damaged row would otherwise keep every newcomer out until the next scrub.
+        // Otherwise, a leader with a corrupt row would block every joining node until the next scrub.
         let check_when_refused = async {
             let mut seen = 0;
             loop {
@@ -124,7 +129,8 @@ impl StateScrub {
         tokio::join!(check_again, never_lead, check_when_refused);
     }
 
-    /// Checks the state, and fetches it anew if it must and may. Rows that were read within `max_age` are not read again.
+    /// Checks the metadata, and resyncs it if that is necessary and allowed. Rows verified within `max_age` are not
+    /// read again.
     pub(super) async fn check(&self, max_age: Duration) -> StateReport {
         let mut was_fetched = self.was_fetched.lock().await;
         let found = self.comparison.compare(max_age).await;
@@ -151,14 +157,14 @@ impl StateScrub {
         }
     }
 
-    /// Takes the state of one of the `majority`.
+    /// Replaces the metadata with a snapshot from a member of `majority`.
     async fn fetch(&self, majority: &[NodeId], installs: u64) -> Result<(), String> {
         let mut why = "no other voter accepted the leadership".to_owned();
         for node in majority.repeat(TRIES) {
             if *self.metadata.snapshot_installs().borrow() != installs {
                 return Err("the leader sent a snapshot in the meantime".to_owned());
             }
-            // `run` hands over.
+            // A leader waits for `run` to transfer its leadership.
             if self.metadata.leadership().leader != Some(self.metadata.id()) {
                 match self.metadata.fetch_state(node, installs).await {
                     Ok(()) => {

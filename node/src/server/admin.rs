@@ -1,7 +1,8 @@
-//! Administration over HTTP: the paths below `/-/trow/v1/` on the client listener.
+//! The admin API: the routes under `/-/trow/v1/` on the client listener.
 //!
-//! But for those of [`browse`], all of them need the admin token or a right to the cluster. Without any, every path is 401,
-//! whether it exists or not. What is said about other nodes was asked at that moment, or is at most two seconds old.
+//! Except for those in [`browse`], routes require the admin token or a cluster permission. Without either,
+//! every path returns 401, whether or not it exists. Data about other nodes is queried per request, or is
+//! at most two seconds old.
 
 mod access;
 pub mod audit;
@@ -57,53 +58,53 @@ use error::AdminError;
 use policy::AskOrigin;
 use survey::{BlobsIn, Holds, IsHeard, Survey};
 
-/// Says which StatefulSet this node belongs to, and how many Pods that asks for.
+/// Returns this node's StatefulSet and its desired replica count.
 pub type StatefulSet = Arc<dyn Fn() -> Option<StatefulSetDocument> + Send + Sync>;
 
-/// The parts of the node that administration uses. Cheap to clone.
+/// The node components that the admin API uses. Cheap to clone.
 #[derive(Clone)]
 pub struct Admin {
-    /// What the cluster agrees on.
+    /// The replicated metadata.
     pub metadata: Metadata,
     /// The cluster's blobs.
     pub blobs: ClusterBlobs,
-    /// Asks the members how they are.
+    /// Queries the status of all members.
     pub survey: Survey,
-    /// Tells which members answer.
+    /// Reports whether a member is reachable.
     pub is_heard: IsHeard,
-    /// The status that was made last.
+    /// The cached cluster status.
     pub last_status: status::LastStatus,
-    /// Counts the blobs of partitions.
+    /// Counts the blobs in a partition.
     pub blobs_in: BlobsIn,
-    /// Pulls images from upstreams.
+    /// Prefetches images from upstream registries.
     pub warmer: Warmer,
-    /// Decides about images as the webhook does.
+    /// Evaluates the image policy as the admission webhook does.
     pub explainer: Explainer,
-    /// Asks the members what they have observed.
+    /// Collects statistics from all members.
     pub observer: Observer,
-    /// Says what fills the disks.
+    /// Reports disk usage.
     pub usage: usage::Usage,
-    /// Says whether the policy comes from an object in Kubernetes.
+    /// Reports whether a Kubernetes object manages the image policy.
     pub policy_origin: AskOrigin,
-    /// The StatefulSet that this node belongs to, if it does.
+    /// Returns this node's StatefulSet, if any.
     pub stateful_set: StatefulSet,
-    /// Asks the members which blobs they have.
+    /// Queries which members store a set of blobs.
     pub holds: Holds,
-    /// Asks the members to scrub, or how far they are.
+    /// Starts a scrub on all members, or queries its progress.
     pub scrub: AskMembers,
-    /// Tells who a caller is, and what it may do.
+    /// Authenticates and authorizes requests.
     pub auth: Auth,
-    /// The names below which other registries are read.
+    /// The repository prefixes that map to upstream registries.
     pub prefixes: trow_api_spec::Prefixes,
-    /// Reads the audit trail.
+    /// Queries the audit log.
     pub audit: audit::AuditQueries,
-    /// The certificates that callers of the webhook must trust.
+    /// The CA bundle of the admission webhook.
     pub trust: Trust,
-    /// Deleting, undo, retention and reclaiming.
+    /// Deletion, undelete, retention and garbage collection.
     pub images: images::Images,
     /// Lists repositories and images.
     pub browse: browse::Browse,
-    /// Recovers from the loss of a majority.
+    /// Recovers from quorum loss.
     pub survivors: Survivors,
     /// Restores a backup.
     pub restore: Restore,
@@ -112,12 +113,12 @@ pub struct Admin {
 #[derive(serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RestoreQuery {
-    /// How many blobs of the backup the cluster was not given, because they are damaged.
+    /// The number of blobs in the backup that were not restored because they are corrupt.
     #[serde(default)]
     may_lack: usize,
 }
 
-/// The routes under `/-/trow/v1`.
+/// Returns the router for `/-/trow/v1`.
 pub fn router(admin: Admin) -> Router {
     Router::new()
         .route("/-/trow/v1", any(serve_root))
@@ -136,7 +137,7 @@ async fn serve(
     request: Request,
 ) -> Response {
     let (head, body) = request.into_parts();
-    // A path that cannot be decoded does not exist. Only a caller who is let in is told so.
+    // An undecodable path is treated as not found, which only an authorized caller learns.
     let path = path.map_or_else(|_| "?".to_owned(), |Path(path)| path);
     if head.method == Method::GET && browse::PATHS.contains(&path.as_str()) {
         return Box::pin(browse::serve(&admin, &path, &head)).await;
@@ -152,7 +153,7 @@ async fn serve(
     response
 }
 
-/// The caller's rights, if they are enough for the route. Everybody with a name may ask whether an image would run.
+/// Returns the caller's permissions if they allow the route. Any authenticated caller may use `policy/explain`.
 async fn let_in(
     auth: &Auth,
     path: &str,
@@ -171,9 +172,9 @@ async fn let_in(
 fn required_right(method: &Method, path: &str) -> ClusterPermission {
     match (method, path.split('/').collect::<Vec<_>>().as_slice()) {
         (_, ["audit", ..] | ["image", "pulls"]) => ClusterPermission::Audit,
-        // The content of every repository, and what is kept of secrets.
+        // These routes expose the content of every repository, and secret hashes.
         (_, ["robots" | "backups" | "restore", ..] | ["blobs", _, _, ..]) => ClusterPermission::Admin,
-        // The last three change nothing.
+        // The three POST routes are read-only.
         (&Method::GET, _) | (&Method::POST, ["access" | "policy", "explain"] | ["retention", "plan"]) => {
             ClusterPermission::View
         }

@@ -1,8 +1,9 @@
-//! The HTTP listener for clients: HTTP/1.1 and HTTP/2 on one port, plain or over TLS.
+//! The client listener: HTTP/1.1 and HTTP/2 on one port, with or without TLS.
 //!
-//! It bounds what a connection may cost, see [`Limits`]. Always holds: a request that another HTTP parser could read
-//! differently is refused (`framing.rs`); and when the listener closes, every client that is connected gets its answer
-//! (`close.rs`).
+//! [`Limits`] bounds the cost of a connection. Invariants:
+//!
+//! - A request that another HTTP parser could interpret differently is rejected (`framing.rs`).
+//! - When the listener closes, every connected client receives its response (`close.rs`).
 
 mod activity;
 mod body;
@@ -36,9 +37,9 @@ use connection::Connection;
 pub use limits::Limits;
 pub use tls::{Epoch, Tls};
 
-/// Serves `router` on `listener` until `closing`. It then accepts clients for another `limits.notice`, and
-/// closes each connection after its answer. Finally it waits up to `limits.drain` for running requests. The
-/// router has to answer requests that are marked as [`Refused`](trow_api_oci::http::middleware::Refused).
+/// Serves `router` on `listener` until `closing`. It then accepts clients for another `limits.shutdown_delay`,
+/// and closes each connection after its response. Finally it waits up to `limits.drain_timeout` for in-flight
+/// requests. The router must respond to requests marked as `RejectedRequest`.
 pub async fn serve(
     listener: TcpListener,
     router: Router,
@@ -89,7 +90,7 @@ async fn accept(
         Ok((tcp, from)) => Some((tcp, from, permit)),
         Err(error) => {
             tracing::warn!(cause = %error, "failed to accept client connection, will retry");
-            // Most likely out of file descriptors. They become free when connections end.
+            // Most likely out of file descriptors, which are freed as connections end.
             tokio::time::sleep(Duration::from_millis(100)).await;
             None
         }
@@ -101,16 +102,16 @@ struct Server {
     router: Router,
     tls: Option<Tls>,
     limits: Arc<Limits>,
-    /// The listener was told to close.
+    /// Cancelled when graceful shutdown starts.
     closing: CancellationToken,
-    /// The time for open connections is over.
+    /// Cancelled when the drain timeout expires.
     ending: CancellationToken,
 }
 
 impl Server {
     async fn connection(self, tcp: TcpStream, from: SocketAddr, _permit: Option<OwnedSemaphorePermit>) {
         let _ = tcp.set_nodelay(true);
-        // Each poll locks a token, so each connection gets its own.
+        // Polling locks a token, so each connection gets its own to avoid contention.
         let (ending, closing) = (self.ending.child_token(), self.closing.child_token());
         let epoch = self.tls.as_ref().map(|tls| tls.epoch.ended());
         let epoch_ended = epoch.clone();
@@ -121,7 +122,7 @@ impl Server {
                 None => std::future::pending().await,
             }
             closing.cancel();
-            // Give the client as long to finish as when the whole listener closes.
+            // Allow the same drain time as when the whole listener closes.
             tokio::time::sleep(drain).await;
         };
         let served = async {
@@ -134,7 +135,7 @@ impl Server {
             let Some(tls) = self.tls else { return connection.serve(tcp).await };
             let accepted = TlsAcceptor::from(tls.config).accept(tcp);
             match tokio::time::timeout(self.limits.head_time, accepted).await {
-                // The client was verified by rules that are not in force any more.
+                // The client was verified against CAs that have since been replaced.
                 Ok(Ok(_)) if epoch_ended.as_ref().is_some_and(CancellationToken::is_cancelled) => {}
                 Ok(Ok(stream)) => connection.serve(stream).await,
                 Ok(Err(error)) => tracing::debug!(%from, cause = %error, "client TLS handshake failed"),

@@ -1,7 +1,7 @@
-//! Metrics that are read at each scrape: consensus, partitions, blobs, the disk and traffic between nodes.
+//! Metrics collected at scrape time: consensus, partitions, blobs, the disk and peer traffic.
 //!
-//! Metrics that are counted as things happen are registered by the parts that count them. A scrape reads only this node's own
-//! state and file system, so its cost depends neither on other nodes nor on how many blobs there are.
+//! Event-driven metrics are registered by the components that update them. A scrape reads only local metadata
+//! and the local file system, so its cost depends on neither peers nor the number of blobs.
 
 pub mod process;
 pub mod robots;
@@ -30,10 +30,10 @@ use crate::cluster::peers::{Direction, Kind, Peers};
 use crate::problems::Problems;
 use crate::server::admin::status::is_settled;
 
-/// A member that was silent for this long counts as down.
+/// A member counts as down after this long without contact.
 const SILENT: Duration = Duration::from_secs(2);
 
-/// Registers the metrics that need nothing but the process.
+/// Registers the build and process metrics.
 pub fn register_process(registry: &mut Registry) {
     let revision = option_env!("TROW_REVISION").unwrap_or("unknown");
     let build = Info::new([("version", env!("CARGO_PKG_VERSION")), ("revision", revision)]);
@@ -43,23 +43,23 @@ pub fn register_process(registry: &mut Registry) {
 
 /// Reads the node's metrics at each scrape.
 pub struct NodeMetrics {
-    /// What the cluster agrees on.
+    /// The replicated metadata.
     pub metadata: Metadata,
     /// This node's blobs.
     pub store: Store,
-    /// Which of them are missing.
+    /// The counts of missing replicas.
     pub counts: ReplicaCounter,
-    /// The other nodes, and the traffic with them.
+    /// The peer connections and their traffic.
     pub peers: Peers,
     /// The open uploads.
     pub blobs: ClusterBlobs,
-    /// The manifests that are kept in memory.
+    /// The in-memory manifest cache.
     pub manifest_cache: ManifestCache,
-    /// Whose disks are slow.
+    /// The members with slow disks.
     pub disks: SlowDisks,
-    /// The limits of uploads.
+    /// The upload limits.
     pub limits: Limits,
-    /// What needs an operator's attention.
+    /// The conditions that need an operator's attention.
     pub problems: Problems,
 }
 
@@ -104,7 +104,7 @@ impl NodeMetrics {
 
     fn blobs(&self, out: &mut DescriptorEncoder) -> fmt::Result {
         let view = self.metadata.local();
-        // A state that cannot be read ends the process elsewhere. Until then the metrics are 0.
+        // An unreadable metadata store terminates the process elsewhere. Until then, the metrics are 0.
         let partitions = view.partitions().unwrap_or_default();
         let ready = partitions.iter().filter(|partition| is_settled(partition)).count();
         let states = [("ready", ready as u64), ("moving", (partitions.len() - ready) as u64)];
@@ -157,7 +157,7 @@ impl NodeMetrics {
         Ok(())
     }
 
-    /// How many members are in each state.
+    /// Counts the members in each state.
     fn members(&self, view: &View) -> [(&'static str, u64); 4] {
         let me = self.metadata.id();
         let is_up = |node| node == me || self.peers.silence(node).is_some_and(|silence| silence < SILENT);
@@ -191,7 +191,7 @@ impl NodeMetrics {
         ConstGauge::new(expires).encode(out.encode_descriptor(name, help, None, MetricType::Gauge)?)
     }
 
-    /// Manifests, small blobs and chunks that are kept in memory.
+    /// Encodes the metrics of the in-memory manifest, blob and chunk caches.
     fn memory(&self, out: &mut DescriptorEncoder) -> fmt::Result {
         let caches = [
             ("manifest", self.manifest_cache.stats()),
@@ -224,7 +224,7 @@ impl NodeMetrics {
     }
 }
 
-/// How much of the limits open uploads use, from 0 to 1.
+/// Returns the utilization of the upload limits, from 0 to 1.
 fn used_share(uploads: UploadStats, limits: Limits) -> f64 {
     let share = |used: u64, most: u64| used as f64 / most.max(1) as f64;
     let sessions = share(uploads.home + uploads.mirror, limits.max_sessions as u64);
@@ -239,7 +239,7 @@ fn counter(out: &mut DescriptorEncoder, name: &str, help: &str, value: u64) -> f
     ConstCounter::new(value).encode(out.encode_descriptor(name, help, None, MetricType::Counter)?)
 }
 
-/// A gauge for each value of a label.
+/// Encodes a gauge with one series per label value.
 fn labelled(
     out: &mut DescriptorEncoder,
     name: &str,

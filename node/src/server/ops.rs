@@ -1,7 +1,7 @@
 //! The ops listener: `/healthz`, `/readyz` and `/metrics`.
 //!
-//! Ready means that requests may be sent to this node. A node without a quorum is ready too, since it can serve what it has.
-//! Nothing here waits for another node.
+//! Ready means that this node can receive traffic. A node without a quorum is still ready, since it can serve
+//! its local data. No handler waits for a peer.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -14,25 +14,25 @@ use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
 use trow_raft_types::NodeId;
 
-/// Says why the node is not ready; nothing when it is.
+/// Returns the reason that the node is not ready, or `None` if it is.
 type Check = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
 /// Counts missing blobs.
 type Count = Box<dyn Fn() -> Missing + Send + Sync>;
 
-/// Why a node that is shutting down is not ready.
+/// The not-ready reason during shutdown.
 pub const STOPPING: &str = "stopping";
 
-/// Blobs that should be on this node's disk and are not.
+/// The numbers of blobs that are assigned to this node but missing from its disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Missing {
     /// Blobs that other nodes may have.
     pub here: u64,
-    /// Blobs that no member has.
+    /// Blobs with no replica on any member.
     pub lost: u64,
 }
 
-/// Whether requests may be sent to this node. Cheap to clone.
+/// The readiness of this node. Cheap to clone.
 #[derive(Clone)]
 pub struct Readiness {
     inner: Arc<Mutex<Inner>>,
@@ -45,7 +45,7 @@ struct Inner {
 }
 
 impl Readiness {
-    /// For a node that is starting: not ready.
+    /// Creates the initial state, which is not ready.
     pub fn starting() -> Self {
         let check: Check = Box::new(|| Some("starting: opening the data directory".to_owned()));
         Readiness {
@@ -57,27 +57,27 @@ impl Readiness {
         }
     }
 
-    /// From now on `check` decides.
+    /// Sets the readiness check.
     pub fn check_with(&self, check: impl Fn() -> Option<String> + Send + Sync + 'static) {
         self.lock().check = Box::new(check);
     }
 
-    /// From now on `missing` counts the missing blobs.
+    /// Sets the function that counts missing blobs.
     pub fn count_with(&self, missing: impl Fn() -> Missing + Send + Sync + 'static) {
         self.lock().missing = Box::new(missing);
     }
 
-    /// The blobs that this node lacks.
+    /// Returns the numbers of missing blobs.
     pub fn missing(&self) -> Missing {
         (self.lock().missing)()
     }
 
-    /// From now on the node is not ready, whatever the check says.
+    /// Marks the node as permanently not ready, overriding the check.
     pub fn stop(&self) {
         self.lock().stopping = true;
     }
 
-    /// Why the node is not ready; nothing when it is.
+    /// Returns the reason that the node is not ready, or `None` if it is.
     pub fn reason(&self) -> Option<String> {
         let inner = self.lock();
         if inner.stopping { Some(STOPPING.to_owned()) } else { (inner.check)() }
@@ -88,20 +88,20 @@ impl Readiness {
     }
 }
 
-/// What the answers are made from.
+/// The state of the ops handlers.
 #[derive(Clone)]
 pub struct Ops {
     /// This node's name.
     pub name: Arc<str>,
-    /// This node.
+    /// This node's ID.
     pub id: NodeId,
-    /// Whether it is ready.
+    /// This node's readiness.
     pub readiness: Readiness,
-    /// The metrics.
+    /// The metrics registry.
     pub registry: Arc<Mutex<Registry>>,
 }
 
-/// The ops listener's router.
+/// Returns the router of the ops listener.
 pub fn router(ops: Ops) -> Router {
     Router::new()
         .route("/healthz", get(async || "ok\n"))

@@ -1,7 +1,7 @@
-//! The file of users, read again when it changes.
+//! Loads the htpasswd file and reloads it when it changes.
 //!
-//! The valid lines of a changed file always apply, so that a malformed one cannot hold up a revocation. If the file cannot
-//! be read, the old users are kept. Errors never repeat a line or a hash from the file.
+//! The valid lines of a changed file always apply, so that a malformed line cannot delay a revocation. If the
+//! file is unreadable, the previous users are kept. Errors never quote a line or a hash from the file.
 
 use std::path::{Path, PathBuf};
 
@@ -12,13 +12,13 @@ use crate::problems::Problems;
 use crate::watch::{self, Content};
 
 const HTPASSWD_INVALID: &str = "htpasswd_invalid";
-/// The most problems that are reported. In a file of another kind every line is one.
+/// The maximum number of errors reported. In a file of the wrong format, every line is invalid.
 const PROBLEMS_MAX: usize = 20;
 
-/// Reads the users of a file.
+/// Reads an htpasswd file.
 ///
 /// # Errors
-/// Everything that is wrong, each with the name of the file and the line.
+/// Returns the errors found, each with the file name and line number.
 pub fn read(path: &Path) -> Result<Htpasswd, Vec<String>> {
     parse(path, &watch::read(path))
 }
@@ -37,10 +37,10 @@ fn parse(path: &Path, content: &Content) -> Result<Htpasswd, Vec<String>> {
     })
 }
 
-/// Reads the users of the file, and reads them again when it changes, until `closing`.
+/// Reads an htpasswd file, and reloads it on change until `closing`.
 ///
 /// # Errors
-/// As [`read`].
+/// Fails like [`read`].
 pub fn serve(path: PathBuf, problems: Problems, closing: CancellationToken) -> Result<Users, Vec<String>> {
     let content = watch::read(&path);
     let file = parse(&path, &content)?;

@@ -1,7 +1,7 @@
-//! TLS of the admission webhook: the certificate that it presents, who may call, and what callers must trust.
+//! TLS for the admission webhook: its server certificate, client authentication and CA bundle.
 //!
-//! The certificate comes from files (`webhook.tls`), or from a certificate authority that the cluster makes and renews by
-//! itself, with its key sealed in the cluster's state. The decisions about images are made in `api/admission`.
+//! The certificate comes from files (`webhook.tls`), or from a CA that the cluster creates and rotates itself.
+//! That CA's key is encrypted in the metadata. Admission decisions are made in `api/admission`.
 
 mod authority;
 mod callers;
@@ -37,7 +37,7 @@ use keeper::Keeper;
 use keyring::Keyring;
 use served::ServedCertificate;
 
-/// The webhook's TLS cannot be set up.
+/// An error in setting up TLS for the webhook.
 #[derive(Debug, thiserror::Error)]
 pub enum WebhookError {
     /// The files of `webhook.tls` cannot be used.
@@ -51,35 +51,35 @@ pub enum WebhookError {
     Rustls(#[from] rustls::Error),
 }
 
-/// The settings of the webhook's TLS.
+/// The webhook's TLS settings.
 pub struct Settings {
-    /// The names in the cluster's own certificate.
+    /// The subject names of the cluster-issued certificate.
     pub names: ServerNames,
     /// A certificate to use instead of the cluster's own.
     pub tls: Option<CertificateFiles>,
-    /// The CAs that sign callers' certificates. Without it anybody may call.
+    /// The CAs for client certificates. If unset, clients are not authenticated.
     pub client_ca: Option<PathBuf>,
-    /// The names that callers may have; any, if this is empty.
+    /// The allowed client names. Empty allows any name.
     pub client_names: Vec<String>,
 }
 
 /// TLS for the webhook's listener.
 pub struct WebhookTls {
-    /// For HTTP/1.1 and HTTP/2, with TLS 1.2 or 1.3. When `webhook.client_ca` changes, old connections end.
+    /// HTTP/1.1 and HTTP/2 over TLS 1.2 or 1.3. Existing connections close when `webhook.client_ca` changes.
     pub accepts: listener::Tls,
     certificate: Certificate,
 }
 
-/// Where the certificate comes from.
+/// The source of the server certificate.
 enum Certificate {
     Files(certificate::ServerTls),
     OwnAuthority(ServedCertificate),
 }
 
-/// Keeps a certificate for the webhook until `closing`, in the background.
+/// Sets up TLS, and keeps the certificate current in the background until `closing`.
 ///
 /// # Errors
-/// The files cannot be used.
+/// Fails if the configured files are unusable.
 pub fn start(
     settings: Settings,
     agreed: AgreedState,
@@ -122,7 +122,7 @@ fn config(
     let mut config = builder.with_cert_resolver(resolver);
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     if verifies_callers {
-        // A resumed session would go on after the CA was replaced that the caller was verified by.
+        // A resumed session would remain valid after the client CA is replaced.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
     }
@@ -130,7 +130,7 @@ fn config(
 }
 
 impl WebhookTls {
-    /// Whether the first attempt to get a certificate is over, successful or not.
+    /// Returns whether the first attempt to obtain a certificate has finished, successfully or not.
     pub fn has_looked(&self) -> bool {
         match &self.certificate {
             Certificate::Files(_) => true,
@@ -138,7 +138,7 @@ impl WebhookTls {
         }
     }
 
-    /// Registers the metrics of when certificates expire.
+    /// Registers the certificate expiry metrics.
     pub fn register(&self, registry: &mut Registry) {
         match &self.certificate {
             Certificate::Files(tls) => tls.register(registry),

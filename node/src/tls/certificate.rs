@@ -1,7 +1,7 @@
-//! The certificate that a listener presents, read again when its files change.
+//! The certificate that a listener presents, reloaded when its files change.
 //!
-//! Certificate and key are replaced together, and only by a pair that fits. Files that cannot be used leave the old pair in
-//! place. Open connections go on.
+//! The certificate and key are replaced together, and only by a matching pair. If the files are invalid, the
+//! previous pair stays in use. Open connections are unaffected.
 
 mod expiry;
 #[cfg(test)]
@@ -33,16 +33,16 @@ pub struct Pair {
     expiry: Expiry,
 }
 
-/// The files hold no certificate with its key: everything that is wrong with either.
+/// All problems found in the certificate and key files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateError(pub Vec<FileProblem>);
 
-/// What is wrong with one of the files.
+/// A problem with one of the files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileProblem {
     /// The setting that names the file.
     pub setting: &'static str,
-    /// What is wrong with it.
+    /// A description of the problem.
     pub why: String,
 }
 
@@ -75,18 +75,18 @@ impl ResolvesServerCert for Current {
     }
 }
 
-/// Reads certificate and key.
+/// Reads the certificate and key.
 ///
 /// # Errors
-/// The files hold no certificate and key that fit together.
+/// The files do not contain a matching certificate and key.
 pub fn read(files: &CertificateFiles) -> Result<Pair, CertificateError> {
     parse(files, &contents(files))
 }
 
-/// Reads the certificate for a listener, and reads it again when its files change, until `closing`.
+/// Loads a listener's certificate, and reloads it when its files change until `closing` is cancelled.
 ///
 /// # Errors
-/// As [`read`].
+/// See [`read`].
 pub fn follow(files: &CertificateFiles, closing: CancellationToken) -> Result<ServerTls, CertificateError> {
     let held = contents(files);
     let pair = parse(files, &held)?;
@@ -119,13 +119,13 @@ pub fn follow(files: &CertificateFiles, closing: CancellationToken) -> Result<Se
 }
 
 impl ServerTls {
-    /// Registers the metric of when the certificate expires.
+    /// Registers the certificate expiry metric.
     pub fn register(&self, registry: &mut Registry) {
         let current = self.current.clone();
         expiry::register(registry, self.of, move || current.0.load().expiry);
     }
 
-    /// Gives the current certificate to a listener with a TLS configuration of its own.
+    /// Returns a resolver of the current certificate, for a listener with its own TLS configuration.
     pub fn resolver(&self) -> Arc<dyn ResolvesServerCert> {
         self.current.clone()
     }

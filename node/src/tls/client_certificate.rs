@@ -1,7 +1,7 @@
-//! Verifies the certificates of callers, for the peer port and for the webhook.
+//! Verifies client certificates, for the peer port and the webhook.
 //!
-//! A certificate must be signed by one of the current CAs, valid now, and meant for clients. Only then it must pass the
-//! listener's own check.
+//! A certificate must be signed by one of the current CAs, be currently valid, and allow client authentication.
+//! It must then also pass the listener's own check.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, Sig
 /// The listener's own check of a certificate.
 type Check = Box<dyn Fn(&CertificateDer<'_>) -> Result<(), Error> + Send + Sync>;
 
-/// Verifies callers by CAs that can be replaced.
+/// Verifies client certificates against a replaceable set of CAs.
 pub struct ClientVerifier {
     cas: ArcSwap<ClientCas>,
     check: Check,
@@ -28,10 +28,10 @@ pub struct ClientVerifier {
 pub struct ClientCas(Arc<dyn ClientCertVerifier>);
 
 impl ClientCas {
-    /// The CAs in `roots`.
+    /// Creates the set from the CAs in `roots`.
     ///
     /// # Errors
-    /// There are none.
+    /// `roots` is empty.
     pub fn of(roots: RootCertStore) -> Result<ClientCas, VerifierBuilderError> {
         let provider = Arc::new(default_provider());
         Ok(ClientCas(WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build()?))
@@ -39,7 +39,7 @@ impl ClientCas {
 }
 
 impl ClientVerifier {
-    /// Accepts certificates of these CAs that pass `check` too.
+    /// Creates a verifier that accepts certificates that these CAs signed and that pass `check`.
     pub fn new(
         cas: ClientCas,
         check: impl Fn(&CertificateDer<'_>) -> Result<(), Error> + Send + Sync + 'static,
@@ -47,7 +47,7 @@ impl ClientVerifier {
         Arc::new(ClientVerifier { cas: ArcSwap::from_pointee(cas), check: Box::new(check) })
     }
 
-    /// From now on accepts certificates of these CAs only.
+    /// Replaces the accepted CAs.
     pub fn replace(&self, cas: ClientCas) {
         self.cas.store(Arc::new(cas));
     }
@@ -60,7 +60,7 @@ impl fmt::Debug for ClientVerifier {
 }
 
 impl ClientCertVerifier for ClientVerifier {
-    /// None, since the CAs may be replaced later. A caller with only one certificate sends that one.
+    /// Returns no hints, because the CAs may be replaced later. A client with one certificate sends that one.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }

@@ -12,7 +12,7 @@ pub enum CertificateOf {
 }
 
 impl CertificateOf {
-    /// The setting that names the certificate.
+    /// Returns the setting that names the certificate file.
     pub fn cert_setting(self) -> &'static str {
         match self {
             CertificateOf::Server => "server.tls.cert",
@@ -20,7 +20,7 @@ impl CertificateOf {
         }
     }
 
-    /// The setting that names the key.
+    /// Returns the setting that names the key file.
     pub fn key_setting(self) -> &'static str {
         match self {
             CertificateOf::Server => "server.tls.key",
@@ -28,7 +28,7 @@ impl CertificateOf {
         }
     }
 
-    /// What the certificate is called in messages.
+    /// Returns the certificate's name in messages.
     pub fn description(self) -> &'static str {
         match self {
             CertificateOf::Server => "the server certificate",
@@ -40,7 +40,7 @@ impl CertificateOf {
 /// A certificate and its key, as PEM files.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CertificateFiles {
-    /// The listener that they are for.
+    /// The listener that uses them.
     pub of: CertificateOf,
     /// The certificate chain.
     pub cert: PathBuf,

@@ -1,8 +1,8 @@
-//! Verifies the certificates of servers that this process calls.
+//! Verifies the certificates of the servers that this process connects to.
 //!
-//! A certificate is accepted if a trusted CA has signed it, or if the administrator has named this very certificate. The
-//! second case is for servers that sign their own certificate. Most of these are marked as a CA's certificate, which rustls
-//! does not accept from a server, while programs written in Go do. Name, dates and purpose are always checked.
+//! A certificate is accepted if a trusted CA signed it, or if the administrator pinned that exact certificate.
+//! Pinning supports self-signed servers. Most of their certificates are marked as CA certificates, which rustls
+//! rejects from a server although Go programs accept them. The name, validity and key usage are always checked.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,36 +16,36 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use rustls_platform_verifier::Verifier;
 
-/// Accepts the named certificates, and those that the other verifier accepts.
+/// Accepts the pinned certificates, and those that the CA verifier accepts.
 #[derive(Debug)]
 struct ServerVerifier {
     named: Vec<CertificateDer<'static>>,
     by_ca: Arc<dyn ServerCertVerifier>,
-    /// The name that a certificate must have, in place of the one that was dialled.
+    /// The name that a certificate must have, instead of the dialled name.
     name: Option<ServerName<'static>>,
 }
 
-/// A client that trusts these certificates and the CAs of this machine.
+/// Returns a client configuration that trusts these certificates and the system's CAs.
 ///
 /// # Errors
-/// One of them cannot be a CA's.
+/// One of the certificates is not a valid trust anchor.
 pub fn trusting_also(named: Vec<CertificateDer<'static>>) -> Result<ClientConfig, Error> {
     client(named.clone(), with_machine(named)?, None)
 }
 
-/// A client that trusts only these certificates.
+/// Returns a client configuration that trusts only these certificates.
 ///
 /// # Errors
-/// There is none, or one of them cannot be a CA's.
+/// There are none, or one is not a valid trust anchor.
 pub fn trusting_only(named: Vec<CertificateDer<'static>>) -> Result<ClientConfig, Error> {
     client(named.clone(), only(named)?, None)
 }
 
-/// A client that wants a certificate for `name`, whatever it dials. It trusts only the `named` certificates, or without any the
-/// CAs of this machine.
+/// Returns a client configuration that requires a certificate for `name`, whichever address it dials. It trusts
+/// only the `named` certificates, or the system's CAs if there are none.
 ///
 /// # Errors
-/// One of them cannot be a CA's.
+/// One of the certificates is not a valid trust anchor.
 pub fn expecting(
     name: ServerName<'static>,
     named: Vec<CertificateDer<'static>>,

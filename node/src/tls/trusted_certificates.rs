@@ -1,6 +1,6 @@
-//! PEM files with certificates that are trusted: of CAs, or of servers themselves.
+//! Reads PEM files of trusted CA or server certificates.
 //!
-//! [`super::server_certificate`] checks connections with them.
+//! [`super::server_certificate`] verifies connections against them.
 
 use std::path::Path;
 
@@ -10,18 +10,18 @@ use rustls_pki_types::pem::PemObject as _;
 
 use crate::watch::{self, Content};
 
-/// Reads the certificates of a file.
+/// Reads the certificates in a file.
 ///
 /// # Errors
-/// What is wrong with it, with its name.
+/// A description of the problem, including the file's name.
 pub fn read(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     parse(path, &watch::read(path))
 }
 
-/// Parses what was read from the file `path`.
+/// Parses `content`, which was read from the file `path`.
 ///
 /// # Errors
-/// As [`read`].
+/// See [`read`].
 pub fn parse(path: &Path, content: &Content) -> Result<Vec<CertificateDer<'static>>, String> {
     let path = path.display();
     let bytes = content.as_ref().map_err(|why| format!("{path} {why}"))?;

@@ -1,4 +1,4 @@
-//! Which lines somebody wants.
+//! Filters for audit records.
 
 use std::time::SystemTime;
 
@@ -9,21 +9,21 @@ use trow_raft_types::request::wildcard_match;
 use super::line::{Line, PREFIX, kind};
 use crate::clock::millis;
 
-/// A line must meet all of it. What is empty asks for nothing.
+/// Criteria that a record must all match. An empty criterion matches every record.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Filter {
-    /// The earliest time, in milliseconds since 1970.
+    /// The earliest time, in milliseconds since the Unix epoch.
     pub since: u64,
-    /// A name, in which `*` stands for any part.
+    /// A user name, in which `*` is a wildcard.
     pub who: Option<String>,
-    /// The repository.
+    /// A repository pattern.
     pub repo: Option<RepoFilter>,
-    /// Whole types, see [`types`].
+    /// Fully qualified record types. See [`expand_types`].
     pub types: Vec<String>,
 }
 
-/// A pattern of repositories.
+/// A repository name pattern.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct RepoFilter(Pattern);
@@ -32,7 +32,7 @@ impl TryFrom<String> for RepoFilter {
     type Error = InvalidPattern;
 
     fn try_from(text: String) -> Result<Self, InvalidPattern> {
-        // The port of another registry is written so in the names of its repositories.
+        // Cached repository names encode the upstream registry's port as `host__port`.
         let has_host = text.starts_with("f/");
         if has_host { text.replacen(':', "__", 1) } else { text }.parse().map(RepoFilter)
     }
@@ -45,14 +45,14 @@ impl From<RepoFilter> for String {
 }
 
 impl RepoFilter {
-    /// Whether the line is about such a repository.
+    /// Returns whether the record refers to a matching repository.
     pub fn matches(&self, line: &Line<'_>) -> bool {
         !line.data.repository.is_empty() && self.0.matches(&line.data.repository)
     }
 }
 
 impl Filter {
-    /// Whether the line is wanted. A gap may hide anything, so only its time counts.
+    /// Returns whether the record matches. A gap could hide any record, so only its time is checked.
     pub fn matches(&self, line: &Line<'_>) -> bool {
         let is_about_it = || {
             self.wants(&line.kind)
@@ -62,16 +62,16 @@ impl Filter {
         (line.kind == kind::GAP || is_about_it()) && line.millis() >= self.since
     }
 
-    /// Whether lines of this type may be wanted.
+    /// Returns whether records of this type can match.
     pub fn wants(&self, kind: &str) -> bool {
         self.types.is_empty() || self.types.iter().any(|wanted| wanted == kind)
     }
 }
 
-/// Those of `all` types that `written` names, such as `image.pushed` or `image.*`.
+/// Returns the types in `all` that match the pattern `written`, such as `image.pushed` or `image.*`.
 ///
 /// # Errors
-/// It names none.
+/// Fails if no type matches.
 pub fn types(written: &str, all: &[&[&str]]) -> Result<Vec<String>, String> {
     fn short(kind: &str) -> &str {
         kind.strip_prefix(PREFIX).unwrap_or(kind)
@@ -86,12 +86,12 @@ pub fn types(written: &str, all: &[&[&str]]) -> Result<Vec<String>, String> {
     Ok(named)
 }
 
-/// The types that `written` names.
+/// Parses `written` into the event types that it selects.
 pub fn any_types(written: &str) -> Result<Vec<String>, String> {
     types(written, &[kind::CHANGES, kind::REQUESTS, &[kind::GAP]])
 }
 
-/// Reads how long ago or when, as milliseconds since 1970.
+/// Parses a duration before now, or a timestamp, into Unix milliseconds.
 pub fn since(text: &str) -> Result<u64, String> {
     let ago = humantime::parse_duration(text).map(|ago| SystemTime::now().checked_sub(ago).map_or(0, millis));
     let at = || [text, &format!("{text}T00:00:00Z")].iter().find_map(|at| humantime::parse_rfc3339(at).ok());

@@ -1,4 +1,4 @@
-//! One line of the trail: a CloudEvent in JSON. What is empty is left out.
+//! The audit record format: one CloudEvent in JSON per line. Empty fields are omitted.
 
 use std::borrow::Cow;
 
@@ -9,9 +9,9 @@ use trow_raft_types::ClusterId;
 
 use crate::clock::{millis, timestamp};
 
-/// What the `type` of every line begins with.
+/// The prefix of every record's `type`.
 pub const PREFIX: &str = "io.trow.";
-/// The types of lines.
+/// Audit record types.
 pub mod kind {
     /// A tag was set, or an untagged manifest was pushed.
     pub const PUSHED: &str = "io.trow.image.pushed";
@@ -42,13 +42,13 @@ pub mod kind {
     /// Records are missing.
     pub const GAP: &str = "io.trow.audit.gap";
 
-    /// Those that every node writes.
+    /// The types that every node records.
     pub const CHANGES: &[&str] = &[PUSHED, DELETED, ACCESS, POLICY, RETENTION, ROBOT, MEMBER, CACHE];
-    /// Those that the node writes which answered.
+    /// The types that only the node that served the request records.
     pub const REQUESTS: &[&str] = &[PULLED, LOGGED_IN, LOGIN_FAILED, DENIED, ADMISSION_DENIED];
 }
 
-/// A line. Fields that a later version adds are passed over.
+/// An audit record. Unknown fields from later versions are ignored.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Line<'a> {
     /// The CloudEvents version, `1.0`.
@@ -63,7 +63,7 @@ pub struct Line<'a> {
     /// The record type, such as `io.trow.image.pushed`.
     #[serde(borrow, rename = "type")]
     pub kind: Cow<'a, str>,
-    /// In UTC and of one length, so that these texts are ordered as the times are.
+    /// The time in UTC, with a fixed width so that string order equals chronological order.
     #[serde(borrow)]
     pub time: Cow<'a, str>,
     /// The affected object, such as an image.
@@ -74,7 +74,7 @@ pub struct Line<'a> {
     pub data: Data<'a>,
 }
 
-/// The details of a line; `docs/reference/audit-records.md` explains them.
+/// The details of a record. See `docs/reference/audit-records.md`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Data<'a> {
@@ -147,19 +147,19 @@ pub struct Data<'a> {
     /// The policy revision.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
-    /// With `log_id`, the entries that a gap stands for.
+    /// The first entry that a gap covers. The last is `log_id`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_log_id: Option<u64>,
     /// The index of the change in the Raft log. For a gap, the last missing index.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log_id: Option<u64>,
-    /// How many lines the entry has, if more than one. It shows an entry that a crash has cut short.
+    /// The number of records for the entry, if more than one. Used to detect an entry truncated by a crash.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parts: Option<u64>,
 }
 
 impl Data<'_> {
-    /// The repository with the tag, or else the digest.
+    /// Returns the repository with its tag, or with its digest if there is no tag.
     fn image_name(&self) -> Option<String> {
         match (&*self.repository, &*self.tag, &*self.digest) {
             ("", ..) => None,
@@ -171,7 +171,7 @@ impl Data<'_> {
 }
 
 impl<'a> Line<'a> {
-    /// A line without a subject. `time` is in milliseconds since 1970.
+    /// Creates a record without a subject. `time` is in milliseconds since the Unix epoch.
     pub fn new(cluster: ClusterId, id: String, kind: &'static str, time: u64, data: Data<'a>) -> Self {
         Line {
             specversion: "1.0".into(),
@@ -184,13 +184,13 @@ impl<'a> Line<'a> {
         }
     }
 
-    /// Says that something is missing which only `node` knew.
+    /// Creates a gap for missing records that were local to `node`.
     pub fn gap(cluster: ClusterId, node: &'a str, time: u64, reason: String) -> Self {
         let data = Data { node: node.into(), reason: reason.into(), ..Data::default() };
         Line::new(cluster, format!("gap.{:016x}", rand::random::<u64>()), kind::GAP, time, data)
     }
 
-    /// Says that the changes of the log entries after `after`, up to `through`, are missing.
+    /// Creates a gap for the changes of the log entries after `after`, up to and including `through`.
     pub fn gap_in_log(cluster: ClusterId, (after, through): (u64, u64), time: u64, reason: &'a str) -> Self {
         let first = after.saturating_add(1);
         let (first_log_id, log_id) = (Some(first), Some(through));
@@ -198,7 +198,7 @@ impl<'a> Line<'a> {
         Line::new(cluster, format!("gap.{first}-{through}"), kind::GAP, time, data)
     }
 
-    /// Makes the image in its details the subject, if there is one.
+    /// Sets the subject to the image in the record's details, if any.
     pub fn about_image(mut self) -> Self {
         if let Some(image) = self.data.image_name() {
             self.subject = image.into();
@@ -206,23 +206,23 @@ impl<'a> Line<'a> {
         self
     }
 
-    /// None if it is damaged.
+    /// Parses a record, or returns `None` if it is corrupt.
     pub fn parse(text: &'a [u8]) -> Option<Self> {
         serde_json::from_slice(text).ok()
     }
 
-    /// Appends it, with its newline.
+    /// Appends the record as JSON, followed by a newline.
     pub fn write(&self, to: &mut Vec<u8>) {
         serde_json::to_writer(&mut *to, self).expect("texts and numbers are JSON");
         to.push(b'\n');
     }
 
-    /// Without a newline.
+    /// Returns the record as JSON, without a newline.
     pub fn to_json(&self) -> String {
         serde_json::to_string(self).expect("texts and numbers are JSON")
     }
 
-    /// Its time in milliseconds since 1970.
+    /// Returns the record's time in milliseconds since the Unix epoch.
     pub fn millis(&self) -> u64 {
         humantime::parse_rfc3339(&self.time).map_or(0, millis)
     }

@@ -1,6 +1,6 @@
-//! Checks for everything that may be wrong with a cluster.
+//! The cluster health checks.
 //!
-//! Every finding comes with advice, even if only that nothing needs to be done.
+//! Every finding has a recommended action, even if it is to do nothing.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::{HEAL_LOST, Severity, Verdict, members, nodes};
 use crate::text::{counted, human_duration, listed};
 use crate::types::status::{MemberDocument, StatusDocument};
 
-/// Finds that the node has no cluster yet.
+/// Reports that the node has not joined a cluster yet.
 pub(super) fn no_cluster(verdict: &mut Verdict, status: &StatusDocument) {
     verdict.find(Severity::NoCluster, "this node has not joined a cluster yet".to_owned());
     verdict.advise(Remedies::of(status).begin());
@@ -110,7 +110,7 @@ fn down(verdict: &mut Verdict, status: &StatusDocument, member: &MemberDocument)
             format!("{start}, or add a node: the {are} not enough for {copies} replicas of each blob")
         }
     });
-    // Removing a node that was only slow would throw its copies away.
+    // Removing a node that was only slow would discard its replicas.
     if member.silent_ms.or(member.last_seen_ms).is_some_and(|ms| Duration::from_millis(ms) >= MAY_BE_GONE) {
         let down = status.members.iter().filter(|member| member.is_down()).count();
         // A new blob has only this many replicas when it is acknowledged.
@@ -156,7 +156,7 @@ fn copies(verdict: &mut Verdict, status: &StatusDocument) {
     });
     let longest = status.members.iter().filter_map(|member| member.missing?.done_in_ms).max();
     if let Some(ms) = longest.filter(|_| moving > 0 && status.stateful_set.is_some()) {
-        // Half as much again, and Helm's own five minutes.
+        // Add 50 percent, plus Helm's default of five minutes.
         let (takes, minutes) = (human_duration(ms), ms / 40_000 + 5);
         verdict.advise(format!(
             "replication will finish in about {takes}: run `helm upgrade --wait` with at least `--timeout \
@@ -165,7 +165,7 @@ fn copies(verdict: &mut Verdict, status: &StatusDocument) {
     }
 }
 
-/// Some members still compare their files with the metadata, so it is not known whether copies are missing.
+/// Reports members that are still checking their files, so that the replication status is unknown.
 fn uncounted(verdict: &mut Verdict, status: &StatusDocument) {
     let answer = status.members.iter().filter(|member| !member.is_down());
     let counting: Vec<&str> =
@@ -179,7 +179,7 @@ fn uncounted(verdict: &mut Verdict, status: &StatusDocument) {
     verdict.find(Severity::Counting, format!("{who} {what}"));
 }
 
-/// There are fewer members than copies are wanted.
+/// Checks for fewer members than the replication factor.
 fn few(verdict: &mut Verdict, status: &StatusDocument) {
     let members = status.members.iter().filter(|member| member.state != "joining").count() as u64;
     let wanted = u64::from(status.rf);
@@ -202,6 +202,6 @@ fn there(count: u64, what: &str) -> String {
     format!("{} {}", counted(count, what), if count == 1 { "is" } else { "are" })
 }
 
-/// A member that was silent for this long may be gone for good, since a restart takes less. Before that nobody is advised to
-/// remove it.
+/// A member that is unreachable for this long may be permanently lost, since a restart takes less time.
+/// Removing it is not recommended any earlier.
 pub const MAY_BE_GONE: Duration = Duration::from_secs(30);

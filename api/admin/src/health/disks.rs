@@ -1,4 +1,4 @@
-//! Checks of a member's disk: room, inodes and speed.
+//! Health checks of a member's disk: free space, inodes and write latency.
 
 use super::remedy::Remedies;
 use super::{Severity, Verdict};
@@ -6,10 +6,10 @@ use crate::text::{human_bytes, human_duration};
 use crate::types::node::{INODES_KEPT, PeerInodes};
 use crate::types::status::{MemberDocument, StatusDocument};
 
-/// A disk with a smaller free share than this, of its bytes or its inodes, is nearly full.
+/// A disk is nearly full if the free fraction of its bytes or inodes is below this.
 const FREE: f64 = 0.1;
 
-/// Finds what is wrong with it.
+/// Checks the member's disk.
 pub(super) fn check(verdict: &mut Verdict, status: &StatusDocument, member: &MemberDocument) {
     let (name, Some(disk)) = (&member.name, member.disk) else { return };
     let is_little = |free: u64, total: u64| (free as f64) < total as f64 * FREE;

@@ -1,4 +1,4 @@
-//! The first line of the status and of the console: the worst that was found, and what to do about it.
+//! The headline of the status and the console: the most severe finding and its recommended action.
 
 use super::remedy::Remedies;
 use super::{Severity, nodes};
@@ -10,7 +10,7 @@ pub const NOT_BORN: &str = "This node has not joined a cluster yet: it is waitin
 
 const NOTHING: &str = "No action is needed.";
 
-/// `finding` is the first of the worst `severity`.
+/// Builds the headline. `finding` is the first finding with the highest `severity`.
 pub(super) fn of(severity: Severity, finding: &str, status: &StatusDocument) -> String {
     match severity {
         Severity::Healthy => healthy(status),
@@ -40,7 +40,7 @@ fn too_few(status: &StatusDocument) -> String {
     format!("Each image is on only {disks}: add {}.", nodes(u64::from(status.rf).saturating_sub(count)))
 }
 
-/// Copies move because members come and go, so those are named first.
+/// Names membership changes first, because they cause the replicas to move.
 fn changing(finding: &str, status: &StatusDocument) -> String {
     if status.restoring {
         return "A backup is being restored: pushes are rejected until it finishes.".to_owned();
@@ -100,7 +100,7 @@ fn no_quorum(status: &StatusDocument) -> String {
     format!("No quorum, pushes are rejected: {why}")
 }
 
-/// The names of one member or more.
+/// A non-empty list of member names.
 struct Named<'s>(Vec<&'s str>);
 
 impl<'s> Named<'s> {

@@ -1,10 +1,10 @@
-//! Checks of one member: its state, whether it applies the log and is ready, and what it reports itself.
+//! Health checks of one member: membership state, log lag, readiness and reported problems.
 
 use super::{Severity, Verdict, disks};
 use crate::types::node::{LOG_DIVERGED, PeerScrub};
 use crate::types::status::{Lag, MemberDocument, StatusDocument};
 
-/// A node of an earlier version reports no lag. A member counts as behind when it lacks more log entries than this.
+/// Earlier versions do not report lag. A member counts as lagging if it is more than this many entries behind.
 const BEHIND: u64 = 1024;
 
 pub(super) fn check(verdict: &mut Verdict, status: &StatusDocument, member: &MemberDocument) {

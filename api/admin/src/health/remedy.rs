@@ -1,10 +1,10 @@
-//! How nodes are started, added and replaced. In Kubernetes they are Pods, and other commands do it.
+//! Advice for starting, adding and replacing nodes. The commands differ on Kubernetes.
 
 use crate::pod_name::ordinal;
 use crate::text::listed;
 use crate::types::status::{StatefulSetDocument, StatusDocument};
 
-/// What is advised where the cluster runs.
+/// Advice for the environment in which the cluster runs.
 #[derive(Clone, Copy)]
 pub(super) struct Remedies<'s>(Option<&'s StatefulSetDocument>);
 
@@ -13,12 +13,12 @@ impl<'s> Remedies<'s> {
         Remedies(status.stateful_set.as_ref())
     }
 
-    /// Whether people start nodes themselves.
+    /// Returns whether nodes are started manually rather than by a StatefulSet.
     pub(super) fn is_by_hand(self) -> bool {
         self.0.is_none()
     }
 
-    /// For a node that waits for others to begin a cluster with.
+    /// Returns advice for a node that is waiting for peers to bootstrap a cluster.
     pub(super) fn begin(self) -> String {
         match self.0 {
             None => "start the other nodes, which are listed in this node's log".to_owned(),
@@ -29,7 +29,7 @@ impl<'s> Remedies<'s> {
         }
     }
 
-    /// For silent nodes, of which there may be none by name.
+    /// Returns advice for starting unreachable nodes. `names` may be empty.
     pub(super) fn start(self, names: &[&str]) -> String {
         match (self.0, names) {
             (_, []) => "start the voters".to_owned(),
@@ -46,7 +46,7 @@ impl<'s> Remedies<'s> {
         }
     }
 
-    /// For a silent node of a cluster that goes on without it.
+    /// Returns advice for an unreachable node in a cluster that still has a quorum.
     pub(super) fn start_again(self, name: &str) -> String {
         match self.0 {
             None => format!("restart {name}"),
@@ -54,7 +54,7 @@ impl<'s> Remedies<'s> {
         }
     }
 
-    /// For a node that was silent for so long that it may never come back.
+    /// Returns advice for a node that may be permanently lost.
     pub(super) fn replace(self, name: &str) -> String {
         match self.0 {
             Some(set) if ordinal(&set.name, name).is_some() => {
@@ -68,7 +68,7 @@ impl<'s> Remedies<'s> {
         }
     }
 
-    /// For a cluster that lacks so many nodes of those `wanted`.
+    /// Returns advice for a cluster that is `lacks` nodes short of `wanted`.
     pub(super) fn add(self, lacks: u64, wanted: u64) -> String {
         match self.0 {
             None => format!(
@@ -85,7 +85,7 @@ impl<'s> Remedies<'s> {
         }
     }
 
-    /// For a disk that is nearly full.
+    /// Returns advice for a disk that is nearly full.
     pub(super) fn make_room(self, name: &str) -> String {
         match self.0 {
             None => format!("free disk space on {name} or add a node"),
@@ -100,7 +100,7 @@ fn describe(set: &StatefulSetDocument, names: &[&str]) -> String {
     format!("check why {who} {are_not} running: `kubectl -n {space} describe pod {pods}`")
 }
 
-/// To how many Pods the StatefulSet must be scaled for these to run; none if it asks for them already.
+/// Returns the replica count needed to run these Pods, or `None` if the StatefulSet already includes them.
 fn scaled_to(set: &StatefulSetDocument, names: &[&str]) -> Option<u32> {
     let last = names.iter().filter_map(|name| ordinal(&set.name, name)).max()?;
     let needed = u32::try_from(last).ok()?.checked_add(1)?;

@@ -1,108 +1,108 @@
-//! The documents of `access…` and `robots…`. Times are RFC 3339.
+//! Types for `access…` and `robots…`. Times are RFC 3339.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trow_api_policy::access::explain::{Explanation, Grantee};
 
-/// The request `POST access/explain`. With neither `who` nor `token` it asks who may do something.
+/// The request body of `POST access/explain`. Without `who` or `token`, it lists everyone with access.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AccessQuestion {
-    /// The repository.
+    /// The repository to check.
     pub repository: String,
-    /// A caller, named as in the document.
+    /// The caller to check, named as in the access policy.
     #[serde(default)]
     pub who: Option<String>,
-    /// Claims that its token is taken to have.
+    /// The token claims to assume for that caller.
     #[serde(default)]
     pub claims: Vec<(String, String)>,
-    /// The token of an issuer, in place of `who`.
+    /// An OIDC token to check instead of `who`.
     #[serde(default)]
     pub token: Option<String>,
 }
 
-/// The answer to it.
+/// The response to `POST access/explain`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct AccessAnswer {
-    /// The name by which the rules know the repository.
+    /// The repository name that rules are matched against.
     pub repository: String,
-    /// The revision of the document; null if none is set, or if it is a file.
+    /// The revision of the access policy. Null if none is set or it comes from a file.
     pub revision: Option<u64>,
-    /// Patterns of the tags that never move there.
+    /// The patterns of immutable tags in the repository.
     pub immutable: Vec<String>,
-    /// What the caller may do; null if none was named, or its token is refused.
+    /// The caller's permissions. Null if no caller was specified or the token was rejected.
     pub caller: Option<Explanation>,
-    /// Why the token is refused.
+    /// The reason that the token was rejected.
     pub refused: Option<String>,
-    /// Everybody who may do something; null if a caller was named.
+    /// Everyone with a permission on the repository. Null if a caller was specified.
     pub holders: Option<Vec<Grantee>>,
-    /// Whether no quorum confirmed this.
+    /// Whether the response may be outdated because no quorum confirmed it.
     pub stale: bool,
 }
 
 /// The response to a revocation.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LogIdDocument {
-    /// Names the members that have not confirmed it.
+    /// Warnings that name any members that have not confirmed the change.
     #[serde(default)]
     pub warnings: Vec<String>,
-    /// The log entry of the change.
+    /// The log index of the change.
     pub log_id: u64,
 }
 
-/// `GET robots`.
+/// The response to `GET robots`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RobotsDocument {
-    /// By name.
+    /// The robot accounts, sorted by name.
     pub robots: Vec<RobotDocument>,
-    /// Whether no quorum confirmed this.
+    /// Whether the response may be outdated because no quorum confirmed it.
     pub stale: bool,
 }
 
-/// One robot.
+/// A robot account.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RobotDocument {
-    /// The name that it logs in with: `robot+ci`.
+    /// The login name, such as `robot+ci`.
     pub name: String,
-    /// The groups that it was put in.
+    /// The groups that the account belongs to.
     pub groups: Vec<String>,
-    /// When its secret ends; null if it never does.
+    /// The expiry time of the secret (RFC 3339). Null if it never expires.
     pub expires_at: Option<String>,
-    /// Whether that time has come.
+    /// Whether the secret has expired.
     pub expired: bool,
-    /// Until when the secret before the last rotation is valid too; null if it is not.
+    /// The time until which the previous secret remains valid (RFC 3339). Null if none is valid.
     pub previous_until: Option<String>,
-    /// When it was created.
+    /// The creation time (RFC 3339).
     pub created_at: Option<String>,
-    /// By whom.
+    /// The user who created the account.
     pub created_by: String,
 }
 
-/// The request `PUT robots/<name>`, and `POST robots/<name>/secret`.
+/// The request body of `PUT robots/<name>` and `POST robots/<name>/secret`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RobotRequest {
-    /// How long the secret lasts, as `90d` or `never`. A rotation without it takes what was chosen last.
+    /// The lifetime of the secret, such as `90d` or `never`. A rotation defaults to the previous lifetime.
     #[serde(default)]
     pub expires: Option<String>,
-    /// The groups. A rotation without them keeps them.
+    /// The account's groups. A rotation defaults to the current groups.
     #[serde(default)]
     pub groups: Option<Vec<String>>,
-    /// How long the secret before a rotation stays valid; 24h without it.
+    /// How long the previous secret remains valid after a rotation. Defaults to `24h`.
     #[serde(default)]
     pub overlap: Option<String>,
 }
 
-/// The answer to both. Nothing gives the secret again.
+/// The response to creating a robot account or rotating its secret. The secret cannot be retrieved again.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RobotSecretDocument {
-    /// The robot.
+    /// The robot account.
     #[serde(flatten)]
     pub robot: RobotDocument,
-    /// Its password.
+    /// The secret, used as the password.
     pub secret: String,
-    /// What is odd about it.
+    /// Warnings about the account or the change.
     pub warnings: Vec<String>,
-    /// The log entry of the change.
+    /// The log index of the change.
     pub log_id: u64,
 }

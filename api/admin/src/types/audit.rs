@@ -1,52 +1,52 @@
-//! The documents of `audit?count_by=…` and `audit?order=newest`. Times are RFC 3339.
+//! Types for `audit?count_by=…` and `audit?order=newest`. Times are RFC 3339.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `GET audit?count_by=…`.
+/// The response to `GET audit?count_by=…`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct CountsDocument {
-    /// The most frequent first.
+    /// The counts, highest first.
     pub counts: Vec<CountDocument>,
-    /// How many events are in none of them, because there are too many names.
+    /// The number of events omitted from `counts` because there are too many distinct keys.
     pub others: u64,
-    /// Why lines may be missing.
+    /// Known gaps in the audit log.
     pub gaps: Vec<GapDocument>,
-    /// False if the time ran out, and the newest lines are not counted.
+    /// False if the query timed out before counting the newest records.
     pub complete: bool,
 }
 
-/// How often something happened.
+/// The number of audit events with one key.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CountDocument {
-    /// The caller, repository or type; empty for lines that have none.
+    /// The user, repository or event type. Empty for records without that field.
     pub key: String,
-    /// Repeats are included.
+    /// The number of events, including repeats.
     pub count: u64,
-    /// When it last did.
+    /// The time of the latest event (RFC 3339).
     pub last: String,
 }
 
-/// Something that the trail lacks.
+/// A gap in the audit log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GapDocument {
-    /// When that was last noted.
+    /// The time when the gap was last recorded (RFC 3339).
     pub time: String,
-    /// The node whose lines are missing; null if it is about all.
+    /// The node whose records are missing. Null if the gap affects all nodes.
     pub node: Option<String>,
-    /// Why.
+    /// The cause of the gap.
     pub reason: String,
 }
 
-/// `GET audit?order=newest`.
+/// The response to `GET audit?order=newest`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct EventsDocument {
-    /// Lines of the trail, the newest first, without gaps.
+    /// The audit records, newest first, excluding gap records.
     pub events: Vec<serde_json::Value>,
-    /// The value of `after` for older ones, of which there may be none; null if there are certainly none.
+    /// The `after` value for the next page, which may be empty. Null if there are no older records.
     pub next: Option<String>,
-    /// Why lines may be missing in the time that was searched.
+    /// Known gaps in the searched time range.
     pub gaps: Vec<GapDocument>,
-    /// False if the time ran out before the page was full.
+    /// False if the query timed out before the page was full.
     pub complete: bool,
 }

@@ -4,65 +4,65 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trow_raft_types::{BackupId, ClusterId};
 
-/// `POST backups`.
+/// The response to `POST backups`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct BackupDocument {
-    /// Names the backup in further requests.
+    /// The ID of the backup, for use in further requests.
     pub id: BackupId,
-    /// This cluster, those that it has replaced, and the one whose backup it began with.
+    /// The IDs of this cluster, the clusters that it replaced and the cluster that it was restored from.
     pub clusters: Vec<ClusterId>,
-    /// What pruning needs to know of the cluster; null from a node of an earlier version.
+    /// The cluster history required for pruning. Null from a node of an earlier version.
     #[serde(default)]
     pub history: Option<ClusterHistory>,
-    /// How many blobs the cluster has lost.
+    /// The number of lost blobs.
     #[serde(default)]
     pub lost_blobs: u64,
 }
 
-/// `GET backups`.
+/// The response to `GET backups`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct HoldsDocument {
     /// The backups that keep garbage collection from deleting blobs.
     pub holds: Vec<HoldDocument>,
 }
 
-/// The hold of one backup.
+/// A hold that prevents garbage collection during a backup.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct HoldDocument {
-    /// The backup.
+    /// The ID of the backup.
     pub id: BackupId,
-    /// When the hold expires, unless the backup renews it.
+    /// Milliseconds until the hold expires, unless the backup renews it.
     pub expires_in_ms: u64,
 }
 
-/// Which earlier states a cluster continues, and its clock.
+/// A cluster's ancestry and current time.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterHistory {
-    /// The cluster.
+    /// The cluster's ID.
     pub cluster_id: ClusterId,
-    /// The clusters that it has replaced, each with the last log entry that it took over.
+    /// The clusters that this one replaced, each with the last log entry inherited from it.
     pub replaced: Vec<(ClusterId, u64)>,
-    /// The backup that it was restored from.
+    /// The backup that the cluster was restored from.
     pub restored_from: Option<BackupId>,
-    /// The cluster's own time, which no wall clock affects.
+    /// The cluster time in milliseconds, which is independent of any wall clock.
     pub time_ms: u64,
     /// `gc.grace`.
     pub grace_ms: u64,
 }
 
-/// How far the restore of a backup is.
+/// The progress of a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "state", rename_all = "snake_case")]
 pub enum RestoreDocument {
-    /// The nodes have not founded a cluster yet.
+    /// The nodes have not bootstrapped a cluster yet.
     NoCluster,
-    /// It may begin.
+    /// The restore can start.
     Possible,
-    /// The blobs may be pushed.
+    /// The restore has started, and its blobs can be pushed.
     Begun,
-    /// It is over.
+    /// The restore is complete.
     Done {
-        /// The cluster that has the backup.
+        /// The ID of the cluster that contains the restored backup.
         cluster_id: ClusterId,
     },
 }

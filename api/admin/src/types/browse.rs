@@ -1,4 +1,4 @@
-//! The documents of `repos`, `images`, `image` and `search`. Times of day are RFC 3339.
+//! Types for `repos`, `images`, `image` and `search`. Timestamps are RFC 3339.
 
 use std::collections::BTreeMap;
 
@@ -7,301 +7,302 @@ use serde::{Deserialize, Serialize};
 use trow_api_policy::access::Verb;
 use trow_raft_types::{Digest, RepoName, Tag};
 
-/// The `type` of what a container runtime runs.
+/// The `type` of a runnable container image.
 pub const IMAGE: &str = "image";
 
-/// `GET repos`.
+/// The response to `GET repos`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ReposDocument {
-    /// One page.
+    /// One page of repositories.
     pub repos: Vec<RepoDocument>,
-    /// How many there are on all pages.
+    /// The number of repositories on all pages.
     pub total: u64,
-    /// The bytes of the blobs of all of them, each counted once; null until they are counted.
+    /// The total size of their unique blobs in bytes. Null until counted.
     pub bytes: Option<u64>,
-    /// The bytes of their blobs that several repositories have.
+    /// The bytes of those blobs that several repositories share.
     pub shared_bytes: Option<u64>,
-    /// When the bytes were counted.
+    /// The time when sizes were counted (RFC 3339).
     pub counted_at: Option<String>,
-    /// Since when no pull is missing for a restart of a node.
+    /// The time since which no node restart has lost pull counts (RFC 3339).
     pub pulls_since: Option<String>,
-    /// The nodes whose pulls are missing.
+    /// The nodes whose pull counts are missing.
     pub pulls_missing: Vec<String>,
-    /// What to send as `after` for the next page; null with the last.
+    /// The `after` value for the next page. Null on the last page.
     pub next: Option<String>,
-    /// Whether no quorum confirmed it.
+    /// Whether the response may be outdated because no quorum confirmed it.
     pub stale: bool,
 }
 
-/// A repository. Figures are null until they are counted.
+/// A repository. Statistics are null until counted.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RepoDocument {
-    /// Its name.
+    /// The repository name.
     pub name: RepoName,
-    /// How many tags it has, without those under which signatures are attached.
+    /// The number of tags, excluding signature tags.
     pub tags: Option<u64>,
-    /// How many manifests they name.
+    /// The number of manifests that those tags point to.
     pub images: Option<u64>,
-    /// The tag that was set last.
+    /// The most recently set tag.
     pub newest: Option<NewestDocument>,
-    /// The bytes of the blobs that no other repository has, among those that the caller sees.
+    /// The bytes of blobs not shared with another repository that is visible to the caller.
     pub bytes: Option<u64>,
-    /// How many manifests were sent from it in the last 7 days.
+    /// The number of manifests served in the last 7 days.
     pub pulls_7d: u64,
-    /// What the caller may do to it.
+    /// The caller's permissions on the repository.
     pub may: Vec<Verb>,
 }
 
-/// The tag that was set last.
+/// The most recently set tag of a repository.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct NewestDocument {
-    /// Its name.
+    /// The tag name.
     pub tag: Tag,
-    /// When.
+    /// The time when the tag was set (RFC 3339).
     pub at: Option<String>,
-    /// By whom.
+    /// The user who set the tag.
     pub by: String,
 }
 
-/// `GET images`.
+/// The response to `GET images`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ImagesDocument {
-    /// One page.
+    /// One page of images.
     pub images: Vec<ImageDocument>,
-    /// How many there are on all pages.
+    /// The number of images on all pages.
     pub total: u64,
-    /// How many of their tags match.
+    /// The number of matching tags on all pages.
     pub tags: u64,
-    /// The tag of the repository that was set last.
+    /// The most recently set tag in the repository.
     pub newest: Option<NewestDocument>,
-    /// What to send as `after` for the next page; null with the last.
+    /// The `after` value for the next page. Null on the last page.
     pub next: Option<String>,
-    /// Whether no quorum confirmed it.
+    /// Whether the response may be outdated because no quorum confirmed it.
     pub stale: bool,
 }
 
 /// A manifest with its tags.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ImageDocument {
-    /// The manifest.
+    /// The manifest digest.
     pub digest: Digest,
-    /// At most 100, those that match first.
+    /// Up to 100 tags, matching tags first.
     pub tags: Vec<Tag>,
-    /// How many it has.
+    /// The total number of tags.
     pub tag_count: u64,
-    /// [`IMAGE`], or the type of the artifact.
+    /// `image` for a container image, otherwise the artifact type.
     #[serde(rename = "type")]
     pub kind: String,
-    /// The manifest itself, or at most 64 of those that it lists.
+    /// The manifest itself or, for an index, up to 64 child manifests.
     pub platforms: Vec<PlatformDocument>,
-    /// How many there are.
+    /// The total number of platforms.
     pub platform_count: u64,
-    /// The keys of the policy that signed it; null while the policy has found no signature.
+    /// The image policy keys that signed the image. Null until the policy has found a signature.
     pub signed_by: Option<Vec<String>>,
-    /// When its tag was set, or the newest of them; without a tag, when it was pushed.
+    /// The time when the requested or newest tag was set, or when an untagged image was pushed (RFC 3339).
     pub pushed_at: Option<String>,
-    /// By whom.
+    /// The user who set the tag or pushed the image.
     pub by: String,
 }
 
 /// The image for one platform.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PlatformDocument {
-    /// Such as `linux/arm64`; null if it names none, or its configuration cannot be read now.
+    /// The platform, such as `linux/arm64`. Null if none is declared or the config is currently unreadable.
     pub platform: Option<String>,
-    /// Its manifest.
+    /// The manifest digest.
     pub digest: Digest,
-    /// Its configuration and layers together; null if the manifest is not here, or is an index.
+    /// The total size of the config and layers in bytes. Null if the manifest is missing or is an index.
     pub bytes: Option<u64>,
-    /// Only in `GET image`.
+    /// Config and layer details. Only returned by `GET image`.
     #[serde(flatten)]
     pub inside: Option<InsideDocument>,
 }
 
-/// What the image for one platform consists of.
+/// The config and layers of the image for one platform.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct InsideDocument {
-    /// The digest of its configuration, by which Docker and Podman know it.
+    /// The config digest, which Docker and Podman use as the image ID.
     pub image_id: Option<Digest>,
-    /// When it was built, by its own word.
+    /// The build time that the config declares (RFC 3339).
     pub built_at: Option<String>,
-    /// The bytes that the same platform of `compared_with` does not have.
+    /// The bytes not present in the same platform of `compared_with`.
     pub new_bytes: Option<u64>,
-    /// At most 256, the lowest first.
+    /// Up to 256 layers, base layer first.
     pub layers: Vec<LayerDocument>,
-    /// How many it has.
+    /// The total number of layers.
     pub layer_count: u64,
 }
 
-/// A layer.
+/// An image layer.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LayerDocument {
-    /// The blob.
+    /// The blob digest.
     pub digest: Digest,
-    /// Its size.
+    /// The size in bytes.
     pub bytes: u64,
-    /// The step of the build, or the name of the file; only for who may pull.
+    /// The build step or file name. Requires pull permission.
     pub made_by: Option<String>,
-    /// How many of the repositories that the caller sees have it.
+    /// The number of repositories visible to the caller that contain the layer.
     pub repos: Option<u64>,
-    /// Whether the same platform of `compared_with` lacks it.
+    /// Whether the layer is absent from the same platform of `compared_with`.
     pub new: Option<bool>,
 }
 
-/// `GET image`.
+/// The response to `GET image`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct DetailDocument {
-    /// As in a list.
+    /// The fields that `GET images` also returns.
     #[serde(flatten)]
     pub image: ImageDocument,
-    /// Those of the manifest: at most 32, cut to 512 bytes; only for who may pull.
+    /// Up to 32 manifest annotations, truncated to 512 bytes. Requires pull permission.
     pub annotations: BTreeMap<String, String>,
-    /// Where the tag pointed before, or else the image that was tagged before this one.
+    /// The tag's previous target, or otherwise the image that was tagged before this one.
     pub compared_with: Option<NamedDocument>,
-    /// At most 10 indexes that list it.
+    /// Up to 10 indexes that reference the manifest.
     pub listed_by: Vec<NamedDocument>,
-    /// What it is attached to.
+    /// The manifest that this one is attached to.
     pub subject: Option<NamedDocument>,
-    /// Signatures, SBOMs and the like; at most 50.
+    /// Up to 50 attachments, such as signatures and SBOMs.
     pub attached: Vec<AttachedDocument>,
-    /// Where the tag pointed before, the newest first.
+    /// The tag's previous targets, newest first.
     pub moves: Vec<MoveDocument>,
-    /// The nodes that should have some of its blobs; only for callers with a name.
+    /// The nodes assigned to store any of the image's blobs. Empty for anonymous callers.
     pub nodes: Vec<HoldingDocument>,
-    /// How many of its blobs and manifests the registry does not have.
+    /// The number of the image's blobs and manifests that are missing from the registry.
     pub missing: u64,
-    /// Which changes would be accepted from the caller.
+    /// The changes that the caller may make.
     pub may: ChangesDocument,
-    /// Whether no quorum confirmed it.
+    /// Whether the response may be outdated because no quorum confirmed it.
     pub stale: bool,
 }
 
-/// Another manifest of the same repository.
+/// A reference to another manifest in the same repository.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct NamedDocument {
-    /// The manifest.
+    /// The manifest digest.
     pub digest: Digest,
-    /// At most 5 of its tags.
+    /// Up to 5 of the manifest's tags.
     pub tags: Vec<Tag>,
 }
 
-/// A manifest that says something about an image.
+/// An artifact attached to an image, such as a signature or an SBOM.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AttachedDocument {
-    /// The manifest.
+    /// The manifest digest.
     pub digest: Digest,
-    /// The type of the artifact.
+    /// The artifact type.
     #[serde(rename = "type")]
     pub kind: String,
-    /// Its layers together.
+    /// The total size of the layers in bytes.
     pub bytes: u64,
-    /// Who pushed it.
+    /// The user who pushed the artifact.
     pub by: String,
-    /// When.
+    /// The time of the push (RFC 3339).
     pub at: Option<String>,
 }
 
-/// An earlier place of a tag.
+/// A previous target of a tag.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct MoveDocument {
-    /// The manifest, with the tags that it has now.
+    /// The manifest, with its current tags.
     #[serde(flatten)]
     pub place: NamedDocument,
-    /// When the tag was put there.
+    /// The time when the tag was set to this manifest (RFC 3339).
     pub at: Option<String>,
-    /// By whom.
+    /// The user who set the tag.
     pub by: String,
     /// Whether the manifest is still in the repository.
     pub exists: bool,
 }
 
-/// A node that should have blobs of an image.
+/// The replication status of an image on one node.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct HoldingDocument {
-    /// Its name.
+    /// The node name.
     pub node: String,
-    /// Whether it has all of them; null if it does not answer.
+    /// Whether the node stores all of the image's blobs that are assigned to it. Null if it did not respond.
     pub complete: Option<bool>,
 }
 
-/// Which changes of an image would be accepted.
+/// The changes that the caller may make to an image.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ChangesDocument {
-    /// Pointing the tag elsewhere.
+    /// Whether the caller may move the tag.
     pub move_tag: bool,
-    /// Deleting the tag.
+    /// Whether the caller may delete the tag.
     pub delete_tag: bool,
-    /// Deleting the manifest with all its tags.
+    /// Whether the caller may delete the manifest and all its tags.
     pub delete_image: bool,
-    /// Why somebody with the right to delete cannot do one of the two.
+    /// The reason that a deletion is blocked although the caller has delete permission.
     pub why_not: Option<String>,
 }
 
-/// `GET image/pulls`.
+/// The response to `GET image/pulls`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PullersDocument {
-    /// How far back the trail could be read in time: 168, 24 or 1; 0 if not at all.
+    /// The hours of audit log covered: 168, 24 or 1, depending on how much was read in time. 0 if none was.
     pub hours: u64,
-    /// How often the manifest was sent.
+    /// The number of times that the manifest was served.
     pub count: u64,
-    /// How often it was fetched by the tag in the name. Docker and containerd look a tag up and fetch by digest.
+    /// The number of those requests that used the given tag. Docker and containerd resolve a tag, then fetch
+    /// by digest.
     pub by_tag: u64,
-    /// The 50 who pulled it most.
+    /// The 50 users with the most pulls.
     pub pullers: Vec<PullerDocument>,
-    /// Why pulls may be missing.
+    /// The reasons that pulls may be missing.
     pub gaps: Vec<String>,
 }
 
-/// Somebody who pulled an image.
+/// A user who pulled an image.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PullerDocument {
-    /// The name.
+    /// The user name.
     pub who: String,
-    /// How often.
+    /// The number of pulls.
     pub count: u64,
-    /// When last.
+    /// The time of the latest pull (RFC 3339).
     pub last: String,
-    /// From which address last; null if addresses are not recorded.
+    /// The client address of the latest pull. Null if addresses are not recorded.
     pub from: Option<String>,
-    /// From how many, counted up to 1000.
+    /// The number of distinct client addresses, capped at 1000.
     pub addresses: u64,
 }
 
-/// `GET search`.
+/// The response to `GET search`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct SearchDocument {
-    /// Repositories whose name has the text in it.
+    /// Repositories whose name contains the search string.
     pub repos: Vec<RepoName>,
-    /// Tags that have it in them, as `repository:tag`.
+    /// Tags that contain the search string, as `repository:tag`.
     pub tags: Vec<String>,
-    /// Digests that begin with it.
+    /// Digests that start with the search string.
     pub digests: Vec<FoundDigest>,
-    /// False if there may be more: a list has at most 50, and tags are searched for a second.
+    /// False if there may be more results. Each list is limited to 50 entries, and the tag search to one second.
     pub complete: bool,
-    /// Whether no quorum confirmed it.
+    /// Whether the response may be outdated because no quorum confirmed it.
     pub stale: bool,
 }
 
-/// A digest that was found.
+/// A digest that matches a search.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct FoundDigest {
-    /// All of it.
+    /// The full digest.
     pub digest: Digest,
-    /// What it is.
+    /// The kind of content that the digest identifies.
     pub kind: DigestKind,
-    /// The repositories that have it.
+    /// The repositories that contain the digest.
     pub repos: Vec<RepoName>,
-    /// For each of them in which there is one, an image that is or has it.
+    /// An image that has or references the digest, for each repository that contains one.
     pub images: Vec<String>,
 }
 
-/// What a digest stands for.
+/// The kind of content that a digest identifies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DigestKind {
     /// A manifest or an index.
     Manifest,
-    /// The configuration of an image.
+    /// An image config.
     ImageId,
     /// Any other blob.
     Layer,

@@ -1,18 +1,19 @@
-//! The documents of `cache…`. Images have the names of their upstreams.
+//! Types for `cache…`. Images are identified by their upstream names.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `GET cache`: a page of what is cached.
+/// The response to `GET cache`: a page of cached manifests.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct CacheDocument {
-    /// Cached manifests, in the order of their repositories.
+    /// The cached manifests, sorted by repository unless the order is `recent`.
     pub images: Vec<CachedDocument>,
-    /// All pins; only on the first page, unless the order is `recent`.
+    /// All pins. Only on the first page, unless the order is `recent`.
     pub pins: Vec<String>,
-    /// The value of `after` for the next page; null on the last one.
+    /// The `after` value for the next page. Null on the last page.
     pub next: Option<String>,
-    /// Whether no quorum confirmed this, so that it may be outdated. Only the order `recent` is answered then.
+    /// Whether the response may be outdated because no quorum confirmed it. Only the order `recent` is served
+    /// without a quorum.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stale: bool,
 }
@@ -20,141 +21,141 @@ pub struct CacheDocument {
 /// A cached manifest.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CachedDocument {
-    /// The repository, with the registry's host.
+    /// The repository, including the upstream host.
     pub repository: String,
-    /// The tags that point to it.
+    /// The tags that point to the manifest.
     pub tags: Vec<String>,
-    /// Its digest.
+    /// The manifest digest.
     pub digest: String,
-    /// As the upstream gave it.
+    /// The media type returned by the upstream registry.
     pub media_type: String,
-    /// How many blobs it lists.
+    /// The number of referenced blobs.
     pub blobs: u64,
-    /// Their bytes, as the manifest says.
+    /// The total size of those blobs in bytes, according to the manifest.
     pub size: u64,
-    /// How many of these bytes at least one node has.
+    /// The bytes cached on at least one node.
     pub cached_bytes: u64,
-    /// How many each node has. Nodes that have none, or did not answer, are left out.
+    /// The bytes cached per node. Omits nodes that have none or did not respond.
     pub nodes: Vec<HeldDocument>,
-    /// Whether a pin keeps it.
+    /// Whether a pin protects the manifest from eviction.
     pub pinned: bool,
-    /// When it was first recorded, RFC 3339.
+    /// The time when the manifest was first cached (RFC 3339).
     pub pushed_at: Option<String>,
-    /// For how long nobody has asked for it, by the cluster's time.
+    /// Milliseconds since the last request, in cluster time.
     pub unused_ms: u64,
 }
 
-/// How much of an image a node has.
+/// The part of an image that is cached on one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HeldDocument {
-    /// Its name.
+    /// The node name.
     pub node: Option<String>,
-    /// The bytes of the listed blobs on its disk.
+    /// The bytes of the image's blobs on the node's disk.
     pub bytes: u64,
 }
 
-/// `PUT|DELETE cache/pins`.
+/// The response to `PUT cache/pins` and `DELETE cache/pins`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PinDocument {
-    /// The image, named in full.
+    /// The fully qualified image name.
     pub image: String,
-    /// Whether it is pinned now.
+    /// Whether the image is now pinned.
     pub pinned: bool,
-    /// The log entry of the change.
+    /// The log index of the change.
     pub log_id: u64,
 }
 
-/// `DELETE cache`.
+/// The response to `DELETE cache`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct PurgedDocument {
-    /// Manifests that were dropped.
+    /// The number of manifests purged.
     pub dropped: u64,
-    /// Manifests that were kept because they are pinned.
+    /// The number of manifests kept because they are pinned.
     pub pinned: u64,
-    /// The last log entry of the change; null if there was nothing to drop.
+    /// The last log index of the change. Null if nothing was purged.
     pub log_id: Option<u64>,
-    /// The value of `after` for the request that goes on; null when all is done.
+    /// The `after` value that continues the purge. Null when it is complete.
     pub next: Option<String>,
 }
 
-/// `GET cache/registries`: what the cache did for each registry. Times are RFC 3339.
+/// The response to `GET cache/registries`: cache statistics per upstream registry.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RegistriesDocument {
-    /// Since when all members that answered have counted: 7 days ago, or the last start of one of them.
+    /// The start of the period that all responding members cover (RFC 3339): 7 days ago, or the latest restart.
     pub since: String,
-    /// The one that gave out most comes first.
+    /// The upstream registries, most bytes served first.
     pub registries: Vec<RegistryDocument>,
-    /// The members whose figures are missing.
+    /// The members whose statistics are missing.
     pub silent: Vec<String>,
-    /// Whether no quorum confirmed the numbers of images.
+    /// Whether the image counts may be outdated because no quorum confirmed them.
     pub stale: bool,
 }
 
-/// Another registry.
+/// The cache statistics of an upstream registry.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct RegistryDocument {
-    /// Its name.
+    /// The registry host.
     pub host: String,
-    /// How many of its images are cached. An index counts as one with all that it lists.
+    /// The number of cached images. An index and its child manifests count as one.
     pub images: u64,
-    /// What its blobs take on all nodes together.
+    /// The bytes cached on all nodes together.
     pub bytes: u64,
-    /// What came from it.
+    /// The bytes fetched from the registry.
     pub fetched_bytes: u64,
-    /// What went to clients, counted when a reply begins.
+    /// The bytes served to clients, counted when a response starts.
     pub given_bytes: u64,
-    /// When it failed, oldest first.
+    /// The registry's outages, oldest first.
     pub outages: Vec<OutageDocument>,
-    /// When it was last asked; null if not since `since`.
+    /// The time of the latest upstream request (RFC 3339). Null if there was none after `since`.
     pub asked_at: Option<String>,
-    /// Its rate limit; null if it has named none lately.
+    /// The registry's rate limit. Null if it has not reported one recently.
     pub limit: Option<LimitDocument>,
-    /// What went wrong with the last request; null if nothing did.
+    /// The error of the latest upstream request. Null if it succeeded.
     pub error: Option<TroubleDocument>,
 }
 
-/// A time in which requests to a registry failed.
+/// A period in which requests to an upstream registry failed.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct OutageDocument {
-    /// The first failure.
+    /// The time of the first failure (RFC 3339).
     pub from: String,
-    /// The last one.
+    /// The time of the last failure (RFC 3339).
     pub to: String,
-    /// How many requests for a tag were answered from the cache meanwhile.
+    /// The number of tag requests served from the cache during the outage.
     pub pulls: u64,
 }
 
-/// The rate limit of a registry, as it last named it.
+/// The rate limit that an upstream registry last reported.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LimitDocument {
-    /// How many pulls are left.
+    /// The number of remaining pulls.
     pub left: u64,
-    /// Of how many; null if it does not say.
+    /// The total number of pulls allowed. Null if not reported.
     pub of: Option<u64>,
-    /// When all are there again; null if it does not say.
+    /// The time when the limit resets (RFC 3339). Null if not reported.
     pub until: Option<String>,
 }
 
-/// Why a registry fails.
+/// The current failure of an upstream registry.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TroubleDocument {
-    /// `unavailable`, or `refused` if it did not take our login.
+    /// `unavailable`, or `refused` if the registry rejected the credentials.
     pub kind: TroubleKind,
-    /// Since when.
+    /// The start of the failure (RFC 3339).
     pub since: String,
-    /// As clients are told.
+    /// The error message returned to clients.
     pub why: String,
-    /// The node that asked.
+    /// The node that made the request.
     pub node: String,
 }
 
-/// What kind of trouble it is.
+/// The kind of a registry failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum TroubleKind {
-    /// It did not take our login for a repository.
+    /// The registry rejected the configured credentials for a repository.
     Refused,
-    /// It cannot be reached, fails, or its rate limit is reached.
+    /// The registry is unreachable, failing or rate limited.
     #[serde(other)]
     Unavailable,
 }

@@ -1,64 +1,65 @@
-//! The documents that say how the cluster is: the verdict, and where the copies are.
+//! Types for the health summary and partition placement.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What a status amounts to.
+/// A summary of the cluster's health.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct VerdictDocument {
-    /// From the best to the worst: `healthy`, `too few nodes`, `counting`, `changing`, `repairing`, `degraded`, `data lost`,
-    /// `no quorum` or `not born`.
+    /// From best to worst: `healthy`, `too few nodes`, `counting`, `changing`, `repairing`, `degraded`,
+    /// `data lost`, `no quorum` or `not born`.
     pub severity: String,
-    /// The worst that was found, and what to do about it.
+    /// The most severe finding and its recommended action.
     pub headline: String,
-    /// Everything that was found.
+    /// All findings.
     pub findings: Vec<String>,
-    /// What to do, in order.
+    /// The recommended actions, in order.
     pub todo: Vec<TodoDocument>,
-    /// How many more nodes may fail now, with a quorum and a copy of every blob left.
+    /// The number of further node failures that would leave a quorum and a replica of every blob.
     pub spare: u64,
-    /// In how long the missing copies are made; null when there are none, or that is not known.
+    /// Milliseconds until missing replicas are rebuilt. Null if none are missing or there is no estimate.
     pub settled_in_ms: Option<u64>,
 }
 
-/// A piece of advice.
+/// A recommended action.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TodoDocument {
-    /// Its words, with what is typed between backticks.
+    /// The description, with commands in backticks.
     pub text: String,
-    /// The command in it.
+    /// The first command in the description, if any.
     pub command: Option<String>,
 }
 
-/// `GET partitions`.
+/// The response to `GET partitions`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PlacementDocument {
-    /// How many partitions there are.
+    /// The number of partitions.
     pub total: usize,
     /// The replication factor.
     pub rf: u32,
-    /// All members, by name.
+    /// All members, sorted by name.
     pub nodes: Vec<NodePartitionsDocument>,
-    /// Whether this node knows of no quorum.
+    /// Whether the response may be outdated because this node sees no quorum.
     pub stale: bool,
 }
 
 /// The partitions of one member.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct NodePartitionsDocument {
-    /// Its name.
+    /// The node name.
     pub node: String,
-    /// Its id.
+    /// The node ID.
     pub id: String,
-    /// One of the letters below for each partition.
+    /// One character per partition: `h` (stored), `c` (copying), `m` (missing, because the node is unreachable)
+    /// or `.` (not assigned).
     pub state: String,
 }
 
-/// The node has the partition, as its owner or until the owners have it.
+/// The node stores the partition, as an owner or until the owners do.
 pub const HAS: u8 = b'h';
-/// It owns the partition, and is copying it.
+/// The node owns the partition and is copying it.
 pub const COPYING: u8 = b'c';
-/// This copy is missing, since the node does not answer.
+/// The replica is missing because the node is unreachable.
 pub const MISSING: u8 = b'm';
-/// The partition is not its own.
+/// The partition is not assigned to the node.
 pub const NOT_ITS_OWN: u8 = b'.';

@@ -11,9 +11,9 @@ use crate::text::{counted, human_bytes};
 /// A number of files and their total size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FileCount {
-    /// How many.
+    /// The number of files.
     pub files: u64,
-    /// Their bytes.
+    /// The total size in bytes.
     pub bytes: u64,
 }
 

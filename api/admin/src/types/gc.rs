@@ -8,22 +8,22 @@ use trow_raft_types::RepoName;
 
 use super::file_count::FileCount;
 
-/// `GET gc`.
+/// The response to `GET gc`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct GcDocument {
     /// `gc.grace`.
     pub grace_ms: u64,
-    /// `gc.interval`; 0 if nothing goes by itself.
+    /// The `gc.interval` setting, in milliseconds. 0 if automatic garbage collection is disabled.
     pub interval_ms: u64,
-    /// How much is left of the grace before the first reclaim; null until an upgrade has begun it.
+    /// Milliseconds of grace period left before the first collection. Null until an upgrade has started it.
     pub begins_in_ms: Option<u64>,
-    /// How many backups are running. No blob goes before they have ended.
+    /// The number of running backups. No blob is collected until they finish.
     #[serde(default)]
     pub backups: usize,
-    /// What is unused.
+    /// The unused data.
     #[serde(flatten)]
     pub report: Report,
-    /// What untagged manifests hold; null while that is being counted.
+    /// The data referenced by untagged manifests. Null while it is being counted.
     pub untagged: Option<Untagged>,
     /// Whether a restore is running. Nothing is collected or deleted until it ends.
     #[serde(default)]
@@ -33,18 +33,18 @@ pub struct GcDocument {
     pub nodes: Vec<MemberFiles>,
 }
 
-/// The blobs that some repository has no use for, by what becomes of them.
+/// Blobs that are unreferenced in at least one repository, by garbage collection state.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Report {
-    /// They go with the next run.
+    /// Blobs that the next run will delete.
     pub due: Amount,
-    /// Deleted manifests have them, which can still be put back.
+    /// Blobs referenced by deleted manifests that can still be restored.
     pub undo: Amount,
-    /// Their grace is not over: a manifest may still come.
+    /// Blobs in their grace period, which a manifest may still reference.
     pub waiting: Amount,
-    /// Another repository uses them.
+    /// Blobs that another repository uses.
     pub shared: Amount,
-    /// What can be put back, by repository.
+    /// Changes that can be undone, by repository.
     pub undoable: BTreeMap<RepoName, Undoable>,
     /// Garbage collection is paused until the metadata is migrated. Meanwhile foreign layers may be counted as unused.
     #[serde(default)]
@@ -53,55 +53,55 @@ pub struct Report {
     pub log_id: u64,
 }
 
-/// Some blobs, each counted once.
+/// The number and total size of a set of distinct blobs.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Amount {
-    /// How many.
+    /// The number of blobs.
     pub blobs: u64,
     /// Their bytes.
     pub bytes: u64,
 }
 
-/// What can be put back in one repository.
+/// The number of changes that can be undone in one repository.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Undoable {
     /// Deleted manifests.
     pub manifests: u64,
-    /// Moves and deletions of tags.
+    /// Moved and deleted tags.
     pub tags: u64,
 }
 
-/// The manifests to which no tag leads, and the blobs that only they have.
+/// The manifests that no tag reaches, and the blobs that only they reference.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Untagged {
-    /// How many manifests.
+    /// The number of manifests.
     pub manifests: u64,
-    /// Their blobs.
+    /// The blobs that only these manifests reference.
     #[serde(flatten)]
     pub held: Amount,
 }
 
-/// What a run reclaimed.
+/// The result of a garbage collection run.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Reclaimed {
     /// How many blobs.
     pub blobs: u64,
-    /// Their bytes, each counted once.
+    /// The total size of the deleted blobs in bytes, excluding additional replicas.
     pub bytes: u64,
-    /// False if its time was up before the end.
+    /// False if the time limit expired before the run was complete.
     pub done: bool,
 }
 
-/// The report of one member.
+/// One member's report on its unused blob files.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct MemberFiles {
     /// Its id.
     pub id: String,
     /// Its name.
     pub name: String,
-    /// Null if it is unreachable or too old.
+    /// The report. Null if the member is unreachable or its version does not support reports.
     pub files: Option<FilesReport>,
-    /// Whether it runs a version that does not report its files.
+    /// Whether the member runs a version that does not report its files.
     pub too_old: bool,
 }
 
@@ -113,7 +113,7 @@ pub struct FilesReport {
     pub pending: FileCount,
     /// Files that the metadata does not list.
     pub unknown: FileCount,
-    /// How much of the grace is left for the oldest of them.
+    /// The remaining grace period of the oldest unknown file, in milliseconds.
     pub unknown_expires_in_ms: Option<u64>,
     /// Files in `quarantine/`.
     pub quarantined: FileCount,
@@ -123,18 +123,18 @@ pub struct FilesReport {
     pub keeps_collected: bool,
     /// Why the last attempt to list or delete files failed.
     pub error: Option<String>,
-    /// What this request deleted.
+    /// The files that this request deleted.
     pub deleted: DeletedFiles,
 }
 
 /// Files that were deleted at an operator's request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DeletedFiles {
-    /// Those that the metadata did not list.
+    /// Files that the metadata did not list.
     pub unknown: FileCount,
-    /// Those in `quarantine/`.
+    /// Files in `quarantine/`.
     pub quarantined: FileCount,
-    /// Those of abandoned uploads.
+    /// Files of abandoned uploads.
     #[serde(default)]
     pub uploads: FileCount,
 }

@@ -1,4 +1,4 @@
-//! The documents of `gc…`, `images…` and `retention…`. Times of day are RFC 3339.
+//! Types for `gc…`, `images…` and `retention…`. Timestamps are RFC 3339.
 
 use std::collections::BTreeSet;
 
@@ -6,122 +6,122 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trow_raft_types::{Digest, RepoName, Tag};
 
-/// What `DELETE images` and `POST images/undelete` did, or would do.
+/// The result or dry-run result of `DELETE images` and `POST images/undelete`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ChangedDocument {
-    /// The manifests.
+    /// The affected manifests.
     pub manifests: Vec<Digest>,
-    /// The tags.
+    /// The affected tags.
     pub tags: Vec<Tag>,
-    /// Manifests that indexes among them list, and that cannot be put back.
+    /// Child manifests of the affected indexes that cannot be restored.
     pub missing: BTreeSet<Digest>,
     /// The attachments of these manifests that are restored in other repositories.
     #[serde(default)]
     pub attachments: Vec<String>,
-    /// The images that stay, and cannot be pulled completely because they list the deleted manifest.
+    /// The remaining images that cannot be pulled completely because they reference the deleted manifest.
     #[serde(default)]
     pub incomplete: Vec<String>,
-    /// False if the same request must be sent again for the rest.
+    /// False if the request must be repeated to process the rest.
     pub done: bool,
 }
 
-/// One of `GET images/history`: where a tag is or was.
+/// An entry of `GET images/history`: a current or previous target of a tag.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PlaceDocument {
-    /// The manifest.
+    /// The manifest digest.
     pub digest: Digest,
-    /// Since when.
+    /// The time when the tag was set to this manifest (RFC 3339).
     pub at: Option<String>,
-    /// Who put it there.
+    /// The user who set the tag.
     pub by: String,
-    /// The log entry that did.
+    /// The log index of that change.
     pub log_id: u64,
     /// `current`, `moved` or `deleted`.
     pub state: String,
-    /// When it was moved or deleted; null if that is longer ago than `gc.grace`.
+    /// The time when the tag was moved or deleted (RFC 3339). Null if that is longer ago than `gc.grace`.
     pub ended_at: Option<String>,
-    /// By whom.
+    /// The user who moved or deleted the tag.
     pub ended_by: Option<String>,
-    /// Whether the tag can be put there again.
+    /// Whether the tag can be restored to this manifest.
     pub restorable: bool,
 }
 
-/// `POST images/purge`.
+/// The response to `POST images/purge`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct PurgeDocument {
-    /// The manifests, as `repository@digest`.
+    /// The purged manifests, as `repository@digest`.
     pub images: Vec<String>,
-    /// The blobs.
+    /// The purged blobs.
     pub blobs: Vec<Digest>,
-    /// The members that may still have files of this purge or an earlier one.
+    /// The members that may still store files from this or an earlier purge.
     pub holders: Vec<String>,
 }
 
-/// `GET images/users`.
+/// The response to `GET images/users`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct UsersDocument {
-    /// How good the list is.
+    /// The state of in-use tracking.
     pub running: RunningList,
-    /// Up to ten for each digest and name.
+    /// The workloads that use the image, up to ten per digest and image name.
     pub users: Vec<UserDocument>,
 }
 
-/// An object in Kubernetes that uses an image.
+/// A Kubernetes object that uses an image.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct UserDocument {
-    /// Its kind, namespace and name.
+    /// The object's kind, namespace and name.
     pub user: String,
-    /// The manifest.
+    /// The manifest digest.
     pub digest: Digest,
-    /// How long ago it went; null while it is there.
+    /// Milliseconds since the object disappeared. Null while it exists.
     pub gone_ms: Option<u64>,
 }
 
-/// What is known of the images that run.
+/// The state of tracking which images are in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum RunningList {
-    /// Nothing, since `retention.running` is false.
+    /// Tracking is disabled, because `retention.running` is false.
     Off,
-    /// All of them.
+    /// The list of images in use is complete and current.
     Fresh,
-    /// Kubernetes does not say now.
+    /// The list may be outdated, because Kubernetes is not currently reporting.
     Stale,
 }
 
-/// `GET retention/plan`, and `POST` for other rules than those that are set.
+/// The response to `GET retention/plan`, or to `POST retention/plan` for a draft policy.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PlanDocument {
-    /// What is known of the images that run.
+    /// The state of in-use tracking.
     pub running: RunningList,
-    /// Whether the rules have `mode: delete`, and no setting turns deleting off.
+    /// Whether the policy has `mode: delete` and no setting disables deletion.
     pub deletes: bool,
-    /// What the rules name.
+    /// The tags and manifests that the rules select for deletion.
     pub due: Vec<DueDocument>,
-    /// The quotas; with the first part only.
+    /// The quotas. Only on the first page.
     pub limits: Vec<LimitDocument>,
-    /// What to send as `after` for the next part; null with the last.
+    /// The `after` value for the next page. Null on the last page.
     pub next: Option<RepoName>,
 }
 
-/// A tag or a manifest that a rule deletes.
+/// A tag or manifest that a retention rule selects for deletion.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct DueDocument {
     /// `repository:tag` or `repository@digest`.
     pub image: String,
-    /// The rule, as `delete[0]`.
+    /// The matching rule, such as `delete[0]`.
     pub rule: String,
-    /// How much of its notice is left.
+    /// The remaining notice period, in milliseconds.
     pub in_ms: u64,
 }
 
-/// A quota.
+/// A quota and its usage.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LimitDocument {
-    /// Its patterns.
+    /// The repository patterns that the quota covers.
     pub repos: Vec<String>,
     /// The limit in bytes.
     pub size: u64,
-    /// The bytes that count towards it.
+    /// The bytes that count towards the quota.
     pub used: u64,
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A slow disk that takes so long for one write has stalled.
+/// The write latency at which a slow disk counts as stalled.
 const STALLED: Duration = Duration::from_secs(5);
 /// The kind of problem of a node that abstains from elections.
 pub const LOG_INCOMPLETE: &str = "log_incomplete";
@@ -13,56 +13,56 @@ pub const LOG_INCOMPLETE: &str = "log_incomplete";
 /// The kind of problem of a node that has committed entries which the leader lacks.
 pub const LOG_DIVERGED: &str = "log_diverged";
 
-/// One condition, as the status shows it.
+/// A condition on a node that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeProblem {
     /// A stable name for programs and metric labels, such as `second_cluster`.
     pub kind: String,
-    /// What is wrong. The status puts the node's name before it.
+    /// A description of the problem, as a phrase that follows the node's name.
     pub text: String,
-    /// What to do about it.
+    /// The recommended action.
     pub remedy: String,
 }
 
-/// Blobs leave so many inodes free: the node needs some to start and to receive the metadata.
+/// The number of inodes kept free, which the node needs to start and to receive the metadata.
 pub const INODES_KEPT: u64 = 128;
 
-/// How a node's scrub is doing. Administrators get it as it is.
+/// The status of a node's scrub.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct PeerScrub {
-    /// When its last pass ended, in ms since 1970.
+    /// The time at which the last pass ended, in milliseconds since the Unix epoch.
     pub ended_at_ms: Option<u64>,
-    /// How long a pass takes at its rate, if that is longer than its interval.
+    /// The duration of a pass at the configured rate, in milliseconds, if it exceeds the scrub interval.
     pub too_slow_ms: Option<u64>,
-    /// What is wrong with its state, to follow its name.
+    /// The problem with the node's metadata store, as a phrase that follows the node's name.
     pub problem: Option<String>,
-    /// What to do about that.
+    /// The recommended action for that problem.
     pub remedy: Option<String>,
 }
 
-/// The inodes of a file system. Administrators get this as it is.
+/// The inode usage of a file system.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PeerInodes {
-    /// How many it has.
+    /// The total number of inodes.
     pub total: u64,
-    /// How many are free.
+    /// The number of free inodes.
     pub free: u64,
 }
 
-/// How fast a node's disk is, as the node itself judges. Administrators get this as it is.
+/// The speed of a node's disk, as measured by that node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PeerSpeed {
-    /// How long a write of its log takes, in microseconds.
+    /// The latency of a Raft log write, in microseconds.
     pub write_us: u64,
-    /// It is much slower than those of a majority, or was a moment ago.
+    /// Whether the disk is, or just was, much slower than the disks of a majority of the nodes.
     pub behind: bool,
-    /// It has been so for seconds.
+    /// Whether the disk has been behind for several seconds.
     pub slow: bool,
 }
 
 impl PeerSpeed {
-    /// Whether the disk is so slow that the node is of no use to clients.
+    /// Returns whether the disk is too slow for the node to serve clients.
     pub fn has_stalled(self) -> bool {
         self.slow && Duration::from_micros(self.write_us) >= STALLED
     }

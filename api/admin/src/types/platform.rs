@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use serde::Deserialize;
 
-/// What an image runs on.
+/// The operating system and CPU architecture of an image.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Platform {
     os: String,
@@ -14,13 +14,13 @@ pub struct Platform {
     variant: Option<String>,
 }
 
-/// The text is not a platform.
+/// The error for an invalid platform string.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected a platform such as linux/amd64 or linux/arm/v7, not {0:?}")]
 pub struct InvalidPlatform(String);
 
 impl Platform {
-    /// The platform of this program.
+    /// Returns the platform that this binary runs on.
     pub fn here() -> Self {
         let architecture = match std::env::consts::ARCH {
             "x86_64" => "amd64",
@@ -31,7 +31,7 @@ impl Platform {
         Platform { os: std::env::consts::OS.to_owned(), architecture: architecture.to_owned(), variant: None }
     }
 
-    /// Whether an image for `other` is wanted for this platform. Without a variant, all variants are.
+    /// Returns whether an image for `other` matches this platform. Without a variant, all variants match.
     pub fn matches(&self, other: &Platform) -> bool {
         let variant = self.variant.is_none() || self.variant == other.variant;
         self.os == other.os && self.architecture == other.architecture && variant

@@ -1,157 +1,157 @@
-//! The documents of `policy…`.
+//! Types for `policy…`.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trow_api_policy::image_policy::{Decision, Denial, Labels};
 
-/// `GET policy`.
+/// The response to `GET policy`, `GET access` and `GET retention`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct PolicyDocument {
-    /// Its revision; null before the first policy is set.
+    /// The policy revision. Null until a policy is set.
     pub revision: Option<u64>,
-    /// The policy as it was set.
+    /// The policy text.
     pub document: Option<String>,
-    /// Warnings about it.
+    /// Warnings about the policy.
     pub warnings: Vec<String>,
-    /// Whether no quorum confirmed this, so that it may be outdated.
+    /// Whether the response may be outdated because no quorum confirmed it.
     #[serde(default)]
     pub stale: bool,
 }
 
-/// The answer to `PUT policy`.
+/// The response to `PUT policy`, `PUT access` and `PUT retention`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PolicySetDocument {
     /// The new revision.
     pub revision: u64,
-    /// Whether it was converted from the `image_validation` block of a Trow before version 1.
+    /// Whether the policy was converted from the `image_validation` block of Trow before version 1.
     pub converted: bool,
-    /// Warnings about it.
+    /// Warnings about the policy.
     pub warnings: Vec<String>,
-    /// The log entry of the change, which is the revision.
+    /// The log index of the change, which equals the revision.
     pub log_id: u64,
 }
 
-/// The request `POST policy/explain`.
+/// The request body of `POST policy/explain`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ExplainRequest {
-    /// The images, as a Pod names them.
+    /// The image references, as in a Pod spec.
     #[serde(default)]
     pub images: Vec<String>,
-    /// `default` if it is missing.
+    /// The namespace. Defaults to `default`.
     #[serde(default)]
     pub namespace: Option<String>,
-    /// The labels of the namespace. Those that it has in Kubernetes, if they are missing.
+    /// The namespace labels. Defaults to the namespace's labels in Kubernetes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub labels: Option<Labels>,
-    /// A policy to decide by in place of the one that is set.
+    /// A draft policy to evaluate instead of the current one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub document: Option<String>,
-    /// In place of images: all that the webhooks were asked about in the last 7 days, each in its namespace.
+    /// Instead of `images`, evaluates every image that the webhooks reviewed in the last 7 days, in its namespace.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub seen: bool,
-    /// Whether other registries are asked for the digest of an image that is denied for the lack of one.
+    /// Whether to query upstream registries for the digest of an image that is denied for lacking one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub resolve: bool,
 }
 
-/// The answer to it.
+/// The response to `POST policy/explain`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ExplainDocument {
-    /// The revision of the policy; null if none is set, or if it is a file.
+    /// The policy revision. Null if none is set or it comes from a file.
     pub revision: Option<u64>,
-    /// The namespace in which the images would run; empty if each decision names its own.
+    /// The namespace used for evaluation. Empty if each decision has its own.
     pub namespace: String,
-    /// The labels that it was taken to have; null if the policy does not depend on them, or they are not known.
+    /// The namespace labels used. Null if the policy does not depend on them or they are unknown.
     #[serde(default)]
     pub labels: Option<Labels>,
-    /// In the order in which the images were named.
+    /// The decisions, in request order.
     pub decisions: Vec<DecisionDocument>,
-    /// Whether no quorum confirmed the policy, so that it may be outdated.
+    /// Whether the policy may be outdated because no quorum confirmed it.
     #[serde(default)]
     pub stale: bool,
-    /// Whether the policy adds digests to the images of a Pod before they are judged. The images here are judged as given.
+    /// Whether the policy adds digests to a Pod's images before evaluation. This request evaluates them as given.
     #[serde(default)]
     pub adds_digests: bool,
-    /// Warnings about the `document` of the request.
+    /// Warnings about the draft policy in the request's `document`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
-    /// Where the images come from, if the request says `seen`.
+    /// The coverage of the reviewed images, if the request sets `seen`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seen: Option<SeenDocument>,
 }
 
-/// How complete the images are that the webhooks were asked about.
+/// The completeness of the list of images that the webhooks reviewed.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct SeenDocument {
-    /// Since when all members that answered remember them, RFC 3339. A node forgets them when it stops.
+    /// The start of the period that all responding members cover (RFC 3339). A restart clears a node's list.
     pub since: Option<String>,
-    /// The members that did not tell theirs.
+    /// The members that did not respond.
     pub silent: Vec<String>,
-    /// Whether some are left out because there are too many.
+    /// Whether images were omitted because there are too many.
     pub truncated: bool,
 }
 
-/// The decision about an image.
+/// The policy decision for an image.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct DecisionDocument {
-    /// The image as it was given.
+    /// The image reference as given.
     pub image: String,
-    /// Its full name.
+    /// The fully qualified image name.
     pub name: String,
     /// `allow` or `deny`.
     pub verdict: String,
     /// `enforce`, `warn` or `audit`.
     pub mode: String,
-    /// The rule that decided, with its place and text.
+    /// The deciding rule, with its location and text.
     pub rule: String,
-    /// The list that the rule is in; null if it is in none.
+    /// The list that contains the rule. Null if it is not in a list.
     pub list: Option<String>,
-    /// Its place in the list, from 0.
+    /// The zero-based index of the rule in its list.
     pub index: Option<usize>,
-    /// Its pattern.
+    /// The rule's pattern.
     pub pattern: Option<String>,
     /// The reason for a denial; absent if the image is allowed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub denial: Option<Denial>,
-    /// What to do, or why it is allowed.
+    /// How to fix a denial, or the reason that the image is allowed.
     pub why: String,
-    /// All of this in one sentence.
+    /// A one-sentence summary of the decision.
     pub message: String,
-    /// Facts that the rule requires and that were not looked up. The image is allowed if all of them are true.
+    /// Requirements of the rule that were not checked. The image is allowed if all of them are met.
     pub unchecked: Vec<String>,
-    /// Whether it is denied only because a fact could not be found out just now.
+    /// Whether the image is denied only because a lookup failed temporarily.
     #[serde(default)]
     pub uncertain: bool,
-    /// The line of the policy in which the rule begins, from 1; null if the policy does not state it.
+    /// The first line of the rule in the policy, starting at 1. Null if the rule is implicit.
     #[serde(default)]
     pub line: Option<u64>,
-    /// The line in which it ends.
+    /// The last line of the rule.
     #[serde(default)]
     pub last_line: Option<u64>,
-    /// The digest that the tag stands for; null if that was not found out.
+    /// The digest that the tag resolves to. Null if it was not resolved.
     #[serde(default)]
     pub resolved: Option<String>,
-    /// The namespace in which it was seen, if the request says `seen`.
+    /// The namespace in which the image was reviewed, if the request sets `seen`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
-    /// What the policy that is set decides, if the request has a `document`.
+    /// The decision of the current policy, if the request has a draft in `document`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<BeforeDocument>,
 }
 
-/// The decision of the policy that is set, beside that of another one. The fields are those of a [`DecisionDocument`].
+/// The decision of the current policy, for comparison with that of a draft.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct BeforeDocument {
     /// `allow` or `deny`.
     pub verdict: String,
     /// `enforce`, `warn` or `audit`.
     pub mode: String,
-    /// The rule that decided.
+    /// The deciding rule.
     pub rule: String,
-    /// What to do, or why it is allowed.
+    /// How to fix a denial, or the reason that the image is allowed.
     pub why: String,
-    /// Whether it is denied only because a fact could not be found out just now.
+    /// Whether the image is denied only because a lookup failed temporarily.
     pub uncertain: bool,
 }
 
@@ -168,10 +168,10 @@ impl From<Decision> for BeforeDocument {
 }
 
 impl DecisionDocument {
-    /// The decision about `image`, as it was given.
+    /// Describes the decision for `image`, which is the reference as given.
     pub fn new(image: &str, decision: &Decision, unchecked: Vec<String>) -> Self {
         let listed = decision.rule.rule_ref();
-        // Facts that were not looked up are named as a condition.
+        // Unchecked requirements are reported as a condition.
         let why = match unchecked.as_slice() {
             [] => decision.why.clone(),
             needed => format!("if {}: not checked without the registry", needed.join(", ")),
@@ -200,5 +200,5 @@ impl DecisionDocument {
     }
 }
 
-/// The namespace of images for which none is named.
+/// The namespace used if a request specifies none.
 pub const DEFAULT_NAMESPACE: &str = "default";

@@ -6,63 +6,65 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trow_raft_types::{ClusterId, Digest, RepoName};
 
-/// `POST recovery`.
+/// The request body of `POST recovery`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RecoveryRequest {
-    /// Names or ids of the members that are gone for good.
+    /// The names or IDs of the permanently lost members.
     #[serde(default)]
     pub lost: Vec<String>,
-    /// Only say what would be done. The silent members need not be named then.
+    /// Only report what would be done. Unreachable members need not be listed in `lost`.
     #[serde(default)]
     pub dry_run: bool,
 }
 
-/// What a recovery did, or would do.
+/// The result of a recovery or of its dry run.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RecoveryDocument {
-    /// The members that answer, by name.
+    /// The names of the reachable members.
     pub survivors: Vec<String>,
-    /// The others.
+    /// The names of the unreachable members.
     pub lost: Vec<String>,
-    /// The survivor whose state is taken.
+    /// The survivor whose metadata the new cluster uses.
     pub source: String,
-    /// It has every acknowledged change up to this log entry. Later ones may be missing.
+    /// The log index up to which the source has every acknowledged change. Later changes may be missing.
     pub log_id: u64,
-    /// Since when it knows of no quorum, in RFC 3339. That is its own start, if it was started since.
+    /// The time since which the source has seen no quorum, in RFC 3339 format. If it restarted since, its start
+    /// time.
     pub no_quorum_since: String,
-    /// What no survivor has. Null only if the source runs a version before feature level 10 and this is not a dry run.
+    /// The content that no survivor has. Null only if the source runs a version before feature level 10 and this is
+    /// not a dry run.
     pub missing: Option<Missing>,
-    /// The survivors that were skipped as the source because their state is corrupt.
+    /// The survivors that were skipped as the source because their metadata is corrupt.
     #[serde(default)]
     pub corrupt: Vec<String>,
     /// The survivors whose logs were corrupt, and may have lost changes that they had acknowledged.
     #[serde(default)]
     pub incomplete_logs: Vec<String>,
-    /// What the operator still has to do after the recovery.
+    /// The steps that remain for the operator after the recovery.
     #[serde(default)]
     pub pending: Vec<String>,
-    /// The new cluster; null in a dry run.
+    /// The ID of the new cluster. Null in a dry run.
     pub cluster_id: Option<ClusterId>,
 }
 
-/// What cannot be pulled after a recovery, until it is pushed again or a lost node comes back with it.
+/// Content that cannot be pulled after a recovery, until it is pushed again or a lost node returns with it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Missing {
     /// How many blobs.
     pub blobs: u64,
     /// Their bytes.
     pub bytes: u64,
-    /// All images that have them.
+    /// The images that use these blobs.
     pub images: BTreeSet<String>,
-    /// Whether there are more such images. Only versions before feature level 10 cut the list.
+    /// Whether `images` is truncated. Only versions before feature level 10 truncate it.
     pub more_images: bool,
 }
 
-/// `GET lost`.
+/// The response to `GET lost`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LostDocument {
-    /// Whether no quorum confirmed this answer. Blobs are recorded as lost only with a quorum.
+    /// Whether the response may be outdated because no quorum confirmed it. Recording a loss requires a quorum.
     pub stale: bool,
     /// Every image that cannot be pulled, as `repository:tag` or, without a tag, `repository@digest`.
     pub images: BTreeSet<String>,
@@ -70,18 +72,18 @@ pub struct LostDocument {
     pub blobs: Vec<LostBlob>,
 }
 
-/// A blob that no member has.
+/// A blob with no replica on any member.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LostBlob {
-    /// Its digest.
+    /// The blob digest.
     pub digest: Digest,
-    /// Its size in bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// The repositories that link it.
+    /// The repositories that link the blob.
     pub repos: Vec<RepoName>,
-    /// The repositories with a deleted image that needs it and can still be restored.
+    /// The repositories with a deleted but restorable image that references the blob.
     #[serde(default)]
     pub deleted_in: BTreeSet<RepoName>,
-    /// The images that need it; none if they were deleted.
+    /// The images that reference the blob. Empty if they were deleted.
     pub images: BTreeSet<String>,
 }

@@ -6,152 +6,152 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trow_raft_types::Digest;
 
-/// `GET scrub` and `POST scrub` of the administration.
+/// The scrub status of the cluster, returned by `GET scrub` and `POST scrub`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ScrubDocument {
-    /// All members, by name.
+    /// All members, ordered by name.
     pub members: Vec<MemberPasses>,
-    /// Blobs that no member has. A pass does not come across those that were lost before it.
+    /// The number of blobs that no member has. A pass does not report blobs that were lost before it started.
     #[serde(default)]
     pub lost: u64,
 }
 
-/// What one member answered.
+/// The scrub status of one member.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct MemberPasses {
     /// Its id.
     pub id: String,
     /// Its name.
     pub name: String,
-    /// Null if it does not answer, or has no scrub.
+    /// The member's passes. Null if it is unreachable or does not support scrubbing.
     pub passes: Option<Passes>,
-    /// Whether it runs a version that has no scrub.
+    /// Whether the member runs a version that does not support scrubbing.
     pub too_old: bool,
 }
 
-/// The passes of one node.
+/// The scrub passes of one node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Passes {
-    /// The one that is under way.
+    /// The running pass, if any.
     pub running: Option<Pass>,
-    /// The last one that came to its end.
+    /// The last pass that ended.
     pub last: Option<Pass>,
-    /// When the last pass ended that was not aborted, if `last` was. In ms since 1970.
+    /// If `last` was aborted, the end time of the last complete pass, in milliseconds since the Unix epoch.
     #[serde(default)]
     pub completed_at_ms: Option<u64>,
 }
 
 impl Passes {
-    /// The number of the latest pass.
+    /// Returns the number of the latest pass.
     pub fn number(&self) -> u64 {
         self.running.as_ref().or(self.last.as_ref()).map_or(0, |pass| pass.number)
     }
 
-    /// When the last pass ended that was not aborted, in ms since 1970.
+    /// Returns the end time of the last pass that was not aborted, in milliseconds since the Unix epoch.
     pub fn completed_at(&self) -> Option<u64> {
         self.last.as_ref().and_then(|last| if last.aborted { self.completed_at_ms } else { last.ended_at_ms })
     }
 }
 
-/// One reading of everything that a node keeps.
+/// One scrub of all data on a node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Pass {
-    /// Counts the passes of the node.
+    /// The sequence number of the pass on its node.
     pub number: u64,
-    /// Whether an administrator asked for it.
+    /// Whether an administrator requested the pass.
     pub asked: bool,
-    /// When it began, in ms since 1970.
+    /// The start time, in milliseconds since the Unix epoch.
     pub began_at_ms: u64,
-    /// When it ended.
+    /// The end time, in milliseconds since the Unix epoch. Null while the pass is running.
     pub ended_at_ms: Option<u64>,
-    /// What it found in the metadata, once it has looked.
+    /// The result of the metadata check. Null until that check has run.
     pub state: Option<StateReport>,
-    /// What it found corrupt in the Raft log.
+    /// A description of the corruption found in the Raft log, if any.
     pub corrupt_log: Option<String>,
-    /// The blob that was checked last. Blobs are checked in the order of their hex digits.
+    /// The last blob checked. Blobs are checked in the order of their hex digits.
     pub after: Option<Digest>,
-    /// How many blobs were read.
+    /// The number of blobs read.
     pub blobs: u64,
     /// Their bytes.
     pub bytes: u64,
-    /// The bytes of all blobs on the node.
+    /// The total size of all blobs on the node, in bytes.
     pub total_bytes: u64,
-    /// How many blobs were damaged.
+    /// The number of corrupt or missing blobs.
     pub damaged: u64,
-    /// The first of them.
+    /// The first 1,000 corrupt or missing blobs.
     pub damage: Vec<Damage>,
-    /// How many files and directories could not be checked.
+    /// The number of files and directories that could not be checked.
     pub unchecked: u64,
-    /// Why the first of them could not.
+    /// The error of the first file or directory that could not be checked.
     pub error: Option<String>,
-    /// How many reads failed, including those that succeeded on a retry or after repair had replaced the file.
+    /// The number of failed reads, including those that succeeded on a retry or after repair replaced the file.
     pub read_errors: u64,
-    /// Whether it stopped after several consecutive files could not be read. The remaining files were not checked.
+    /// Whether the pass stopped after several consecutive unreadable files. The remaining files were not checked.
     pub aborted: bool,
 }
 
-/// A blob that was put aside.
+/// A blob that the scrub found corrupt or missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Damage {
-    /// Which one.
+    /// The blob's digest.
     pub digest: Digest,
-    /// What had become of it when the pass ended.
+    /// The state of its repair when the pass ended.
     pub outcome: Outcome,
 }
 
-/// What became of a damaged blob.
+/// The state of the repair of a corrupt or missing blob.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// Another node gave its copy.
+    /// The blob was restored from another node's replica.
     Healed,
-    /// The node need not have it: it was only cached, or belongs to other nodes.
+    /// The node does not need the blob, because it was only cached or belongs to other nodes.
     NotNeeded,
-    /// No node has given it yet.
+    /// The blob has not been fetched from another node yet.
     Waiting,
-    /// No member has it.
+    /// No member has the blob.
     Lost,
 }
 
-/// The result of a check.
+/// The result of a node's metadata check.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct StateReport {
-    /// In a word.
+    /// The summary of the result.
     pub verdict: Verdict,
-    /// Whether the node's own rows are damaged.
+    /// Whether the node's own metadata is corrupt.
     pub damaged: bool,
-    /// What was found; empty if nothing was.
+    /// A description of the finding. Empty if there is none.
     pub why: String,
 }
 
-/// How a node's state stands to the others'.
+/// How a node's metadata compares with the other nodes'.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// Nothing is known against it. After a check: it is whole, and that of a majority.
+    /// No problem is known. After a check, the metadata is intact and matches the majority's.
     #[default]
     Sound,
-    /// It is whole, and too few voters answered to compare it.
+    /// The metadata is intact, but too few voters responded to compare it.
     NotCompared,
-    /// It differed, and was fetched anew.
+    /// The metadata differed from the majority's and was resynced.
     Replaced,
-    /// It differs, and is to be fetched anew.
+    /// The metadata differs from the majority's and will be resynced.
     Differs,
-    /// It differs although it was fetched anew before.
+    /// The metadata differs from the majority's although it was resynced before.
     DiffersAgain,
-    /// Some state is wrong, and no majority says what is right.
+    /// Some node's metadata is corrupt or differs, and no majority agrees on the correct metadata.
     NoMajority,
 }
 
 impl StateReport {
-    /// Whether the node answers no client.
+    /// Returns whether the node rejects client requests.
     pub fn refuses_clients(&self) -> bool {
         matches!(self.verdict, Verdict::Differs | Verdict::DiffersAgain)
     }
 
-    /// What is wrong, to follow the node's name, and what to do.
+    /// Returns the problem, as a phrase that follows the node's name, and its remedy.
     pub fn problem(&self) -> Option<(String, &'static str)> {
         let (what, remedy) = match self.verdict {
             Verdict::Sound | Verdict::NotCompared | Verdict::Replaced => return None,

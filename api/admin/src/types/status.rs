@@ -1,7 +1,7 @@
-//! The JSON documents of the administration, as nodes send them and the command line reads them.
+//! The JSON request and response types of the admin API, shared by the server and the CLI.
 //!
-//! Addresses are `host:port`. Nodes are given by name, or null if the name is not known. Ids have 16 hex digits. Fields are only
-//! ever added, since the two sides may be of different versions.
+//! Addresses are `host:port`. Nodes are identified by name, or null if the name is unknown. IDs have 16 hex
+//! digits. Fields are only ever added, because client and server may run different versions.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -9,239 +9,241 @@ use serde::{Deserialize, Serialize};
 use crate::types::cluster::VerdictDocument;
 use crate::types::node::{LOG_INCOMPLETE, NodeProblem, PeerInodes, PeerScrub, PeerSpeed};
 
-/// `GET status`.
+/// The response to `GET status`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct StatusDocument {
-    /// Null until there is a cluster.
+    /// The cluster ID. Null until the cluster is bootstrapped.
     pub cluster_id: Option<String>,
-    /// Whether there is a quorum.
+    /// Whether the cluster has a quorum.
     pub quorum: bool,
-    /// Whether this is only what the node knew last.
+    /// Whether this is the node's last known state, unconfirmed by a quorum.
     pub stale: bool,
-    /// The leader.
+    /// The name of the Raft leader.
     pub leader: Option<String>,
-    /// The current term.
+    /// The current Raft term.
     pub term: u64,
-    /// The feature level that is in force.
+    /// The active feature level.
     pub level: u32,
     /// The replication factor.
     pub rf: u32,
-    /// The log index that this node applied.
+    /// The last log index applied on this node.
     pub applied: u64,
-    /// A hash of the state. It is equal on all nodes for the same index.
+    /// A hash of the metadata. It is the same on all nodes at the same log index.
     pub state_hash: String,
-    /// The index of the hash.
+    /// The log index at which `state_hash` was computed.
     pub state_hash_at: u64,
     /// All members.
     pub members: Vec<MemberDocument>,
-    /// The partitions, into which all blobs are divided.
+    /// Partition counts by replication state.
     pub partitions: PartitionsDocument,
-    /// The blobs, each counted once whatever its copies.
+    /// Blob counts. Each blob counts once, regardless of its replicas.
     pub blobs: BlobsDocument,
-    /// The revision of the policy; null if none is set, and every image may run.
+    /// The revision of the image policy. Null if none is set, in which case all images are allowed.
     #[serde(default)]
     pub policy_revision: Option<u64>,
-    /// The next rise of the feature level; null while a member does not support a higher one.
+    /// The pending feature level increase. Null while any member does not support a higher level.
     #[serde(default)]
     pub level_rise: Option<LevelRiseDocument>,
-    /// The StatefulSet of Kubernetes whose Pods the nodes are; null elsewhere, and if they do not use the Kubernetes API.
+    /// The StatefulSet that runs the nodes. Null outside Kubernetes, or if they do not use the Kubernetes API.
     #[serde(default)]
     pub stateful_set: Option<StatefulSetDocument>,
-    /// Whether a restore has begun and not ended.
+    /// Whether a restore is in progress.
     #[serde(default)]
     pub restoring: bool,
-    /// When the last successful backup ended, RFC 3339; null if the cluster has recorded none.
+    /// The end of the last successful backup (RFC 3339). Null if none is recorded.
     #[serde(default)]
     pub last_backup_at: Option<String>,
-    /// When the members were asked, RFC 3339; null from a node of an earlier version.
+    /// The time when the members were queried (RFC 3339). Null from a node of an earlier version.
     #[serde(default)]
     pub asked_at: Option<String>,
-    /// What all this amounts to; null from a node of an earlier version.
+    /// The health summary. Null from a node of an earlier version.
     #[serde(default)]
     pub verdict: Option<VerdictDocument>,
 }
 
-/// A StatefulSet of Kubernetes.
+/// A Kubernetes StatefulSet.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct StatefulSetDocument {
-    /// Its namespace.
+    /// The namespace of the StatefulSet.
     pub namespace: String,
-    /// Its name.
+    /// The name of the StatefulSet.
     pub name: String,
-    /// How many Pods it asks for; null if the Kubernetes API does not say.
+    /// The desired number of Pods. Null if unavailable from the Kubernetes API.
     pub replicas: Option<u32>,
 }
 
-/// A rise of the feature level that is to come.
+/// A scheduled increase of the feature level.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LevelRiseDocument {
-    /// The level to which it rises.
+    /// The next feature level.
     pub level: u32,
-    /// In how long, unless somebody finishes the upgrade before.
+    /// Milliseconds until the increase, unless the upgrade is finished earlier.
     pub in_ms: u64,
 }
 
-/// `POST upgrade/finish`.
+/// The response to `POST upgrade/finish`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct UpgradeDocument {
-    /// The feature level that is in force now.
+    /// The active feature level.
     pub level: u32,
-    /// Whether it rose by this request.
+    /// Whether this request raised the level.
     pub raised: bool,
 }
 
 impl StatusDocument {
-    /// Whether `node` is the name or the id of a member.
+    /// Returns whether `node` is the name or ID of a member.
     pub fn has_member(&self, node: &str) -> bool {
         self.members.iter().any(|member| member.name == node || member.id == node)
     }
 }
 
-/// One member.
+/// The status of a cluster member.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct MemberDocument {
-    /// Its id.
+    /// The node ID.
     pub id: String,
-    /// Its name.
+    /// The node name.
     pub name: String,
-    /// Its failure domain; empty when not configured.
+    /// The failure domain. Empty if not configured.
     pub zone: String,
     /// `voter` or `learner`.
     pub role: String,
     /// `joining`, `up`, `down` or `draining`.
     pub state: String,
-    /// Where clients reach it.
+    /// The address for clients.
     pub client: Option<String>,
-    /// Where peers reach it.
+    /// The address for peers.
     pub peer: Option<String>,
-    /// The log index that it applied; null when it does not answer and never did.
+    /// The last applied log index. Null if the member is unreachable.
     pub applied: Option<u64>,
-    /// How long ago it was last heard; 0 for the node that answers, null for never.
+    /// Milliseconds since the last contact. 0 for a reachable member, null if it was never seen.
     pub last_seen_ms: Option<u64>,
-    /// How long it has been silent at least, also if the node that answers never heard it; null when it is up.
+    /// A lower bound on the time that the member has been unreachable, in milliseconds, even if the responding
+    /// node has never seen it. Null if it is up.
     #[serde(default)]
     pub silent_ms: Option<u64>,
-    /// In how long other nodes take over the partitions of a member that is down; 0 when they have, null when it is up or was
-    /// never heard.
+    /// Milliseconds until the partitions of an unreachable member are reassigned. 0 if they have been. Null if
+    /// the member is up or was never seen.
     #[serde(default)]
     pub repair_in_ms: Option<u64>,
-    /// The copies that it lacks; null when it does not answer, has not counted them yet, or is of an earlier version.
+    /// The replicas that the member lacks. Null if it is unreachable, still counting or of an earlier version.
     #[serde(default)]
     pub missing: Option<MissingDocument>,
-    /// Its disk; null when it does not answer.
+    /// Disk usage. Null if the member is unreachable.
     pub disk: Option<DiskDocument>,
-    /// The highest feature level that its program supports, as the cluster knows it.
+    /// The highest feature level that the member supports, as recorded in the metadata.
     #[serde(default)]
     pub max_level: u32,
-    /// The version of its program; null when it does not answer, or does not say.
+    /// The Trow version. Null if the member is unreachable or does not report it.
     #[serde(default)]
     pub version: Option<String>,
-    /// Its uploads, those that it mirrors included; null when it does not report them.
+    /// Open uploads, including upload replicas. Null if not reported.
     #[serde(default)]
     pub uploads: Option<UploadsDocument>,
-    /// Its scrub; null when it does not answer, or is of an earlier version.
+    /// The scrub status. Null if the member is unreachable or of an earlier version.
     #[serde(default)]
     pub scrub: Option<PeerScrub>,
-    /// Why it is not ready; null when it is ready, is unreachable, or is of an earlier version.
+    /// The reason that the member is not ready. Null if it is ready, unreachable or of an earlier version.
     #[serde(default)]
     pub not_ready: Option<String>,
-    /// Why it has not applied all entries that were committed when the status was requested; null if it has.
+    /// Set if the member has not applied all entries that were committed when the status was requested.
     #[serde(default)]
     pub lag: Option<Lag>,
-    /// What it reports as needing an operator's attention.
+    /// Conditions that need an operator's attention.
     #[serde(default)]
     pub problems: Vec<NodeProblem>,
 }
 
-/// How a member that lacks committed entries is doing.
+/// The progress of a member that has not applied all committed entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Lag {
-    /// It applied some of them while it was watched.
+    /// The member applied some entries during the request.
     CatchingUp,
-    /// It applied none.
+    /// The member applied no entries during the request.
     Stalled,
 }
 
 impl MemberDocument {
-    /// Whether it does not answer.
+    /// Returns whether the member is unreachable.
     pub fn is_down(&self) -> bool {
-        // A draining or joining member that does not answer shows no applied index.
+        // An unreachable member that is draining or joining keeps that state, but has no applied index.
         self.state == "down" || self.applied.is_none()
     }
 
-    /// Whether it abstains from elections because its log may have lost entries.
+    /// Returns whether the member abstains from elections because its log may have lost entries.
     pub fn abstains(&self) -> bool {
         self.problems.iter().any(|problem| problem.kind == LOG_INCOMPLETE)
     }
 }
 
-/// Copies that a member has yet to get.
+/// The replicas that a member has yet to fetch.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct MissingDocument {
-    /// How many.
+    /// The number of blobs.
     pub blobs: u64,
-    /// Their bytes.
+    /// Their total size in bytes.
     pub bytes: u64,
-    /// How long it will take at the present speed; null when there are none, or that is not known yet.
+    /// The estimated time to fetch them, in milliseconds. Null if none are missing or there is no estimate yet.
     #[serde(default)]
     pub done_in_ms: Option<u64>,
 }
 
-/// The uploads of a node. Its settings limit both numbers.
+/// The open uploads of a node. Its configuration limits both values.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct UploadsDocument {
-    /// Open uploads.
+    /// The number of open uploads.
     pub sessions: u64,
     /// Bytes staged for them.
     pub bytes: u64,
 }
 
-/// A node's disk; sizes are in bytes.
+/// The disk of a node.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct DiskDocument {
-    /// Size of the file system.
+    /// The size of the file system in bytes.
     pub total: u64,
-    /// What is free.
+    /// The free space in bytes.
     pub free: u64,
-    /// What blobs take. An estimate in the first moments after a start.
+    /// The bytes used by blobs. An estimate shortly after startup.
     pub blobs: u64,
-    /// Null if the file system has no limit, or the node is of an earlier version.
+    /// Inode usage. Null if the file system has no limit or the node is of an earlier version.
     #[serde(default)]
     pub inodes: Option<PeerInodes>,
-    /// Null while the node starts, or if it is of an earlier version.
+    /// Write latency. Null during startup or if the node is of an earlier version.
     #[serde(default)]
     pub speed: Option<PeerSpeed>,
 }
 
-/// The partitions.
+/// Partition counts by replication state.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PartitionsDocument {
-    /// All partitions.
+    /// The total number of partitions.
     pub total: u64,
-    /// Those whose owners have all their blobs.
+    /// The number of partitions whose owners store all of their blobs.
     pub ready: u64,
-    /// The others.
+    /// The number of partitions that are not ready.
     pub moving: u64,
 }
 
-/// The blobs, counted by digest.
+/// Blob counts, by unique digest.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct BlobsDocument {
-    /// Those that the cluster keeps.
+    /// The number of durable blobs.
     pub durable: u64,
-    /// Their bytes, counted once.
+    /// The total size of durable blobs in bytes, excluding additional replicas.
     pub bytes: u64,
-    /// Those with fewer live copies than min(rf, members), as far as they are counted.
+    /// The number of blobs known to have fewer live replicas than min(rf, members).
     pub under_replicated: u64,
-    /// Whether every member that answers has counted its copies; until then `under_replicated` may be too low.
+    /// Whether all reachable members have counted their replicas. Until then, `under_replicated` may be too low.
     #[serde(default = "yes")]
     pub counted: bool,
-    /// Those whose owners do not have them yet.
+    /// The number of blobs that are not yet on their owners.
     pub away: u64,
-    /// Those that no member has.
+    /// The number of blobs with no replica on any member.
     pub lost: u64,
-    /// Those that are only cached. If a member has more than 1024, this is an estimate, wrong by a few percent.
+    /// The number of blobs that are only in the pull-through cache. If a member has more than 1024, this is an
+    /// estimate with an error of a few percent.
     pub cached: u64,
 }
 
@@ -249,72 +251,72 @@ fn yes() -> bool {
     true
 }
 
-/// `GET health?for=healthy|settled[&since=INDEX]`.
+/// The response to `GET health?for=healthy|settled[&since=INDEX]`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct HealthDocument {
-    /// The condition that was asked for.
+    /// The requested condition: `healthy` or `settled`.
     pub condition: String,
-    /// Whether it is met.
+    /// Whether the condition is met.
     pub met: bool,
-    /// Why not; empty when met.
+    /// The reason that the condition is not met. Empty if it is.
     pub why: String,
-    /// The answer is about what was acknowledged up to this log index. A request with this value as `since` is about the same,
-    /// whatever was pushed meanwhile. Null from a node of an earlier version.
+    /// The log index up to which acknowledged writes were checked. Pass it as `since` to check the same writes
+    /// again, ignoring later pushes. Null from a node of an earlier version.
     #[serde(default)]
     pub since: Option<u64>,
 }
 
-/// `GET blobs/<digest>`.
+/// The response to `GET blobs/<digest>`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct BlobDocument {
     /// The blob's digest.
     pub digest: String,
-    /// Its size in bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// Whether the cluster keeps it, and has not lost it.
+    /// Whether the blob is durable and not lost.
     pub durable: bool,
-    /// Repositories that link it.
+    /// The repositories that link the blob.
     pub repos: Vec<String>,
-    /// The nodes that should have it.
+    /// The nodes assigned to store the blob.
     pub owners: Vec<Option<String>>,
-    /// The nodes that had to have it before.
+    /// The previous owners of the blob's partition.
     pub sources: Vec<Option<String>>,
-    /// The nodes that have it until the owners do.
+    /// The nodes that store the blob until its owners do.
     pub away: Vec<Option<String>>,
-    /// The nodes that have it, as they answered just now.
+    /// The nodes that reported a replica during this request.
     pub holders: Vec<HolderDocument>,
-    /// The nodes that did not answer, and may have it too.
+    /// The nodes that did not respond, and may also store a replica.
     #[serde(default)]
     pub silent: Vec<Option<String>>,
 }
 
-/// A node that holds a blob.
+/// A replica of a blob.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct HolderDocument {
-    /// Its name.
+    /// The name of the node that stores the replica.
     pub node: Option<String>,
-    /// When it last checked all bytes against the digest, RFC 3339; null when not known.
+    /// The time when the replica was last verified against its digest (RFC 3339). Null if unknown.
     pub verified_at: Option<String>,
 }
 
-/// `webhook/ca`: the certificates that callers of the webhook must trust.
+/// The response to `webhook/ca`: the CA certificates that clients of the admission webhook must trust.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct WebhookCaDocument {
-    /// `own` if the cluster has made them, `files` if they come from `webhook.tls`.
+    /// `own` if the cluster generated the certificates, `files` if they come from `webhook.tls`.
     pub source: String,
-    /// Each of them.
+    /// The details of each certificate.
     pub certificates: Vec<WebhookCertificate>,
-    /// All of them, for `caBundle` (there in base64).
+    /// All certificates in PEM format. Encode this in base64 for `caBundle`.
     pub pem: String,
 }
 
-/// A certificate that signs others.
+/// A CA certificate.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct WebhookCertificate {
-    /// Its name.
+    /// The subject name.
     pub subject: String,
-    /// From when it is valid, RFC 3339.
+    /// The start of the validity period (RFC 3339).
     pub not_before: Option<String>,
-    /// Until when it is valid, RFC 3339.
+    /// The end of the validity period (RFC 3339).
     pub not_after: Option<String>,
 }

@@ -13,7 +13,7 @@ use trow_raft_types::{Reference, RepoName};
 pub struct Target {
     /// The repository.
     pub repo: RepoName,
-    /// None for all of it.
+    /// The tag or digest. `None` selects the whole repository.
     pub reference: Option<Reference>,
 }
 

@@ -1,73 +1,73 @@
-//! The document of `usage`. Sizes are in bytes.
+//! Types for `usage`. Sizes are in bytes.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `GET usage` and `POST usage`: what fills the disks.
+/// The response to `GET usage` and `POST usage`: disk usage across the cluster.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct UsageDocument {
-    /// The members that answered, by name.
+    /// The members that responded, sorted by name.
     pub nodes: Vec<NodeUsageDocument>,
-    /// The others.
+    /// The members that did not respond.
     pub silent: Vec<String>,
-    /// All blobs that the cluster keeps, each counted once.
+    /// The total size of durable blobs in bytes, excluding additional replicas.
     pub bytes: u64,
-    /// Those of them that no manifest refers to any more.
+    /// The bytes of blobs that no manifest references.
     pub unreferenced_bytes: u64,
-    /// How long those are kept: `gc.grace`. Null if they do not go by themselves.
+    /// How long unreferenced blobs are kept (`gc.grace`), in milliseconds. Null if automatic GC is disabled.
     pub unreferenced_kept_ms: Option<u64>,
-    /// Those that only manifests without a tag have; null while that is being counted.
+    /// The bytes of blobs that only untagged manifests reference. Null while being counted.
     pub untagged_bytes: Option<u64>,
-    /// How much of what is kept came in a day, on average over `grew_in_days`. What was deleted since is not subtracted. Null
-    /// while it is being counted, and in a cluster that is younger than a day.
+    /// The bytes added per day, averaged over `grew_in_days`. Based on blobs that are still stored; deletions are
+    /// not subtracted. Null while being counted, or if the cluster is less than a day old.
     pub grew_per_day: Option<u64>,
-    /// 30, or the age of the cluster if that is less.
+    /// The averaging period in days: 30, or the age of the cluster if less.
     pub grew_in_days: u64,
-    /// For how many days the fullest node has room at that rate if nothing is deleted; null if the rate is unknown or 0.
+    /// Days until the first node is full at that rate, if nothing is deleted. Null if the rate is unknown or 0.
     pub room_for_days: Option<u64>,
-    /// When the repositories were counted, RFC 3339; null during the first count.
+    /// The time when the repositories were counted (RFC 3339). Null during the first count.
     pub counted_at: Option<String>,
-    /// The biggest repositories, the biggest first.
+    /// The largest repositories, in descending order.
     pub repos: Vec<RepoUsageDocument>,
-    /// How many more there are.
+    /// The number of repositories not listed.
     pub other_repos: u64,
-    /// What those take.
+    /// The bytes used by the repositories not listed.
     pub other_bytes: u64,
-    /// What several repositories have in common.
+    /// The bytes shared by several repositories.
     pub shared_bytes: u64,
-    /// Whether no quorum confirmed this, so that it may be outdated.
+    /// Whether the response may be outdated because no quorum confirmed it.
     pub stale: bool,
 }
 
-/// The disk of a node.
+/// The disk usage of a node.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct NodeUsageDocument {
-    /// Its name.
+    /// The node name.
     pub node: String,
-    /// The size of the file system.
+    /// The size of the file system in bytes.
     pub total: u64,
-    /// What is free.
+    /// The free space in bytes.
     pub free: u64,
-    /// Its copies of blobs that the cluster keeps.
+    /// The bytes used by replicas of durable blobs.
     pub pushed: u64,
-    /// Blobs of other registries.
+    /// The bytes used by the pull-through cache.
     pub cached: u64,
-    /// Uploads that are not finished.
+    /// The bytes used by unfinished uploads.
     pub uploads: u64,
-    /// Blob files that the metadata does not list. They are part of `other`.
+    /// The bytes of blob files that the metadata does not list. Included in `other`.
     #[serde(default)]
     pub unknown: u64,
-    /// The rest: metadata, the audit trail, and whatever else is on the file system.
+    /// The remaining used bytes: metadata, the audit log and any other files on the file system.
     pub other: u64,
 }
 
-/// A repository.
+/// The disk usage of a repository.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RepoUsageDocument {
-    /// Its name.
+    /// The repository name.
     pub name: String,
-    /// What no other repository has.
+    /// The bytes not shared with another repository.
     pub bytes: u64,
-    /// How many tags it has.
+    /// The number of tags.
     pub tags: u64,
 }

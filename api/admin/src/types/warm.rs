@@ -1,15 +1,15 @@
-//! The JSON of `POST /-/trow/v1/cache/warm`: the request, and the events that it is answered with, a line each.
+//! The JSON types of `POST /-/trow/v1/cache/warm`: the request, and the events in the response, one per line.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Which images to pull.
+/// A request to warm the cache.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Request {
-    /// Names as for `docker pull`.
+    /// Image references, as for `docker pull`.
     pub images: Vec<String>,
-    /// As `os/architecture` or `os/architecture/variant`; the node's own platform if there is none.
+    /// Platforms, as `os/architecture` or `os/architecture/variant`. Defaults to the node's own platform.
     #[serde(default)]
     pub platforms: Vec<String>,
     /// Whether to pull the images for all platforms.
@@ -17,22 +17,22 @@ pub struct Request {
     pub all_platforms: bool,
 }
 
-/// What happened.
+/// A progress event from warming the cache.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "event", rename_all = "snake_case")]
 #[allow(missing_docs, reason = "the fields are the nouns of the variant's sentence")]
 pub enum Event {
-    /// The manifests of an image are here. These are the number and total size of its blobs.
+    /// The image's manifests have been fetched. Reports the number of blobs and their total size in bytes.
     Found { image: String, digest: String, blobs: u64, bytes: u64 },
-    /// So many bytes of the image have arrived.
+    /// The number of bytes of the image received so far.
     Progress { image: String, bytes: u64 },
-    /// The image is here with all its blobs.
+    /// The image and all its blobs have been pulled.
     Done {
         image: String,
         digest: String,
         blobs: u64,
         bytes: u64,
-        /// Why the image may be out of date.
+        /// The reason why the image may be out of date.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         stale: Option<String>,
     },

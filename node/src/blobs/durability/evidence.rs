@@ -1,19 +1,18 @@
-//! Which evidence for a blob still counts, as far as this node knows.
+//! Filters the evidence for a blob by the local metadata.
 //!
-//! The cluster judges by the same rule when it applies the commit, and has the last word. Judging here first
-//! saves a round through the log. Nothing is removed here that could be accepted there.
+//! The state machine applies the same rule to the commit and is authoritative. Filtering here first saves a
+//! round through the log. Evidence that the state machine could accept is never removed.
 
 use trow_raft_types::Evidence;
 
 use crate::blobs::candidates::Members;
 
-/// Keeps the newest evidence of each node, unless the node joins or leaves, or its store has begun a newer
-/// generation. Evidence of a generation that this node has not applied yet is kept: the news of it is on its
-/// way here.
+/// Keeps each node's newest evidence, unless the node is joining or leaving, or its store has started a newer
+/// generation. Evidence from a generation that this node has not applied yet is kept.
 pub fn retain_valid(evidence: &mut Vec<Evidence>, members: &Members) {
     evidence.sort_unstable();
     evidence.reverse();
-    // The newest of each node comes first, which is the one that `dedup` keeps.
+    // Each node's newest evidence sorts first, so `dedup` keeps it.
     evidence.dedup_by_key(|given| given.node);
     evidence.retain(|given| {
         let member = members.all.iter().find(|member| member.id == given.node);

@@ -1,4 +1,4 @@
-//! This node as a holder of blobs: it keeps them because others count on that.
+//! This node's side of a write quorum: storing a replica that the cluster relies on.
 
 use futures::TryStreamExt as _;
 use tracing::debug;
@@ -9,22 +9,22 @@ use crate::blobs::peers::PeerBlobs;
 use crate::blobs::peers::wire::{Fault, Finished};
 use crate::blobs::store::Store;
 
-/// Holds blobs on this node's disk, and gives evidence of it.
+/// Stores replicas on this node's disk and provides evidence for them.
 #[derive(Clone)]
 pub struct LocalHolder {
     /// This node.
     pub me: NodeId,
-    /// Its files.
+    /// This node's blob store.
     pub store: Store,
-    /// Where blobs are fetched from that are not here.
+    /// The client for fetching missing blobs.
     pub peers: PeerBlobs,
 }
 
 impl LocalHolder {
-    /// Gives evidence for the blob, after fetching it from one of `sources` if it is not here.
+    /// Returns evidence for the blob, first fetching it from one of `sources` if it is missing.
     ///
     /// # Errors
-    /// No source gave it, or the disk failed.
+    /// No source provided the blob, or the disk failed.
     pub async fn hold(&self, digest: &Digest, sources: &[NodeId]) -> Result<Finished, Fault> {
         let mut last = match self.store.confirm(digest).await {
             Ok(Some(held)) => {

@@ -1,11 +1,11 @@
-//! Makes further members hold a blob when fewer do than the write quorum asks for.
+//! Replicates a blob to additional members when it has fewer replicas than the write quorum.
 //!
-//! Most pushes need none, since the home and the mirrors of an upload hold the blob when it ends. Holders are
-//! missing when a mirror failed, when evidence went stale, or when the blob was only cached.
+//! Most pushes do not need this, because the upload's coordinator and replicas already store the blob. Replicas
+//! are missing if an upload replica failed, evidence became stale, or the blob was only cached.
 //!
-//! A member holds a blob once it has fsynced the verified bytes, and gives evidence of that, which names the
-//! generation of its store. A blob is never unlinked while evidence for it of the current generation may be on
-//! its way. A new generation voids all older evidence.
+//! A member provides evidence once it has fsynced the verified data. The evidence includes its store's
+//! generation. A blob is never unlinked while evidence for it from the current generation may be in flight. A
+//! new generation invalidates all older evidence.
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -23,29 +23,29 @@ use crate::blobs::peers::PeerError;
 use crate::blobs::peers::wire::{Fault, Finished};
 use crate::blobs::slow_disks::LOOK;
 
-/// Finds holders for blobs that have too few.
+/// Creates replicas until a blob has a write quorum.
 pub struct MissingHolders {
     agreed: AgreedState,
     local: LocalHolder,
 }
 
-/// How many holders the state asked for when it refused a commit.
+/// The number of replicas that the state machine required when it rejected a commit.
 #[derive(Clone, Copy)]
 pub struct Needed {
-    /// How many.
+    /// The required number of replicas.
     pub holders: usize,
-    /// The index of the entry that was refused.
+    /// The log index of the rejected entry.
     pub at: u64,
 }
 
 impl MissingHolders {
-    /// Of the members that `agreed` has, this node's own blobs among theirs.
+    /// Creates a replicator that stores this node's replicas through `local`.
     pub fn new(agreed: AgreedState, local: LocalHolder) -> MissingHolders {
         MissingHolders { agreed, local }
     }
 
-    /// Makes a write quorum hold a blob that some members have as cached. Returns its size and their
-    /// evidence, or `None` when nobody has it or too few hold it now.
+    /// Replicates a blob that some members have cached to a write quorum. Returns its size and the evidence, or
+    /// `None` if no member has it or too few store it.
     pub async fn hold_cached(&self, digest: &Digest) -> Option<Finished> {
         let mut evidence = self.evidence(digest).await.ok()?;
         let first = evidence.first()?.node;
@@ -60,8 +60,8 @@ impl MissingHolders {
         Some(Finished { size, evidence })
     }
 
-    /// Fresh evidence of every member that holds the blob and answers. Once there is some, slow disks are not waited
-    /// for.
+    /// Collects fresh evidence from every responding member that stores the blob. Once there is some evidence, it
+    /// does not wait for members with slow disks.
     pub async fn evidence(&self, digest: &Digest) -> Result<Vec<Evidence>, UploadError> {
         let me = self.local.me;
         let members = self.members()?;
@@ -89,14 +89,14 @@ impl MissingHolders {
         }
     }
 
-    /// Removes from `evidence` what does not count any more, and makes further members hold the blob
-    /// until there is enough; its owners first.
+    /// Removes invalid entries from `evidence`, and replicates the blob until it has a write quorum. Owners are
+    /// preferred.
     ///
-    /// `refused` counts until this node has applied the entry that it is from. Afterwards this node knows
-    /// itself how many holders are needed, which is fewer once members have left.
+    /// `refused` applies until this node has applied the rejected entry. After that, the local metadata determines
+    /// the write quorum, which is smaller if members have left.
     ///
     /// # Errors
-    /// Too few members can be reached, or have room.
+    /// Too few members are reachable or have free space.
     pub async fn complete(
         &self,
         digest: &Digest,
@@ -121,7 +121,7 @@ impl MissingHolders {
         let mut asked = holders.clone();
         let silence =
             |node| if node == me { Some(Default::default()) } else { self.local.peers.silence(node) };
-        // Whoever gave evidence has the bytes. If the blob was known before, others may have them as well.
+        // Nodes that provided evidence have the data. Others may have it too if the blob existed before.
         let others = candidates::to_read(me, &partition, &away, &members.all, &silence);
         let mut sources = holders;
         for node in others {

@@ -1,7 +1,7 @@
-//! What all answers to peers have in common.
+//! Helpers shared by the handlers of peer requests.
 //!
-//! Only peers are answered. The listener notes on each request which peer sent it, and a request without that
-//! note is refused.
+//! Only peers are served. The listener attaches the peer's ID to each request, and requests without one are
+//! rejected.
 
 use axum::Json;
 use axum::extract::Request;
@@ -14,10 +14,10 @@ use trow_raft_types::RepoName;
 
 use super::wire::{self, Fault};
 
-/// What a handler answers: JSON, or the fault.
+/// The result of a handler: a JSON response or a fault.
 pub(crate) type JsonReply<T> = Result<Json<T>, Refused>;
 
-/// A fault as the answer to a peer.
+/// A fault as an HTTP response to a peer.
 pub(crate) struct Refused(pub(crate) Fault);
 
 impl From<Fault> for Refused {
@@ -32,20 +32,20 @@ impl IntoResponse for Refused {
     }
 }
 
-/// Refuses whoever is no peer. The rest is done under the id of the client's request that the peer works for,
-/// so that both nodes log the same id.
+/// Middleware that rejects requests that are not from a peer. It runs the handler under the originating
+/// client's request ID, so that both nodes log the same ID.
 pub(crate) async fn only_peers(request: Request, next: Next) -> Response {
     if request.extensions().get::<PeerId>().is_none() {
         return StatusCode::FORBIDDEN.into_response();
     }
-    // The listener opened its span.
+    // The listener has already opened the span.
     match request.headers().contains_key(request_id::HEADER) {
         true => RequestId::accept(request.headers()).scope(next.run(request)).await,
         false => next.run(request).await,
     }
 }
 
-/// The repository that a request names.
+/// Parses the repository header of a request.
 pub(crate) fn repo_of(headers: &HeaderMap) -> Result<RepoName, Fault> {
     let text = headers.get(wire::REPO).and_then(|value| value.to_str().ok());
     text.and_then(|text| text.parse().ok()).ok_or(Fault::Unknown)

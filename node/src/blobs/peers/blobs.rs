@@ -1,5 +1,4 @@
-//! Questions to other nodes about the blobs on their disks: their bytes, whether a node holds them, to hold
-//! them.
+//! Requests about the blobs on a peer's disk: fetching, confirming, verifying and replicating them.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -13,30 +12,30 @@ use super::client::{LONG, QUICK, STALL, garbled, json, number, posted};
 use super::wire::{self, AskHas, Confirm, Confirmed, Fault, Finished, Has, HoldFrom};
 use super::{PeerBlobs, PeerError, range};
 
-/// A blob's bytes on their way from a peer. Whoever receives them must verify the digest.
+/// A blob that is streamed from a peer. The receiver must verify the digest.
 pub struct Fetched {
-    /// The size of the whole blob, whatever the range.
+    /// The size of the whole blob, regardless of the range.
     pub size: u64,
-    /// The bytes asked for; ends in an error when the peer dies or finds a chunk damaged.
+    /// The requested bytes. The stream fails if the peer dies or finds a corrupt chunk.
     pub body: ByteStream,
-    /// Of an upstream's blob: the name by which the upstream gave it, if the peer knows.
+    /// For a cached blob, the repository that it was fetched from upstream, if the peer knows it.
     pub origin: Option<RepoName>,
 }
 
-/// What a peer says of a blob that it holds.
+/// A peer's information about a blob that it stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeldBlob {
     /// Its size in bytes.
     pub size: u64,
-    /// When its bytes were last all checked, in ms since 1970.
+    /// The time of the last full verification, in milliseconds since the Unix epoch.
     pub verified_at: Option<u64>,
 }
 
 impl PeerBlobs {
-    /// The bytes `wanted` of a blob (all when `None`) from `node`.
+    /// Fetches the range `wanted` of a blob from `node`, or the whole blob if it is `None`.
     ///
     /// # Errors
-    /// [`Fault::Unknown`] when it does not hold it.
+    /// [`Fault::Unknown`] if the node does not store the blob.
     pub async fn fetch(
         &self,
         node: NodeId,
@@ -52,10 +51,10 @@ impl PeerBlobs {
         Ok(Fetched { size, body: self.body(node, STALL, reply), origin: None })
     }
 
-    /// What `node` says of the blob, without a promise that it stays.
+    /// Returns information about the replica on `node`, if it has one. The node does not promise to keep it.
     ///
     /// # Errors
-    /// It did not answer.
+    /// The node did not respond.
     pub async fn look(&self, node: NodeId, digest: &Digest) -> Result<Option<HeldBlob>, PeerError> {
         let request = Request::head(format!("/blob/{digest}"));
         let reply = match self.send(node, QUICK, request, Body::empty()).await {
@@ -66,11 +65,11 @@ impl PeerBlobs {
         Ok(Some(HeldBlob { size, verified_at: number(reply.headers(), wire::VERIFIED_AT) }))
     }
 
-    /// Fresh evidence of `node` for each of the digests, in order; `None` where it does not hold the blob. It
-    /// keeps what it gives evidence for, as long as that generation of its store lasts.
+    /// Requests fresh evidence from `node` for each digest, in order, with `None` for blobs that it does not store.
+    /// The node keeps the confirmed blobs for as long as its store's generation lasts.
     ///
     /// # Errors
-    /// It did not answer.
+    /// The node did not respond.
     pub async fn confirm(
         &self,
         node: NodeId,
@@ -89,19 +88,20 @@ impl PeerBlobs {
         Ok(all)
     }
 
-    /// Whether the file on `node` is intact. It reads the whole file, unless it has verified it within `max_age`.
+    /// Returns whether the replica on `node` is intact. The node reads the whole file, unless it has verified it
+    /// within `max_age`.
     ///
     /// # Errors
-    /// It is unreachable, or runs an earlier version.
+    /// The node is unreachable or runs an earlier version.
     pub async fn verify(&self, node: NodeId, digest: &Digest, max_age: Duration) -> Result<bool, PeerError> {
         let path = format!("/blob/{digest}/verify/{}", max_age.as_secs());
         self.ask(node, LONG, Request::post(path), Body::empty()).await
     }
 
-    /// Makes `node` hold the blob, which it fetches from one of `sources` if need be, and give evidence.
+    /// Asks `node` to store the blob and return evidence. It fetches the blob from `sources` if necessary.
     ///
     /// # Errors
-    /// It cannot, or did not answer.
+    /// The node cannot store the blob, or did not respond.
     pub async fn hold(
         &self,
         node: NodeId,
@@ -111,11 +111,11 @@ impl PeerBlobs {
         let body = json(&HoldFrom { sources: sources.to_vec() });
         self.ask(node, LONG, posted(&format!("/blob/{digest}/hold")), body).await
     }
-    /// Which of the blobs are on the disk of `node` now, in order. With `repo` only those count that it may
-    /// give to readers of that repository; `for_user` is as in [`Wanted`](super::Wanted).
+    /// Returns whether each blob is on the disk of `node`, in order. With `repo`, only blobs that it may serve to
+    /// readers of that repository count. For `for_user`, see [`CachedBlobRequest`](super::CachedBlobRequest).
     ///
     /// # Errors
-    /// It did not answer.
+    /// The node did not respond.
     pub async fn has(
         &self,
         node: NodeId,

@@ -1,5 +1,4 @@
-//! Questions to other nodes about cached blobs of upstream registries: their bytes, whether a node has them,
-//! to keep a copy.
+//! Requests about cached upstream blobs on a peer: fetching, locating and replicating them.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -12,43 +11,43 @@ use super::client::{LONG, garbled, json, number, posted};
 use super::wire::{self, Fault, KeepFrom};
 use super::{Fetched, PeerBlobs, PeerError, range};
 
-/// The limit for asking whether a node has a blob. A client waits for the first byte meanwhile.
+/// The timeout for asking whether a node has a blob. A client is waiting for the first byte meanwhile.
 const LOOK: Duration = Duration::from_secs(1);
 
 /// A request for bytes of a cached blob.
 #[derive(Clone, Debug)]
 pub struct Wanted<'a> {
-    /// The repository under which it was asked for: `f/<host>/<repository>`.
+    /// The repository in the client's request: `f/<host>/<repository>`.
     pub repo: &'a RepoName,
-    /// Which blob.
+    /// The blob's digest.
     pub digest: &'a Digest,
-    /// The size of the whole blob, in bytes. One of another size is not it.
+    /// The size of the whole blob, in bytes. A blob of another size does not match.
     pub size: u64,
-    /// Which bytes.
+    /// The requested byte range.
     pub range: Range<u64>,
-    /// The node gives only what it has or is fetching already, and asks neither the upstream nor other nodes.
+    /// Serve only a blob that the node has or is already fetching, without contacting the upstream or other nodes.
     pub only_there: bool,
-    /// This node knows that the repository is for known users only, and has asked its client who it is. A
-    /// node that fetches the repository with credentials answers only then.
+    /// This node knows that the repository requires authentication, and has authenticated its client. A node that
+    /// fetches the repository with credentials responds only if this is set.
     pub for_user: bool,
 }
 
-/// What a node has of a cached blob.
+/// A peer's information about a cached blob.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CachedCopy {
     /// The size of the whole blob, in bytes.
     pub size: u64,
-    /// The node is still fetching it from the upstream.
+    /// Whether the node is still fetching the blob from the upstream.
     pub is_arriving: bool,
 }
 
 impl PeerBlobs {
-    /// The bytes from `node`, as they arrive there when it has to fetch them from the upstream. Waits for as
-    /// long as the node lives.
+    /// Fetches a cached blob from `node`, which streams it from the upstream if necessary. Waits for as long as the
+    /// node is reachable.
     ///
     /// # Errors
-    /// [`Fault::Upstream`] when the upstream does not give them; [`Fault::Unknown`] when the node does not
-    /// have them and was told with `only_there` not to fetch them.
+    /// [`Fault::Upstream`] if the upstream does not provide the blob. [`Fault::Unknown`] if the node does not have
+    /// it and `only_if_cached` is set.
     pub async fn cached(&self, node: NodeId, wanted: Wanted<'_>) -> Result<Fetched, PeerError> {
         let Wanted { repo, digest, size, range, only_there, for_user } = wanted;
         let mut request = Request::get(format!("/cache/blob/{digest}"))
@@ -69,10 +68,11 @@ impl PeerBlobs {
         Ok(Fetched { size, body: self.body(node, LONG, reply), origin })
     }
 
-    /// What `node` has now of the blob and may give to readers of `repo`. `for_user` is as in [`Wanted`].
+    /// Returns information about the blob on `node`, if the node may serve it to readers of `repo`. For
+    /// `for_user`, see [`CachedBlobRequest`].
     ///
     /// # Errors
-    /// It did not answer soon.
+    /// The node did not respond in time.
     pub async fn look_cached(
         &self,
         node: NodeId,
@@ -95,12 +95,12 @@ impl PeerBlobs {
         Ok(Some(CachedCopy { size, is_arriving }))
     }
 
-    /// Makes `node` keep a cached copy of the blob, which it fetches from one of `sources` if need be. The
-    /// copy may be removed at any time. `origin` is the repository that the upstream gave it under;
-    /// `for_user` is as in [`Wanted`].
+    /// Asks `node` to cache the blob, fetching it from `sources` if necessary. The replica may be evicted at any
+    /// time. `origin` is the repository that it was fetched from upstream. For `for_user`, see
+    /// [`CachedBlobRequest`].
     ///
     /// # Errors
-    /// It cannot, or did not answer.
+    /// The node cannot cache the blob, or did not respond.
     pub async fn keep_cached(
         &self,
         node: NodeId,

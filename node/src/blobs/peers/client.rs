@@ -1,7 +1,6 @@
-//! Sends a request to a peer and waits for the answer.
+//! Sends requests to peers and waits for the responses.
 //!
-//! No wait is longer than its limit. It ends sooner when the peer has gone silent on its control connection
-//! too.
+//! Every wait has a timeout, and ends early if the peer is also unresponsive on its control connection.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -25,22 +24,21 @@ use crate::blobs::slow_disks::SlowDisks;
 use crate::cluster::peers::Peers;
 use crate::traces;
 
-/// The limit for a small question. A peer that has said nothing for this long, on any connection, is not
-/// waited for either.
+/// The timeout of a small request. A peer with no contact on any connection for this long is not waited for.
 pub const QUICK: Duration = Duration::from_secs(2);
-/// How often that silence is checked while an answer takes longer.
+/// The interval at which a peer's liveness is checked during a longer request.
 const LOOK: Duration = Duration::from_millis(100);
-/// The longest that one request may take while its peer is alive: a big blob on a slow disk.
+/// The timeout of a request to a live peer, which allows for a large blob on a slow disk.
 pub const LONG: Duration = Duration::from_secs(600);
-/// The longest that a living peer may pause in the middle of a body, whichever way it goes.
+/// The longest that a live peer may stall in the middle of a body, in either direction.
 pub(super) const STALL: Duration = Duration::from_secs(15);
 
-/// Sends a request to a peer, over pooled connections with certificates on both sides. The URI has a path and
-/// a query only. An error means that no reply came.
+/// Sends a request to a peer over pooled mutual TLS connections. The URI has only a path and a query. An error
+/// means that there was no response.
 pub type Call =
     Arc<dyn Fn(NodeId, Request<Body>) -> BoxFuture<'static, Result<Response<Body>, String>> + Send + Sync>;
 
-/// Asks other nodes about blobs. Cheap to clone.
+/// The client for blob requests to peers. Cheap to clone.
 #[derive(Clone)]
 pub struct PeerBlobs {
     call: Call,
@@ -49,7 +47,7 @@ pub struct PeerBlobs {
 }
 
 impl PeerBlobs {
-    /// Over the blob connections of `peers`.
+    /// Creates a client that uses the blob connections of `peers`.
     pub fn over(peers: &Peers) -> PeerBlobs {
         let silence = peers.silence_fn();
         let peers = peers.clone();
@@ -60,33 +58,33 @@ impl PeerBlobs {
         PeerBlobs::new(Arc::new(call), silence)
     }
 
-    /// Over any transport.
+    /// Creates a client with a custom transport.
     pub fn new(call: Call, silence: SinceContact) -> PeerBlobs {
         PeerBlobs { call, silence, disks: SlowDisks::default() }
     }
 
-    /// Whose disks are slow, as far as a [`DiskWatch`](crate::blobs::slow_disks::DiskWatch) of this table says.
+    /// Returns the table of slow disks, which a [`DiskWatch`](crate::blobs::slow_disks::DiskWatch) updates.
     pub fn disks(&self) -> &SlowDisks {
         &self.disks
     }
 
-    /// As [`PeerBlobs::silence_fn`], but a node whose disk is slow was never heard of.
+    /// Like [`PeerBlobs::since_contact_fn`], but reports no contact for a node whose disk is slow.
     pub fn silence_unless_slow(&self) -> SinceContact {
         let peers = self.clone();
         Arc::new(move |node| peers.silence(node).filter(|_| !peers.disks.is_slow(node)))
     }
 
-    /// [`PeerBlobs::silence`] as a function.
+    /// Returns [`PeerBlobs::since_contact`] as a callback.
     pub fn silence_fn(&self) -> SinceContact {
         Arc::clone(&self.silence)
     }
 
-    /// How long the node has been silent; `None` when this process has never heard of it.
+    /// Returns the time since the last contact with the node, or `None` if this process has had none.
     pub fn silence(&self, node: NodeId) -> Option<Duration> {
         (self.silence)(node)
     }
 
-    /// Sends a request and reads the JSON of the reply.
+    /// Sends a request and parses the JSON response.
     pub async fn ask<T: DeserializeOwned>(
         &self,
         node: NodeId,
@@ -100,7 +98,7 @@ impl PeerBlobs {
         serde_json::from_slice(&bytes).map_err(|error| garbled(node, error))
     }
 
-    /// Sends a request; a reply that is no success is read as a [`Fault`].
+    /// Sends a request. An unsuccessful response is parsed as a [`Fault`].
     pub async fn send(
         &self,
         node: NodeId,
@@ -129,8 +127,8 @@ impl PeerBlobs {
         Err(PeerError::Fault(fault))
     }
 
-    /// Waits for `work`, which `node` does: at most `limit`, and at most [`QUICK`] when the node is silent on
-    /// its control connection as well.
+    /// Awaits `work`, which depends on `node`, for at most `limit`. Gives up after [`SHORT_TIMEOUT`] if the node
+    /// is also unresponsive on its control connection.
     pub(super) async fn watched<T>(
         &self,
         node: NodeId,
@@ -152,7 +150,7 @@ impl PeerBlobs {
         }
     }
 
-    /// The body of a reply. It ends in an error when `node` falls silent, or pauses for longer than `pause`.
+    /// Streams the body of a response. It fails if `node` becomes unreachable or stalls for longer than `pause`.
     pub(super) fn body(&self, node: NodeId, pause: Duration, reply: Response<Body>) -> ByteStream {
         let silence = self.clone();
         let body = reply.into_body().into_data_stream();
@@ -165,13 +163,13 @@ impl PeerBlobs {
         }))
     }
 
-    /// Whether the peer has been silent for too long to be waited for.
+    /// Returns whether the peer has been out of contact for too long to wait for it.
     fn is_silent(&self, node: NodeId) -> bool {
         self.silence(node).is_none_or(|quiet| quiet >= QUICK)
     }
 
-    /// Puts `piece` into the queue to `node`. Waits for room there while the node lives, and at most
-    /// [`STALL`]; `false` when it takes no more.
+    /// Sends `piece` to the queue for `node`. Waits for capacity while the node is reachable, for at most
+    /// [`STALL_TIMEOUT`]. Returns `false` if the queue accepts no more data.
     pub(crate) async fn pass<T>(&self, node: NodeId, pieces: &mpsc::Sender<T>, piece: T) -> bool {
         let room = self.watched(node, STALL, pieces.reserve()).await;
         let Ok(Ok(room)) = room else { return false };
@@ -180,23 +178,23 @@ impl PeerBlobs {
     }
 }
 
-/// The error for an answer of `node` that makes no sense.
+/// Returns the error for an invalid response from `node`.
 pub(super) fn garbled(node: NodeId, why: impl std::fmt::Display) -> PeerError {
     PeerError::Unreachable { node, why: format!("invalid response: {why}") }
 }
 
-/// A `POST` with a body of JSON.
+/// Starts a `POST` request with a JSON content type.
 pub(super) fn posted(path: &str) -> http::request::Builder {
     Request::post(path).header(header::CONTENT_TYPE, "application/json")
 }
 
-/// A body of JSON.
+/// Serializes `value` as a JSON body.
 pub(super) fn json(value: &impl Serialize) -> Body {
-    // Our own types of strings and numbers always serialise.
+    // These types contain only strings and numbers, so serialization cannot fail.
     Body::from(serde_json::to_vec(value).unwrap_or_default())
 }
 
-/// The number in a header.
+/// Parses a numeric header.
 pub(super) fn number(headers: &HeaderMap, name: &str) -> Option<u64> {
     headers.get(name)?.to_str().ok()?.parse().ok()
 }

@@ -1,4 +1,4 @@
-//! Requests about blobs and uploads for [`crate::fuzzing`].
+//! Fuzz targets for blob and upload requests, used by [`crate::fuzzing`].
 
 use axum::extract::Query;
 use serde::Serialize;
@@ -10,7 +10,7 @@ use super::wire::{
     Has, HoldFrom, KeepFrom, Length, ListedSizeAnswer, ManifestAnswer, REQUEST_MAX, UploadQuery,
 };
 
-/// The query of a request about an upload: written and read again it is the same.
+/// Checks that the query of an upload request survives a round trip.
 pub(crate) fn query(bytes: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(bytes) else { return false };
     let Ok(uri) = format!("/upload?{text}").parse::<http::Uri>() else { return false };
@@ -21,7 +21,7 @@ pub(crate) fn query(bytes: &[u8]) -> bool {
     true
 }
 
-/// A JSON body, read as each kind of question and answer: written and read again it is the same.
+/// Parses a JSON body as each request and response type, and checks that it survives a round trip.
 pub(crate) fn body(bytes: &[u8]) -> bool {
     let stable = [
         is_stable::<Confirm>(bytes),
@@ -42,7 +42,7 @@ pub(crate) fn body(bytes: &[u8]) -> bool {
     if let Ok(fault) = serde_json::from_slice::<Fault>(bytes) {
         assert!(!fault.status().is_success());
     }
-    // The longest question fits the limit of a body.
+    // The largest request fits within the body limit.
     if let Ok(question) = serde_json::from_slice::<Confirm>(bytes) {
         let one = serde_json::to_vec(&question).map_or(0, |text| text.len());
         assert!(question.digests.len() > CONFIRM_MAX || one <= REQUEST_MAX);
@@ -50,7 +50,7 @@ pub(crate) fn body(bytes: &[u8]) -> bool {
     stable.contains(&true)
 }
 
-/// A manifest behind the line that describes it: written and read again it is the same.
+/// Checks that a manifest response, a header line followed by the manifest, survives a round trip.
 pub(crate) fn manifest(bytes: &[u8]) -> bool {
     let body = bytes::Bytes::copy_from_slice(bytes);
     let Some((told, manifest)) = ManifestAnswer::read(&body) else { return false };
@@ -68,7 +68,7 @@ fn is_stable<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> bool {
     true
 }
 
-/// A `Range` after a blob's size in eight bytes: what is served lies within the blob.
+/// Checks that a parsed `Range` lies within the blob. The input is an 8-byte size followed by the header.
 pub(crate) fn range(bytes: &[u8]) -> bool {
     let Some((size, header)) = bytes.split_first_chunk::<8>() else { return false };
     let (size, Ok(header)) = (u64::from_be_bytes(*size), std::str::from_utf8(header)) else { return false };

@@ -1,4 +1,4 @@
-//! Questions to other nodes about manifests and lists of upstream registries.
+//! Requests to peers for the manifests and lists of upstream registries.
 
 use std::time::Duration;
 
@@ -14,16 +14,16 @@ use super::wire::{
 use super::{PeerBlobs, PeerError};
 use crate::blobs::peers::wire::KnownLogins;
 
-/// How long the bytes of a manifest or a list may take once the answer has begun.
+/// The timeout for the body of a manifest or list, once the response has started.
 const ARRIVES: Duration = Duration::from_secs(10);
 
 impl PeerBlobs {
-    /// Makes `node` ask the upstream for a manifest, on behalf of the whole cluster. Its bytes come too if
-    /// they were asked for and are not here. Waits at most `limit`, and no longer than the node lives.
+    /// Asks `node` to fetch a manifest from the upstream for the whole cluster. The response includes the content
+    /// if it was requested and this node lacks it. Waits for at most `limit`, and only while the node is reachable.
     ///
     /// # Errors
-    /// [`Fault::Upstream`](super::wire::Fault::Upstream) when the upstream does not give it; any other when
-    /// the node itself failed.
+    /// [`Fault::Upstream`](super::wire::Fault::Upstream) if the upstream does not provide the manifest. Any other
+    /// error means that the node itself failed.
     pub async fn manifest(
         &self,
         node: NodeId,
@@ -36,12 +36,12 @@ impl PeerBlobs {
         if is_right { Ok((answer, bytes)) } else { Err(garbled(node, "manifest digest mismatch")) }
     }
 
-    /// Makes `node` ask the upstream for a list, on behalf of the whole cluster. Waits at most `limit`, and
-    /// no longer than the node lives.
+    /// Asks `node` to fetch a list from the upstream for the whole cluster. Waits for at most `limit`, and only
+    /// while the node is reachable.
     ///
     /// # Errors
-    /// [`Fault::Upstream`](super::wire::Fault::Upstream) when the upstream does not give it; any other when
-    /// the node itself failed, or is too old to know the question.
+    /// [`Fault::Upstream`](super::wire::Fault::Upstream) if the upstream does not provide the list. Any other error
+    /// means that the node itself failed, or that its version does not support the request.
     pub async fn list(
         &self,
         node: NodeId,
@@ -64,11 +64,11 @@ impl PeerBlobs {
         self.watched(node, ARRIVES, read).await?.map_err(|error| garbled(node, error))
     }
 
-    /// The size of a blob, if a manifest of the repository lists it that `node` served lately. `for_user` is
-    /// as in [`Wanted`](super::Wanted).
+    /// Returns the size of a blob, if `node` recently served a manifest of the repository that lists it. For
+    /// `for_user`, see [`CachedBlobRequest`](super::CachedBlobRequest).
     ///
     /// # Errors
-    /// It did not answer.
+    /// The node did not respond.
     pub async fn size_if_listed(
         &self,
         node: NodeId,
@@ -81,10 +81,10 @@ impl PeerBlobs {
         Ok(answer.size)
     }
 
-    /// The registries and repositories for which there ever were credentials, as far as `node` knows.
+    /// Returns the registries and repositories that have ever had credentials, as far as `node` knows.
     ///
     /// # Errors
-    /// It did not answer.
+    /// The node did not respond.
     pub async fn logins(&self, node: NodeId) -> Result<KnownLogins, PeerError> {
         self.ask(node, QUICK, Request::get("/cache/logins"), Body::empty()).await
     }

@@ -2,12 +2,12 @@
 
 use std::ops::Range;
 
-/// The header's value for `range`, which is not empty.
+/// Formats a non-empty `range` as a `Range` header value.
 pub fn format(range: &Range<u64>) -> String {
     format!("bytes={}-{}", range.start, range.end - 1)
 }
 
-/// The range in a header's value, if it lies within `size`.
+/// Parses a `Range` header value. Returns `None` unless the range lies within `size`.
 pub fn parse(text: &str, size: u64) -> Option<Range<u64>> {
     let (start, last) = text.strip_prefix("bytes=")?.split_once('-')?;
     let (start, last): (u64, u64) = (start.parse().ok()?, last.parse().ok()?);

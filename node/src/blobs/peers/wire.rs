@@ -1,32 +1,31 @@
-//! The protocol between nodes about blobs and uploads, over HTTP/1.1: paths, headers, queries, JSON and
-//! errors.
+//! The HTTP/1.1 protocol for blobs and uploads between nodes: paths, headers, queries, JSON and errors.
 //!
-//! Bytes travel as bodies, everything else as small JSON. Nodes of other versions speak it too, so that what
-//! travels keeps its names.
+//! Blob data is sent as raw bodies, and everything else as small JSON messages. Nodes of other versions use the
+//! same protocol, so names on the wire must not change.
 //!
 //! ```text
-//! GET  /blob/<digest>            Range: bytes=a-b   the bytes, each chunk checked as it is read
-//! HEAD /blob/<digest>                               its size, and when it was last verified
-//! POST /blob/<digest>/hold       {sources}          hold it, fetch it if need be     → Finished
-//! POST /confirm                  {digests}          evidence for each that is held   → Confirmed
+//! GET  /blob/<digest>            Range: bytes=a-b   the data, each chunk verified as it is read
+//! HEAD /blob/<digest>                               its size and the time of its last verification
+//! POST /blob/<digest>/hold       {sources}          store it, fetching it if needed  → StoredBlob
+//! POST /confirm                  {digests}          evidence for each stored blob    → ConfirmResponse
 //! GET  /cache/blob/<digest>      Range: bytes=a-b   a cached blob, as it arrives from its upstream
-//! HEAD /cache/blob/<digest>                         its size, and whether it still arrives
-//! POST /cache/blob/<digest>/keep {sources,origin}   keep a cached copy, fetch it if need be
-//! POST /cache/manifest           {repo,reference}   ask upstream for a manifest → ManifestAnswer, bytes
-//! POST /cache/list               {repo,list}        ask upstream for a list     → ListAnswer, bytes
-//! POST /cache/lists              {repo,blob}        is it listed by a manifest that was served lately?
-//! POST /cache/has                {digests,repo}     which of them are on the disk, cached or durable
-//! GET  /cache/logins                                for which upstreams there ever were credentials
-//! POST /upload                   ?hint              begin an upload with this home   → Claimed
-//! POST /upload/claim             ?takeover,closing  are you its home? or become it   → Claimed
-//! GET  /upload                                      bring its mirrors level          → Claimed
-//! PATCH /upload                  ?at                append at the home               → Claimed
-//! POST /upload/hold              ?digest,at         append the rest and hold it all  → Finished
-//! DELETE /upload                                    end it, here and on its mirrors
-//! POST /mirror                   ?reset             become a mirror of an upload     → Length
-//! PATCH /mirror                  ?at                append at the mirror             → Length
-//! POST /mirror/hold              ?digest,length,at  append the rest, if any; hold it → Finished
-//! DELETE /mirror                                    drop it
+//! HEAD /cache/blob/<digest>                         its size, and whether it is still downloading
+//! POST /cache/blob/<digest>/keep {sources,origin}   cache it, fetching it if needed
+//! POST /cache/manifest           {repo,reference}   fetch an upstream manifest → ManifestResponse, bytes
+//! POST /cache/list               {repo,list}        fetch an upstream list     → ListResponse, bytes
+//! POST /cache/lists              {repo,blob}        does a recently served manifest list it?
+//! POST /cache/has                {digests,repo}     which of them are on disk, cached or durable
+//! GET  /cache/logins                                the upstreams that have ever had credentials
+//! POST /upload                   ?hint              start an upload as coordinator   → UploadStatus
+//! POST /upload/claim             ?takeover,closing  confirm or become coordinator    → UploadStatus
+//! GET  /upload                                      sync its upload replicas         → UploadStatus
+//! PATCH /upload                  ?at                append at the coordinator        → UploadStatus
+//! POST /upload/hold              ?digest,at         append the rest and store it     → StoredBlob
+//! DELETE /upload                                    cancel it, also on its replicas
+//! POST /mirror                   ?reset             become an upload replica         → ReplicaLength
+//! PATCH /mirror                  ?at                append at the replica            → ReplicaLength
+//! POST /mirror/hold              ?digest,length,at  append any rest and store it     → StoredBlob
+//! DELETE /mirror                                    discard it
 //! ```
 
 mod fault;
@@ -41,115 +40,114 @@ pub use pulled::{
     ManifestAnswer, PULLED_MAX,
 };
 
-/// The sealed ticket of the upload that a request is about.
+/// The header with the sealed ticket of the upload.
 pub const TICKET: &str = "trow-upload";
 /// The repository that the ticket was sealed for.
 pub const REPO: &str = "trow-repo";
-/// The size of the whole blob in bytes, on every reply that is about one.
+/// The header with the size of the whole blob in bytes, in every response about a blob.
 pub const SIZE: &str = "trow-size";
-/// On a request for a cached blob: give what is there, and fetch nothing.
+/// Request header for a cached blob: serve it only if it is present, and fetch nothing.
 pub const ONLY_THERE: &str = "trow-only-there";
-/// On a request about a cached blob: the asker knows that its repository is for known users only.
+/// Request header for a cached blob: the sender knows that the repository requires authentication.
 pub const FOR_USER: &str = "trow-for-user";
-/// On a reply to `HEAD` about a cached blob: it is still being fetched from the upstream.
+/// `HEAD` response header for a cached blob: it is still being fetched from the upstream.
 pub const ARRIVING: &str = "trow-arriving";
-/// On a reply with bytes of a cached blob: the repository that its upstream gave it under, if that is known.
+/// `GET` response header for a cached blob: the repository that it was fetched from upstream, if known.
 pub const ORIGIN: &str = "trow-origin";
-/// When a blob was last verified, in ms since 1970, on a reply to `HEAD`.
+/// `HEAD` response header: the time of the last verification, in milliseconds since the Unix epoch.
 pub const VERIFIED_AT: &str = "trow-verified-at";
-/// Most digests in one `POST /confirm`.
+/// The maximum number of digests in one `POST /confirm`.
 pub const CONFIRM_MAX: usize = 1000;
-/// Largest JSON body of a request, in bytes: [`CONFIRM_MAX`] long digests fit.
+/// The maximum size of a JSON request body, in bytes. It fits [`CONFIRM_MAX`] of the longest digests.
 pub const REQUEST_MAX: usize = 256 << 10;
-/// Largest JSON body of a reply, in bytes.
+/// The maximum size of a JSON response body, in bytes.
 pub const REPLY_MAX: usize = 1 << 20;
 
-/// `POST /confirm`: which of these are held?
+/// `POST /confirm`: requests evidence for these blobs.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Confirm {
     /// At most [`CONFIRM_MAX`].
     pub digests: Vec<Digest>,
 }
 
-/// The answer, in the same order.
+/// The response to a [`ConfirmRequest`], in the order of its digests.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Confirmed {
-    /// The store generation in which each was acknowledged; `None` when it is not held.
+    /// The store generation in which each blob was confirmed, or `None` if it is not stored.
     pub held: Vec<Option<Generation>>,
 }
 
-/// `POST /blob/<digest>/hold`: hold it durably.
+/// `POST /blob/<digest>/hold`: requests a durable replica.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct HoldFrom {
-    /// Nodes that hold it, best first.
+    /// The nodes that store the blob, in order of preference.
     pub sources: Vec<NodeId>,
 }
 
-/// `POST /cache/blob/<digest>/keep`: keep a cached copy.
+/// `POST /cache/blob/<digest>/keep`: requests a cached replica.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct KeepFrom {
-    /// Nodes that have it.
+    /// The nodes that have the blob.
     pub sources: Vec<NodeId>,
-    /// The repository that its upstream gave it under, if that is known.
+    /// The repository that the blob was fetched from upstream, if known.
     #[serde(default)]
     pub origin: Option<RepoName>,
-    /// That repository is for known users only. A node that takes it for everybody's keeps no copy then.
+    /// Whether that repository requires authentication. If so, a node that treats it as public caches nothing.
     #[serde(default)]
     pub for_user: bool,
 }
 
-/// What a home says of an upload.
+/// The status of an upload, as reported by its coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claimed {
-    /// The sealed ticket to go on with.
+    /// The sealed ticket for the next request.
     pub ticket: String,
-    /// Bytes that the home has.
+    /// The number of bytes that the coordinator has.
     pub length: u64,
-    /// The bytes are held already; nothing can be appended.
+    /// Whether the blob is already stored, so that nothing can be appended.
     pub closed: bool,
 }
 
-/// What a mirror says of an upload.
+/// The status of an upload, as reported by an upload replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Length {
-    /// Bytes that it has.
+    /// The number of bytes that the replica has.
     pub length: u64,
 }
 
-/// A blob is held.
+/// A durably stored blob.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finished {
     /// Its size in bytes.
     pub size: u64,
-    /// By which nodes.
+    /// The evidence of the nodes that store it.
     pub evidence: Vec<Evidence>,
 }
 
-/// The query of all upload requests; each uses what it needs.
+/// The query parameters of all upload requests. Each request uses a subset.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct UploadQuery {
-    /// The offset that the body begins at.
+    /// The offset at which the body starts.
     pub at: Option<u64>,
-    /// How many bytes there must be.
+    /// The expected total length.
     pub length: Option<u64>,
     /// The digest that the content must have.
     pub digest: Option<Digest>,
     /// The algorithm of the digest that will close the upload.
     pub hint: Option<Hint>,
-    /// Become the home, since the ticket's home does not answer.
+    /// Take over as coordinator, because the ticket's coordinator is unresponsive.
     #[serde(default)]
     pub takeover: bool,
-    /// This is for the last request of the upload, which may come with a ticket from before the last
-    /// takeover.
+    /// This is for the final request of the upload, whose ticket may predate the last takeover.
     #[serde(default)]
     pub closing: bool,
-    /// Begin from nothing, whatever the mirror has.
+    /// Discard the upload replica's data and start from offset zero.
     #[serde(default)]
     pub reset: bool,
 }
 
 impl UploadQuery {
-    /// The query string; every value is plain text.
+    /// Encodes the query string. No value needs escaping.
     pub fn encode(&self) -> String {
         let mut parts = Vec::new();
         let mut number = |name: &str, value: Option<u64>| {

@@ -1,9 +1,8 @@
-//! One unbroken body of a blob from several sources: where one of them ends, the next goes on.
+//! Streams a blob from several sources, resuming from the next one when a source fails.
 //!
-//! The cluster's own blobs and those of other registries are both read with it. Always holds: bytes come in
-//! order and none twice. A whole blob that other nodes send is hashed on its way, and its last piece is given
-//! only when all of it has the digest, so that wrong bytes end in an error. A range cannot be hashed and
-//! rests on the checks of the node that sends it.
+//! Both pushed and cached blobs are read this way. Invariant: each byte is returned once, in order. A whole blob
+//! from peers is hashed as it streams, and its last piece is withheld until the digest matches, so corrupt data
+//! ends in an error. A range cannot be hashed and relies on the sending node's verification.
 
 use std::io;
 use std::ops::Range;
@@ -17,46 +16,46 @@ use trow_raft_types::{Digest, Hasher, NodeId};
 
 use crate::blobs::store::SMALL;
 
-/// Somebody who sends the bytes that were asked for.
+/// An open stream of the requested bytes.
 pub struct Source {
-    /// The node that sends them.
+    /// The sending node.
     pub node: NodeId,
     /// The bytes.
     pub body: ByteStream,
-    /// They were checked before, or the last of them come only once all are checked.
+    /// Whether the data is already verified, or its end is withheld until all of it is.
     pub is_checked: bool,
-    /// After an error another source may go on. False where the error can mean that earlier bytes were wrong,
-    /// and nobody hashes them here.
+    /// Whether another source may continue after an error. False if the error can mean that earlier bytes were
+    /// corrupt and this reader does not hash them.
     pub may_resume: bool,
 }
 
-/// A source that ended before it had sent everything.
+/// A source that ended before it had sent all requested bytes.
 pub struct Broken {
-    /// The node that sent it.
+    /// The sending node.
     pub node: NodeId,
-    /// The first byte that is missing.
+    /// The offset of the first missing byte.
     pub at: u64,
-    /// It sent something before.
+    /// Whether the source sent any bytes.
     pub gave_bytes: bool,
-    /// What happened.
+    /// The cause.
     pub why: String,
 }
 
-/// Where the bytes of one blob can be had.
+/// The sources from which one blob can be read.
 pub trait Sources: Send + 'static {
-    /// Opens the next source for the bytes `range`.
+    /// Opens the next source for `range`.
     ///
     /// # Errors
-    /// Nobody sends them, which ends the body.
+    /// No source is left. This ends the stream.
     fn open(&mut self, range: Range<u64>) -> impl Future<Output = io::Result<Source>> + Send;
 
-    /// Hears that a source broke off.
+    /// Called when a source is interrupted.
     ///
     /// # Errors
-    /// No further one is to be tried, which ends the body.
+    /// No further source should be tried. This ends the stream.
     fn broke_off(&mut self, source: Broken) -> io::Result<()>;
 
-    /// Takes all bytes of a small blob that came from other nodes and has its digest.
+    /// Called with a complete small blob that came from peers and matches its digest.
     fn keep_small(&mut self, blob: Bytes);
 }
 
@@ -65,26 +64,26 @@ pub struct ResumingReader<S> {
     sources: S,
     digest: Digest,
     size: u64,
-    /// The next byte, and the one after the last.
+    /// The offset of the next byte, and the exclusive end of the range.
     at: u64,
     end: u64,
     current: Option<Current>,
-    /// Of all bytes so far, when the whole blob is read and others send it.
+    /// The hash of the bytes so far, if the whole blob is read from peers.
     hash: Option<Hasher>,
-    /// The bytes that went into `hash`, of a small blob.
+    /// For a small blob, the bytes that were hashed.
     whole: Vec<u8>,
-    /// The nodes that sent bytes which only `hash` checks.
+    /// The nodes that sent bytes that only `hash` verifies.
     senders: Vec<NodeId>,
 }
 
 struct Current {
     source: Source,
-    /// The byte at which it began.
+    /// The offset at which the source started.
     begun: u64,
 }
 
 impl<S: Sources> ResumingReader<S> {
-    /// Of `range` of a blob of `size` bytes.
+    /// Creates a reader for `range` of a blob of `size` bytes.
     pub fn new(sources: S, digest: Digest, size: u64, range: Range<u64>) -> Self {
         let is_whole = range.start == 0 && range.end >= size;
         ResumingReader {
@@ -100,16 +99,16 @@ impl<S: Sources> ResumingReader<S> {
         }
     }
 
-    /// Begins with a source that was opened already.
+    /// Sets an already opened source as the first one.
     pub fn starting_with(mut self, source: Source) -> Self {
         self.current = Some(Current { source, begun: self.at });
         self
     }
 
-    /// The next bytes, `None` after the last.
+    /// Returns the next bytes, or `None` at the end.
     ///
     /// # Errors
-    /// Nobody sends the rest, or the bytes do not have the digest.
+    /// No source provides the rest, or the data does not match the digest.
     pub async fn next(&mut self) -> io::Result<Option<Bytes>> {
         // An empty blob needs no source.
         while self.at < self.end {
@@ -139,7 +138,7 @@ impl<S: Sources> ResumingReader<S> {
         Ok(None)
     }
 
-    /// What is left, as a stream. It is read after the request's handler returned, but still on its behalf.
+    /// Converts the rest into a stream. It outlives the request handler, but keeps the request's ID and span.
     pub fn into_stream(self) -> ByteStream {
         let (id, span) = (request_id::current(), tracing::Span::current());
         Box::pin(stream::try_unfold(self, move |mut reader| {
@@ -151,12 +150,12 @@ impl<S: Sources> ResumingReader<S> {
         }))
     }
 
-    /// Hashes what others send, and refuses the last piece when the whole does not have the digest.
+    /// Hashes data from peers, and fails on the last piece if the blob does not match the digest.
     fn check(&mut self, source: &Source, bytes: &Bytes) -> io::Result<()> {
         let are_first = self.at == bytes.len() as u64;
         if source.is_checked && are_first {
-            // Hashing every read of the local disk would cost too much. Should another node go on from here,
-            // its part rests on its own checks.
+            // Hashing every local read would be too expensive. If a peer takes over, its part relies on that
+            // peer's own verification.
             self.hash = None;
         }
         let Some(hash) = &mut self.hash else { return Ok(()) };

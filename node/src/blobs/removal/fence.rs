@@ -1,4 +1,4 @@
-//! Fencing the store: beginning a new generation, so that earlier evidence for its blobs is void.
+//! Fences the store by starting a new generation, which invalidates all earlier evidence for its blobs.
 
 use std::time::Duration;
 
@@ -13,9 +13,9 @@ use crate::blobs::AgreedState;
 use crate::blobs::simulation::clock::timeout;
 use crate::blobs::store::Store;
 
-/// How long it may take until an agreed fence is applied here.
+/// The timeout for applying a committed fence on this node.
 const APPLY_MAX: Duration = Duration::from_secs(10);
-/// After so many acknowledged blobs a new generation is begun, since the store keeps a list of them in memory.
+/// The number of acknowledged blobs that triggers a new generation, because the store tracks them in memory.
 const ACKNOWLEDGED_MAX: usize = 50_000;
 
 /// Fences one store. Cheap to clone.
@@ -26,12 +26,12 @@ pub struct Fence {
 }
 
 impl Fence {
-    /// For the store of this node.
+    /// Creates the fence for this node's store.
     pub fn new(store: Store, state: AgreedState) -> Fence {
         Fence { store, state }
     }
 
-    /// Whether the store is in another generation than the state says, or its generation has grown too large.
+    /// Returns whether the store's generation differs from the metadata's, or has too many acknowledged blobs.
     pub(super) fn is_needed(&self) -> bool {
         let member = (self.state.view)().and_then(|view| view.member(self.state.me)).ok().flatten();
         member.is_some_and(|member| {
@@ -40,10 +40,10 @@ impl Fence {
         })
     }
 
-    /// Begins a new generation. It is agreed on, and applied here, when this returns.
+    /// Starts a new generation, and waits until it is committed and applied on this node.
     ///
     /// # Errors
-    /// See [`RemovalError`]. The store stays in its generation then.
+    /// See [`RemovalError`]. The store keeps its current generation.
     pub async fn raise(&self) -> Result<(), RemovalError> {
         let me = self.state.me;
         let member = (self.state.view)()?.member(me)?.ok_or(RemovalError::NotMember)?;

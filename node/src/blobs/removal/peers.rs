@@ -19,7 +19,7 @@ use crate::blobs::peers::answer::only_peers;
 use crate::blobs::peers::wire::Fault;
 use crate::blobs::peers::{PeerBlobs, PeerError};
 
-/// How long a member may take to report, and to delete and report.
+/// The timeouts for a member's report, without and with deletion.
 const REPORT: Duration = Duration::from_secs(6);
 const DELETE: Duration = Duration::from_secs(20);
 
@@ -27,7 +27,7 @@ const DELETE: Duration = Duration::from_secs(20);
 pub type AskMembers =
     Arc<dyn Fn(Method) -> BoxFuture<'static, Result<Vec<MemberFiles>, StateError>> + Send + Sync>;
 
-/// Asks `removal` for this node, and the others through `peers`.
+/// Returns a callback that queries `removal` for this node, and the other members through `peers`.
 pub fn ask_members(removal: Removal, peers: PeerBlobs) -> AskMembers {
     Arc::new(move |method| {
         let (removal, peers) = (removal.clone(), peers.clone());
@@ -61,7 +61,7 @@ async fn ask(
     MemberFiles { id: member.id.to_string(), name: member.name, files: report.and_then(Result::ok), too_old }
 }
 
-/// The routes for the peer listener.
+/// Returns the routes for the peer listener.
 pub fn router(removal: Removal) -> Router {
     let routes = Router::new().route("/gc/files/{index}", get(answer).post(answer));
     routes.with_state(removal).route_layer(middleware::from_fn(only_peers))

@@ -1,6 +1,6 @@
-//! Drops every trace of purged images from this node, and tells the cluster.
+//! Removes all traces of purged images from this node, and reports completion to the cluster.
 //!
-//! Unlike other blobs theirs go at the first fence, also if they are cached, and from the quarantine too.
+//! Unlike other blobs, purged blobs are deleted after the first fence, even if they are cached or quarantined.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,14 +15,14 @@ use super::{Fence, RETRY, RemovalError};
 use crate::blobs::AgreedState;
 use crate::blobs::store::{Purged, Store, blocking};
 
-/// How often the state is looked at.
+/// The interval at which the metadata is checked for purges.
 const LOOK: Duration = Duration::from_millis(250);
 
-/// Drops the manifests that were purged up to a log index, wherever this node has them outside of the state. An error
-/// says why they may be left.
+/// Removes the manifests purged up to a log index from everywhere on this node outside the metadata store. An
+/// error describes why some may remain.
 pub type Forget = Arc<dyn Fn(u64) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
-/// Carries out each purge. Never returns.
+/// Executes each purge. Never returns.
 pub(super) async fn run(store: &Store, state: &AgreedState, fence: &Fence, forget: Option<&Forget>) {
     store.indexed().await;
     let mut pause = LOOK;
@@ -37,7 +37,7 @@ pub(super) async fn run(store: &Store, state: &AgreedState, fence: &Fence, forge
     }
 }
 
-/// A blob that was pushed again since stays. Returns why something is left to the next call, if anything is.
+/// Removes purged blobs, except those pushed again since. Returns the reason if work remains for the next call.
 async fn remove(
     store: &Store,
     state: &AgreedState,

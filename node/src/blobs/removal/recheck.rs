@@ -1,6 +1,7 @@
-//! Looks again at files that were unreadable or quarantined, since the fault may have been transient.
+//! Rechecks unreadable and quarantined files, because the fault may have been transient.
 //!
-//! An intact file is put back into service. A quarantined file is kept for `gc.grace`, and then deleted with evidence.
+//! An intact file is put back into service. A quarantined file is kept for `gc.grace`, and then deleted with
+//! evidence.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use super::worklist::Portion;
 use super::{Removal, RemovalError};
 use crate::blobs::store::blocking;
 
-/// How often the lists are looked at, and the pause before the first retry.
+/// The interval at which the lists are checked, and the delay before the first retry.
 const LOOK: Duration = Duration::from_secs(1);
 /// The longest pause between two reads of an unreadable file.
 const UNREADABLE_MAX: Duration = Duration::from_secs(30);
@@ -23,12 +24,13 @@ const CORRUPT_MAX: Duration = Duration::from_secs(3600);
 /// The pause after a failed read, which spares a failing disk.
 const AFTER_ERROR: Duration = Duration::from_millis(20);
 
-/// When each blob is tried next, and the pause before that.
+/// The time of each blob's next attempt, and its current backoff.
 #[derive(Default)]
 struct Backoff(BTreeMap<Digest, (Instant, Duration)>);
 
 impl Backoff {
-    /// Returns those of `digests` that are due, and forgets all other blobs. New ones are due after [`LOOK`].
+    /// Returns the `digests` that are due, and stops tracking all other blobs. New ones are due after
+    /// [`POLL_INTERVAL`].
     fn due(&mut self, digests: impl IntoIterator<Item = Digest>) -> Vec<Digest> {
         let now = Instant::now();
         let schedule = |digest| (digest, self.0.get(&digest).copied().unwrap_or((now + LOOK, LOOK)));
@@ -45,7 +47,7 @@ impl Backoff {
 }
 
 impl Removal {
-    /// Never returns.
+    /// Retries unreadable files and restores quarantined ones. Never returns.
     pub(super) async fn recheck(&self) {
         self.store.indexed().await;
         tokio::join!(self.retry_unreadable(), self.restore_quarantined());
@@ -100,7 +102,8 @@ impl Removal {
         }
     }
 
-    /// The blobs that the metadata lists, and that this node has only in quarantine. Records unlisted ones as unknown. Blocks.
+    /// Returns the blobs that the metadata lists and that this node has only in quarantine. Records unlisted ones
+    /// as unknown. Blocks.
     fn needed_from_quarantine(&self) -> Result<Vec<Digest>, RemovalError> {
         self.store.reload_quarantine()?;
         let (view, mut needed, mut unlisted) = ((self.state.view)()?, Vec::new(), Vec::new());
@@ -117,14 +120,14 @@ impl Removal {
 
     /// Tells the cluster that these blobs are usable again, in case they are recorded as lost.
     async fn announce(&self, digests: &[Digest]) {
-        // Repair and removal look at them too, and retry if this fails.
+        // Repair and removal check them too, and retry if this fails.
         digests.iter().for_each(|digest| self.state.changes.touch_blob(digest));
         if let Err(err) = self.unlinker.report_lost(digests).await {
             tracing::debug!(cause = with_causes(&err), "failed to report recovered blobs");
         }
     }
 
-    /// Deletes the quarantined files of replicated blobs after the grace. Never returns.
+    /// Deletes the quarantined files of replicated blobs after the grace period. Never returns.
     pub(super) async fn expire_quarantined(&self) {
         self.store.indexed().await;
         let mut backoff = Backoff::default();

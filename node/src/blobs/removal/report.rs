@@ -1,4 +1,4 @@
-//! What this node reports to `trow gc` about its files. JSON fields are only ever added.
+//! This node's report on its files for `trow gc`. JSON fields may only be added.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,7 +29,7 @@ pub(super) enum Task {
     Scan,
 }
 
-/// What the parts of removal share for reports.
+/// State that the removal tasks share for reports.
 #[derive(Default)]
 pub(super) struct Progress {
     errors: Mutex<BTreeMap<Task, String>>,
@@ -71,7 +71,7 @@ impl Removal {
         }
     }
 
-    /// The files of collected and purged blobs that are still here. Blocks.
+    /// Counts the remaining files of collected and purged blobs. Blocks.
     pub(super) fn pending(&self) -> Result<FileCount, StateError> {
         let (view, mut pending) = ((self.state.view)()?, FileCount::default());
         let collected = self.state.collected.all(&view).into_iter().map(|blob| blob.digest);
@@ -103,7 +103,8 @@ impl Removal {
         *next = (took > WAIT / 4).then(|| Instant::now() + RESTS * took);
     }
 
-    /// Records how the last attempt of a task ended. Only errors of the disk are kept: the status shows a lost quorum anyway.
+    /// Records the outcome of a task's last attempt. Only disk errors are kept, because the status already shows a
+    /// lost quorum.
     pub(super) fn note_outcome(&self, task: Task, error: Option<&RemovalError>) {
         let mut errors = self.progress.errors();
         match error {

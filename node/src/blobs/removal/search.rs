@@ -1,6 +1,6 @@
-//! Finds the files that may be deleted, and records those that the metadata does not list. Everything here blocks.
+//! Finds the files that may be deleted, and records those that the metadata does not list. All functions block.
 //!
-//! This only selects candidates. `store/delete.rs` decides.
+//! This module only selects candidates. `store/delete.rs` makes the decision.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -30,15 +30,16 @@ pub(super) struct Removable {
     pub(super) acknowledged: Vec<Digest>,
 }
 
-/// For each partition that this node need not keep, the log index of the change of owners after which it was searched.
+/// For each partition that this node no longer needs, the log index of the reassignment that it was last
+/// searched for.
 ///
-/// Whether it was kept at the last look is not enough: a partition may come and go between two looks, and leave its blobs.
+/// A flag would not be enough: a partition may be assigned and removed between two checks, leaving its blobs.
 #[derive(Default)]
 pub(super) struct Searched(HashMap<PartitionId, u64>);
 
 impl Search {
-    /// Adds to the worklist what may be removable after the state changed. A partition is added only if this node need not
-    /// keep its blobs any more.
+    /// Adds the blobs that a metadata change may have made removable to the worklist. A partition is added only if
+    /// this node no longer needs its blobs.
     pub(super) fn add_changes(
         &self,
         news: &ChangeSet,
@@ -48,7 +49,7 @@ impl Search {
         let view = (self.state.view)()?;
         let mut found = Removable::default();
         for digest in news.blobs.iter().filter(|digest| self.exists(digest)) {
-            // Collected blobs are in a list of their own.
+            // Collected blobs are tracked in a separate list.
             if view.blob(digest)?.is_some() {
                 self.look_at(&view, digest, &mut found)?;
             }
@@ -71,10 +72,10 @@ impl Search {
         Ok(())
     }
 
-    /// Looks at all blobs of a portion that are here.
+    /// Classifies all local blobs of a batch.
     pub(super) fn look(&self, portion: &Portion) -> Result<Removable, RemovalError> {
         let mut found = Removable::default();
-        // A new view for each portion: as long as one exists, the state's file cannot reuse old pages.
+        // Take a new view for each batch, because an open view prevents the metadata store from reusing pages.
         let view = (self.state.view)()?;
         let digests: BTreeSet<Digest> = match portion {
             Portion::Blobs(digests) => digests.iter().copied().filter(|digest| self.exists(digest)).collect(),
@@ -92,7 +93,7 @@ impl Search {
         Ok(found)
     }
 
-    /// Whether the blob has a file here, possibly in quarantine.
+    /// Returns whether the blob has a local file, possibly in quarantine.
     pub(super) fn exists(&self, digest: &Digest) -> bool {
         self.store.has(digest).is_some() || self.store.quarantine().contains(digest)
     }
@@ -105,7 +106,7 @@ impl Search {
                 found.candidates.push(*digest);
             }
         } else if store.cached().contains(digest) {
-            // Eviction is responsible for it.
+            // Cache eviction handles it.
         } else if self.state.collected.contains(view, digest) && !store.keeps_collected() {
             unknown.remove(digest);
             let acknowledged = store.ledger().acknowledged(digest);

@@ -16,9 +16,9 @@ use crate::proxy::eviction::pinned;
 use trow_api_admin::text::with_causes;
 use trow_api_admin::types::gc::DeletedFiles;
 
-/// The first and the longest step by which files age. A restart loses the current step, so the first ones are short.
+/// The initial and maximum step by which files age. A restart loses the current step, so the first are short.
 const STEP: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(60));
-/// How long one request deletes files. The client then sends another.
+/// The time that one request may spend deleting files. The client then sends another.
 const REQUEST: Duration = Duration::from_secs(5);
 
 /// Why unknown files are deleted.
@@ -29,7 +29,7 @@ enum Trigger {
 }
 
 impl Removal {
-    /// Never returns.
+    /// Ages unknown files and deletes the expired ones. Never returns.
     pub(in crate::blobs) async fn expire_unknown(&self) {
         self.store.indexed().await;
         let longest = (self.grace / 16).clamp(STEP.0, STEP.1);
@@ -39,7 +39,7 @@ impl Removal {
                 (step, retry) = (STEP.0, RETRY.0);
             }
             sleep(step).await;
-            // Only the planned step counts, and only with a quorum: a freeze or an outage does not use up the grace.
+            // Count only the planned step, and only with a quorum, so that a freeze or outage does not use up the grace.
             if !(self.state.confirmed)().await.is_ok_and(|view| self.store.unknown().belongs_to(&view)) {
                 continue;
             }
@@ -62,7 +62,7 @@ impl Removal {
         }
     }
 
-    /// Deletes the files whose grace has expired, and returns how many of them are left.
+    /// Deletes the files whose grace period has expired, and returns how many of them remain.
     pub(super) async fn delete_expired(&self) -> Result<usize, RemovalError> {
         let expired = self.store.unknown().expired(self.grace);
         let mut deleted = DeletedFiles::default();
@@ -70,8 +70,8 @@ impl Removal {
         Ok(expired.iter().filter(|digest| self.store.unknown().contains(digest)).count())
     }
 
-    /// Deletes abandoned uploads, unknown files, and quarantined files of replicated blobs, whatever their age.
-    /// Stops after [`REQUEST`].
+    /// Deletes abandoned uploads, unknown files, and quarantined files of replicated blobs, regardless of age.
+    /// Stops after [`REQUEST_BUDGET`].
     pub(super) async fn delete_now(&self, deleted: &mut DeletedFiles) -> Result<(), RemovalError> {
         let store = self.store.clone();
         deleted.uploads = blocking(move || store.space().drop_abandoned_uploads(&|| true)).await;
@@ -109,7 +109,7 @@ impl Removal {
             if matches!(trigger, Trigger::Requested { until } if until <= Instant::now()) {
                 break;
             }
-            // One file that cannot be deleted does not hold up the others.
+            // A file that cannot be deleted does not block the others.
             failed = self.delete_one(digest, trigger, &pinned, total).await.err().or(failed);
         }
         if total.unknown.files > 0 {

@@ -14,7 +14,8 @@ use crate::blobs::AgreedState;
 use crate::blobs::other_nodes::OtherNodes;
 use crate::blobs::store::{Deleted, SMALL, Store, StoreError};
 
-/// A replica that was verified so recently is not read again, unless it is the only one. This spares the replicas of a push.
+/// A replica verified within this time, such as a freshly pushed one, is not read again unless it is the only
+/// one.
 const RECENT: Duration = Duration::from_secs(30);
 /// Outdated confirmations are renewed for this many blobs at a time, few enough to delete before the owners fence again.
 const RENEWAL: usize = 16;
@@ -31,9 +32,9 @@ pub(super) struct Unlinker {
 }
 
 impl Unlinker {
-    /// Deletes the blobs that were collected or are surplus, and returns them. The store must have been fenced.
+    /// Deletes the collected or surplus blobs and returns them. The store must have been fenced.
     ///
-    /// A file that cannot be deleted does not hold up the others. Its error is left in `failed`.
+    /// A file that cannot be deleted does not block the others. Its error is stored in `failed`.
     pub(super) async fn unlink(
         &self,
         digests: &[Digest],
@@ -76,7 +77,7 @@ impl Unlinker {
             self.discard_unverified(&[*digest], &mut confirmed).await?;
         }
         let mut confirmed = confirmed.remove(digest).unwrap_or_default();
-        // This disk has returned wrong bytes before, so its replica counts only after a complete read.
+        // This disk has returned corrupt data before, so its replica counts only after a full verification.
         if let Ok(Some(true)) = self.store.verify_paced(digest, |_| async {}).await {
             confirmed.extend(self.store.confirm(digest).await?.map(|held| held.evidence(state.me)));
         }
@@ -84,7 +85,7 @@ impl Unlinker {
         Ok(deleted.await?.quarantined)
     }
 
-    /// Fresh evidence of the other owners for each blob that the state knows.
+    /// Requests fresh evidence from the other owners for each blob that the metadata lists.
     async fn ask_owners(&self, digests: &[Digest]) -> Result<Confirmations, RemovalError> {
         let mut questions: HashMap<NodeId, Vec<Digest>> = HashMap::new();
         {
@@ -128,7 +129,7 @@ impl Unlinker {
         Ok(())
     }
 
-    /// Asks each node about its digests, and adds the confirmations to `confirmed`.
+    /// Requests evidence from each node for its digests, and adds it to `confirmed`.
     async fn confirm(&self, questions: HashMap<NodeId, Vec<Digest>>, confirmed: &mut Confirmations) {
         for (node, answers) in self.others.confirm_all(questions).await {
             if answers.is_empty() {
@@ -200,8 +201,8 @@ impl Unlinker {
         hasher.finish() == digest
     }
 
-    /// Tells the cluster about blobs that count as lost but are here, as on a node that was away for long. The owners fetch
-    /// them then.
+    /// Reports blobs that are marked as lost but exist on this node, for example after a long outage. Their owners
+    /// then fetch them.
     pub(super) async fn report_lost(&self, digests: &[Digest]) -> Result<(), RemovalError> {
         let mut blobs = Vec::new();
         for digest in digests {

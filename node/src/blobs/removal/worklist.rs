@@ -1,13 +1,12 @@
-//! Which blobs removal has to look at.
+//! The blobs that removal has to check.
 //!
-//! The list does not grow with the number of blobs: beyond [`BLOBS_MAX`] it has only the buckets that they are in, where
-//! they are found again.
+//! The list has a bounded size. Beyond [`BLOBS_MAX`], it records only the blobs' buckets, which are rescanned.
 
 use std::collections::BTreeSet;
 
 use trow_raft_types::Digest;
 
-/// How many single blobs the list has.
+/// The maximum number of individual blobs in the list.
 pub(super) const BLOBS_MAX: usize = 4096;
 
 /// Blobs that may be removable, and buckets that may have such blobs.
@@ -17,17 +16,17 @@ pub struct Worklist {
     buckets: BTreeSet<u8>,
 }
 
-/// What is looked at in one go.
+/// A batch of blobs that are checked together.
 #[derive(Clone, Debug)]
 pub(super) enum Portion {
-    /// Single blobs.
+    /// Individual blobs.
     Blobs(Vec<Digest>),
     /// All blobs of a bucket.
     Bucket(u8),
 }
 
 impl Worklist {
-    /// All blobs of the store.
+    /// Returns a worklist that covers the whole store.
     pub fn all() -> Worklist {
         Worklist { blobs: BTreeSet::new(), buckets: (0..=u8::MAX).collect() }
     }
@@ -61,7 +60,7 @@ impl Worklist {
         other.blobs.into_iter().for_each(|digest| self.add_blob(digest));
     }
 
-    /// What to look at next. It stays in the list until [`Worklist::done`].
+    /// Returns the next batch. It remains in the list until [`Worklist::done`].
     pub(super) fn next(&self) -> Option<Portion> {
         match self.buckets.first() {
             _ if !self.blobs.is_empty() => Some(Portion::Blobs(self.blobs.iter().copied().collect())),

@@ -1,22 +1,22 @@
-//! Comparing what this node should hold with what it holds. Everything here blocks.
+//! Compares the blobs that this node should store with its files. All functions block.
 
 use trow_raft_state::{BlobRow, StateError, View};
 use trow_raft_types::{Digest, NodeId, PartitionId};
 
 use crate::blobs::store::Store;
 
-/// How many rows are read at once.
+/// The number of rows read at a time.
 const PAGE: usize = 512;
 
-/// What comparing found.
+/// The result of a comparison.
 #[derive(Debug, Default)]
 pub(super) struct Differences {
-    /// Owned and not here.
+    /// Blobs that this node owns but does not store.
     pub missing: Vec<Digest>,
-    /// Owned and here, though the state still has it as away or lost: to be settled.
+    /// Blobs that this node owns and stores, but that the metadata still marks as away or lost.
     pub unsettled: Vec<Digest>,
-    /// Partitions compared in full in which this node is not ready yet, with the index of their
-    /// last change, which was applied before the comparison began.
+    /// Fully compared partitions for which this node is not ready yet, with the log index of their last change,
+    /// which was applied before the comparison began.
     pub unready: Vec<(PartitionId, u64)>,
 }
 
@@ -53,8 +53,7 @@ pub(super) fn partition(
     Ok(())
 }
 
-/// How many blobs, and how many bytes, are missing here of the partitions that this node owns and that are
-/// not complete.
+/// Returns the number and total size of the missing blobs in this node's incomplete partitions.
 pub fn missing(store: &Store, view: &View, me: NodeId) -> Result<(u64, u64), StateError> {
     let (mut blobs, mut bytes) = (0, 0);
     for (id, partition) in PartitionId::all().zip(view.partitions()?) {
@@ -70,7 +69,7 @@ pub fn missing(store: &Store, view: &View, me: NodeId) -> Result<(u64, u64), Sta
     Ok((blobs, bytes))
 }
 
-/// The blobs without a file in a partition that this node has reported complete.
+/// Returns the blobs without a file in a partition that this node has reported complete.
 pub fn vanished(store: &Store, view: &View, me: NodeId, id: PartitionId) -> Result<Vec<Digest>, StateError> {
     let mut found = Differences::default();
     partition(store, view, me, id, &mut found)?;
@@ -78,7 +77,7 @@ pub fn vanished(store: &Store, view: &View, me: NodeId, id: PartitionId) -> Resu
     Ok(found.missing)
 }
 
-/// Shows `see` each blob of a partition.
+/// Calls `see` for each blob of a partition.
 fn each_row(view: &View, id: PartitionId, mut see: impl FnMut(&Digest, &BlobRow)) -> Result<(), StateError> {
     let mut after = None;
     loop {
@@ -99,7 +98,7 @@ fn row_of(store: &Store, digest: &Digest, row: &BlobRow, found: &mut Differences
                 found.unsettled.push(*digest);
             }
         }
-        // Nobody has a lost blob; it is looked for again when evidence of it appears.
+        // No node has a lost blob. It is fetched again once there is evidence for it.
         _ if row.lost => {}
         _ => found.missing.push(*digest),
     }

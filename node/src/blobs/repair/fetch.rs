@@ -1,4 +1,4 @@
-//! Fetching one missing blob from a node that has it.
+//! Fetches one missing blob from a peer.
 
 use std::time::Duration;
 
@@ -15,25 +15,25 @@ use crate::blobs::{AgreedState, candidates};
 /// and the record is withdrawn once it can be read.
 const UNREADABLE_MAX: Duration = Duration::from_secs(60);
 
-/// What became of a fetch.
+/// The outcome of a fetch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum FetchOutcome {
-    /// It is held now, or need not be any more.
+    /// The blob is stored, or is no longer needed.
     Done,
-    /// It was not fetched this time, though some member has it. It is tried again.
+    /// The fetch failed although a member has the blob. It will be retried.
     Failed,
-    /// Every other member said that it does not hold it, but for these, which did not answer.
+    /// These members did not respond, and all others reported that they do not have the blob.
     Unanswered(Vec<NodeId>),
-    /// Every other member said that it does not hold it.
+    /// Every other member reported that it does not have the blob.
     FoundNowhere {
-        /// The log index that was applied before they were asked.
+        /// The applied log index before the members were queried.
         seen: u64,
     },
-    /// There is no room for it.
+    /// There is not enough free space.
     NoSpace,
 }
 
-/// Fetches, verifies and holds a blob.
+/// Fetches, verifies and stores a blob.
 pub(super) async fn fetch(
     store: &Store,
     agreed: &AgreedState,
@@ -102,7 +102,7 @@ async fn from(
         limit.take(bytes.len()).await;
         staged.write(bytes).await.map_err(|err| store_failed(err.into()))?;
     }
-    // Its partition may have gone to other nodes meanwhile. Removal may have passed then, and is told to look again.
+    // The partition may have been reassigned during the fetch. Removal may already have run, so notify it again.
     let unreadable = |err: StateError| Failure::Source(err.to_string());
     let before = (agreed.view)().map_err(unreadable)?;
     if wanted(&before, agreed.me, &digest).map_err(unreadable)?.is_some() {
@@ -116,8 +116,7 @@ async fn from(
     Ok(())
 }
 
-/// Every other member in the order to ask them, and the applied index. `None` when this node need not have
-/// the blob.
+/// Returns the other members in read order and the applied index, or `None` if this node does not need the blob.
 fn sources(
     view: &View,
     me: NodeId,
@@ -129,7 +128,7 @@ fn sources(
     Ok(Some((order, view.applied()?)))
 }
 
-/// The blob and its partition, if this node must have it.
+/// Returns the blob's partition and row, if this node must store the blob.
 fn wanted(view: &View, me: NodeId, digest: &Digest) -> Result<Option<(Partition, BlobRow)>, StateError> {
     let partition = view.partition(digest.partition())?;
     let row = view.blob(digest)?.filter(|row| !row.lost && partition.owned_by(me));

@@ -1,7 +1,7 @@
-//! Finds partitions that cannot be completed, because only silent members could have their missing blobs.
+//! Finds partitions that cannot be completed because only unreachable members may have their missing blobs.
 //!
-//! A node that joins waits for its blobs, but must not wait for ever for a machine that is gone. How long it waits
-//! for a silent member is decided in `run/initial_sync.rs`.
+//! A joining node waits for its blobs, but must not wait forever for a node that is gone. `run/initial_sync.rs`
+//! decides how long it waits for an unreachable member.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,23 +10,23 @@ use trow_raft_types::{NodeId, PartitionId};
 
 use super::work::Work;
 
-/// What holds a partition up.
+/// A partition that cannot be completed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeldUp {
     /// The log index of the partition's last change, which was applied before it was compared.
     pub added_at: u64,
-    /// How many blobs are missing.
+    /// The number of missing blobs.
     pub blobs: u64,
-    /// The members that may have them, and did not answer when they were asked last.
+    /// The members that may have them and did not respond to the last request.
     pub silent: BTreeSet<NodeId>,
 }
 
-/// By partition.
+/// The blocked partitions by ID.
 pub type AllHeldUp = BTreeMap<PartitionId, HeldUp>;
-/// Where to send the answer.
+/// The response channel of a query.
 pub(super) type Question = oneshot::Sender<AllHeldUp>;
 
-/// Asks a running repair. Cheap to clone.
+/// A handle for querying the running repair task. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct AskHeldUp(mpsc::Sender<Question>);
 
@@ -35,7 +35,7 @@ impl AskHeldUp {
         AskHeldUp(questions)
     }
 
-    /// The partitions that are held up now; none when the repair has ended. Waits while it compares.
+    /// Returns the blocked partitions, or none if repair has stopped. Waits for a running comparison.
     pub async fn ask(&self) -> AllHeldUp {
         let (question, answer) = oneshot::channel();
         if self.0.send(question).await.is_err() {
@@ -45,11 +45,11 @@ impl AskHeldUp {
     }
 }
 
-/// The partitions that were compared since their last change, and whose missing blobs nobody who answered
-/// holds.
+/// Returns the partitions that were compared since their last change, and whose missing blobs no reachable
+/// member has.
 pub(super) fn of(work: &Work) -> AllHeldUp {
     let mut all: BTreeMap<PartitionId, Option<HeldUp>> = BTreeMap::new();
-    // A blob that was pushed after the partition was compared does not hold up the partition's change.
+    // A blob pushed after the partition was compared does not block its handoff.
     let missing = work.missing.iter().filter(|(_, attempt)| !attempt.single);
     for (digest, _) in missing {
         let id = digest.partition();

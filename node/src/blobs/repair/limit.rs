@@ -1,4 +1,4 @@
-//! A bound on the bytes per second that repair takes from peers, or that the scrub reads.
+//! Limits the bytes per second that repair fetches or that the scrub reads.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -6,30 +6,30 @@ use std::time::Duration;
 use prometheus_client::metrics::counter::Counter;
 use tokio::time::{Instant, sleep_until};
 
-/// Shared by everything that it bounds. Zero bytes per second means no bound.
+/// A rate limiter shared by several tasks. A rate of zero is unlimited.
 pub struct Limit {
     rate: u64,
-    /// When all bytes let through so far may have passed.
+    /// The time by which all bytes admitted so far are paid for.
     free_at: Mutex<Instant>,
-    /// Bytes let through.
+    /// The number of bytes admitted.
     taken: Counter,
 }
 
-/// How much may be used at once after a pause.
+/// The burst allowance after an idle period.
 const BURST: Duration = Duration::from_millis(500);
 
 impl Limit {
-    /// Lets `rate` bytes pass in a second.
+    /// Creates a limiter for `rate` bytes per second.
     pub fn new(rate: u64) -> Limit {
         Limit { rate, free_at: Mutex::new(Instant::now()), taken: Counter::default() }
     }
 
-    /// The count of all bytes let through.
+    /// Returns the counter of admitted bytes.
     pub fn taken(&self) -> Counter {
         self.taken.clone()
     }
 
-    /// Waits until `bytes` more may pass.
+    /// Waits until `bytes` more bytes are admitted.
     pub async fn take(&self, bytes: usize) {
         if self.rate > 0 {
             sleep_until(self.reserve(bytes, Instant::now())).await;
@@ -37,7 +37,7 @@ impl Limit {
         self.taken.inc_by(bytes as u64);
     }
 
-    /// When the bytes may pass that somebody wants to pass `now`.
+    /// Reserves `bytes` at the time `now`, and returns the time at which they are admitted.
     fn reserve(&self, bytes: usize, now: Instant) -> Instant {
         let cost = Duration::from_secs_f64(bytes as f64 / self.rate as f64);
         let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,4 +1,4 @@
-//! What is counted about repair.
+//! Repair metrics.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use prometheus_client::registry::Registry;
 use super::fetch::FetchOutcome;
 use super::limit::Limit;
 
-/// The counters of one node's repair. Cheap to clone; clones count together.
+/// The repair metrics of one node. Cheap to clone; clones share the counters.
 #[derive(Clone)]
 pub struct Meter {
     limit: Arc<Limit>,
@@ -38,12 +38,12 @@ impl Meter {
         self.fetches.get_or_create(&ResultLabel { result }).inc();
     }
 
-    /// How many blobs this node knows that it lacks, and fetches from others.
+    /// Returns the number of missing blobs that are queued for repair.
     pub fn lacking(&self) -> u64 {
         self.queue.get().try_into().unwrap_or(0)
     }
 
-    /// Shows all of it. `registry` has no prefix of its own.
+    /// Registers the metrics with `registry`, which must have no prefix.
     pub fn register(&self, registry: &mut Registry) {
         let help = "Missing blobs queued for repair on this node";
         registry.register("trow_repair_queue_blobs", help, self.queue.clone());

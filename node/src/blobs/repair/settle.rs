@@ -1,4 +1,4 @@
-//! Settling blobs: telling the cluster that enough of a blob's owners hold it.
+//! Settles blobs by reporting to the cluster that enough of their owners store them.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -10,13 +10,13 @@ use crate::blobs::AgreedState;
 use crate::blobs::other_nodes::OtherNodes;
 use crate::blobs::store::Store;
 
-/// A blob to be settled: who owns it, and how many of them must hold it.
+/// An unsettled blob: its owners, and how many of them must store it.
 struct Pending {
     owners: Vec<NodeId>,
     needed: usize,
 }
 
-/// Those of `digests` that are still to be settled.
+/// Returns the `digests` that are not settled yet.
 fn pending(view: &View, digests: &[Digest]) -> Result<BTreeMap<Digest, Pending>, StateError> {
     let quorum = view.write_quorum()?;
     let mut found = BTreeMap::new();
@@ -25,7 +25,7 @@ fn pending(view: &View, digests: &[Digest]) -> Result<BTreeMap<Digest, Pending>,
         if row.lost || !row.away.is_empty() {
             let owners = view.partition(digest.partition())?.owners;
             let owners = owners.into_iter().map(|owner| owner.node).collect();
-            // Any copy of a lost blob brings it back, and the others fetch it from there.
+            // One replica is enough to restore a lost blob. The other owners fetch it from there.
             let needed = if row.lost { 1 } else { quorum };
             found.insert(*digest, Pending { owners, needed });
         }
@@ -33,8 +33,8 @@ fn pending(view: &View, digests: &[Digest]) -> Result<BTreeMap<Digest, Pending>,
     Ok(found)
 }
 
-/// Asks the owners of `digests` for evidence, and proposes to settle what a write quorum of them holds. Gives
-/// those that are still to be settled.
+/// Requests evidence from the owners of `digests`, and proposes to settle the blobs that a write quorum of them
+/// stores. Returns the blobs that remain unsettled.
 pub(super) async fn settle(
     store: &Store,
     agreed: &AgreedState,
@@ -70,8 +70,7 @@ pub(super) async fn settle(
     let mut left = pending;
     if !blobs.is_empty() {
         let settled: Vec<Digest> = blobs.iter().map(|(digest, _)| *digest).collect();
-        // It is refused when the evidence went stale, since a store was fenced; the next attempt gathers it
-        // anew.
+        // The proposal is rejected if a fence has invalidated the evidence. The next attempt collects it again.
         if let Ok(applied) = (agreed.propose)(SYSTEM, Command::SettleBlobs { blobs }).await
             && applied.outcome == Outcome::Done
         {

@@ -1,7 +1,7 @@
-//! The loop of [`Repair::run`] for the simulation, which cannot use Tokio's tasks and time.
+//! The loop of [`Repair::run`] for the simulation, which cannot use Tokio's tasks and timers.
 //!
-//! What is compared, fetched, settled, reported and recorded as lost is decided by the real code. Only when something is
-//! tried again is left to chance. There is no hourly comparison, so nothing may depend on one.
+//! The production code decides what is compared, fetched, settled, reported and marked as lost. Only the retry
+//! times are random. There is no hourly comparison, so nothing may depend on one.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::blobs::simulation::scheduler::{block_on, spawn, up_to, wait_for_disk}
 /// Longer than any simulation takes, in real or simulated time.
 const NEVER: Duration = Duration::from_secs(86_400);
 
-/// Repairs the first so many partitions. Never returns.
+/// Repairs the first `partitions` partitions. Never returns.
 pub async fn run(mut repair: Repair, partitions: usize) {
     let mut applied = repair.agreed.applied.clone();
     let (done, mut finished) = mpsc::unbounded_channel();
@@ -37,7 +37,7 @@ pub async fn run(mut repair: Repair, partitions: usize) {
         if retries {
             retry_at = Instant::now() + Duration::from_millis(300) + up_to(2000);
         }
-        // The work asks the real clock, so each of its times is put where that clock makes no difference.
+        // The work queue uses the real clock, so move each deadline far enough that the clock has no effect.
         let work = &mut repair.work;
         for attempt in work.missing.values_mut().chain(work.unsettled.values_mut()) {
             attempt.at = if retries || attempt.tries == 0 { past } else { past + NEVER };

@@ -1,4 +1,4 @@
-//! What repair knows to be left to do, and when to try it again.
+//! The repair work queue and its retry schedule.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
@@ -9,23 +9,23 @@ use trow_raft_types::{Digest, NodeId, PartitionId};
 use super::compare::Differences;
 use super::fetch::FetchOutcome;
 
-/// Blobs fetched at once.
+/// The maximum number of concurrent fetches.
 const FETCHES: usize = 4;
-/// First and longest pause before something that failed is tried again.
+/// The initial and maximum retry backoff.
 pub(super) const RETRY: (Duration, Duration) = (Duration::from_millis(300), Duration::from_secs(30));
-/// The pause before partitions are reported again that could not be.
+/// The delay before a failed partition report is retried.
 const REPORT_AGAIN: Duration = Duration::from_secs(1);
-/// With more blobs than this to be fetched no further partition is compared, for the memory's sake.
+/// The number of queued fetches at which partition comparisons pause, to bound memory use.
 const MISSING_MAX: usize = 4096;
-/// Blobs settled in one proposal.
+/// The maximum number of blobs settled in one proposal.
 const SETTLE: usize = 256;
-/// How many times in a row a blob must be found nowhere before it is recorded as lost.
+/// The number of consecutive times that no member must have a blob before it is marked as lost.
 const NOWHERE_MAX: u32 = 4;
 
-/// What is known to be left to do.
+/// The outstanding repair work.
 #[derive(Default)]
 pub(super) struct Work {
-    /// Position in the changes of the state.
+    /// The position in the feed of metadata changes.
     pub(super) position: u64,
     /// Partitions to compare.
     pub(super) partitions: BTreeSet<PartitionId>,
@@ -33,30 +33,30 @@ pub(super) struct Work {
     pub(super) blobs: BTreeSet<Digest>,
     /// Blobs to fetch.
     pub(super) missing: BTreeMap<Digest, Attempt>,
-    /// Of these, those that nobody who answers has, with the members that did not answer.
+    /// The missing blobs that no reachable member has, with the members that did not respond.
     pub(super) unanswered: BTreeMap<Digest, Vec<NodeId>>,
     /// Blobs to settle.
     pub(super) unsettled: BTreeMap<Digest, Attempt>,
-    /// Partitions to report ready once nothing of them is missing, with the log index of their last change.
+    /// Partitions to report ready once they are complete, with the log index of their last change.
     pub(super) unready: HashMap<PartitionId, u64>,
-    /// Until then none is reported.
+    /// The earliest time of the next report.
     pub(super) report_after: Option<Instant>,
     fetching: usize,
     settling: bool,
     reporting: bool,
 }
 
-/// Something that is tried until it works.
+/// The retry state of one blob.
 #[derive(Clone, Copy)]
 pub(super) struct Attempt {
     pub(super) tries: u32,
-    /// How many times in a row every other member said that it does not hold the blob.
+    /// The number of consecutive times that no other member had the blob.
     found_nowhere: u32,
     pub(super) at: Instant,
     busy: bool,
-    /// It was found undone while an attempt was under way, which so may not have been enough.
+    /// The blob was queued again during a running attempt, so that attempt may be insufficient.
     found_again: bool,
-    /// The blob was compared by itself, after its partition was.
+    /// The blob was compared individually, after its partition.
     pub(super) single: bool,
 }
 
@@ -65,7 +65,7 @@ impl Attempt {
         Attempt { tries: 0, found_nowhere: 0, at, busy: false, found_again: false, single: false }
     }
 
-    /// It failed: it is tried again, each time later.
+    /// Records a failure and schedules a retry with exponential backoff.
     fn again(&mut self) {
         let pause = RETRY.0.saturating_mul(1 << self.tries.min(10)).min(RETRY.1);
         self.tries += 1;
@@ -79,13 +79,14 @@ impl Attempt {
 }
 
 impl Work {
-    /// Whether more may be compared. Blobs that nobody gives do not count: they may never come.
+    /// Returns whether more partitions may be compared. Blobs whose fetch failed do not count: they may never
+    /// arrive.
     pub(super) fn room(&self) -> bool {
         self.missing.values().filter(|attempt| attempt.tries == 0).count() < MISSING_MAX
     }
 
-    /// Notes what comparing all of these partitions found, or without any, single blobs. `turn` says how long
-    /// to leave settling a blob to other owners.
+    /// Records the result of comparing `partitions`, or individual blobs if it is empty. `turn` returns how long
+    /// to let other owners settle a blob.
     pub(super) fn compared(
         &mut self,
         partitions: &[PartitionId],
@@ -103,14 +104,14 @@ impl Work {
             let attempt = self.unsettled.entry(digest).or_insert(Attempt::at(now + turn));
             attempt.found_again |= attempt.busy;
         }
-        // What was compared just now counts; an older index would be refused.
+        // The latest comparison takes precedence. An older index would be rejected.
         for id in partitions {
             self.unready.remove(id);
         }
         self.unready.extend(found.unready);
     }
 
-    /// The blobs to begin fetching now.
+    /// Returns the blobs to fetch now, and marks them as in progress.
     pub(super) fn start_fetches(&mut self) -> Vec<Digest> {
         let due = self.due(FETCHES.saturating_sub(self.fetching));
         self.fetching += due.len();
@@ -120,14 +121,14 @@ impl Work {
         due
     }
 
-    /// Notes what came of a fetch. Returns the log index as of which nobody has the blob, once it was found
-    /// nowhere often enough.
+    /// Records the outcome of a fetch. After enough consecutive misses, returns the log index as of which no member
+    /// has the blob.
     pub(super) fn fetched(&mut self, digest: Digest, outcome: FetchOutcome) -> Option<u64> {
         self.fetching -= 1;
         self.unanswered.remove(&digest);
         if outcome == FetchOutcome::Done {
             self.missing.remove(&digest);
-            // It may be with all of its owners now, and is to be settled then.
+            // All owners may have the blob now, in which case it must be settled.
             self.blobs.insert(digest);
             return None;
         }
@@ -144,7 +145,7 @@ impl Work {
         (attempt.found_nowhere >= NOWHERE_MAX).then_some(seen)
     }
 
-    /// The blobs to begin settling now.
+    /// Returns the blobs to settle now, and marks them as in progress.
     pub(super) fn start_settling(&mut self) -> Option<Vec<Digest>> {
         let due = self.unsettled.iter().filter(|(_, attempt)| attempt.due());
         let due: Vec<Digest> = due.map(|(digest, _)| *digest).take(SETTLE).collect();
@@ -158,25 +159,25 @@ impl Work {
         Some(due)
     }
 
-    /// Notes that the blobs are settled, but for those that are `left`.
+    /// Records that the `asked` blobs are settled, except those in `left`.
     pub(super) fn settled(&mut self, asked: Vec<Digest>, left: &[Digest]) {
         self.settling = false;
         for digest in asked {
             match self.unsettled.get_mut(&digest) {
-                // The proposal also succeeds if a fence made the evidence for some of its blobs void.
+                // The proposal succeeds even if a fence has invalidated the evidence for some of its blobs.
                 Some(attempt) if attempt.found_again || left.contains(&digest) => attempt.again(),
                 _ => drop(self.unsettled.remove(&digest)),
             }
         }
     }
 
-    /// The partitions to report ready now, all at once when there are many.
+    /// Returns the partitions to report ready now, as one batch.
     pub(super) fn start_reporting(&mut self) -> Option<Vec<(PartitionId, u64)>> {
         if self.unready.is_empty() {
             return None;
         }
         let wait = self.report_after.is_some_and(|after| after > Instant::now());
-        // One entry of the log for many: what is about to be compared can be reported with the rest.
+        // Wait for pending comparisons, so that one log entry covers many partitions.
         let more = self.room() && !self.partitions.is_empty();
         if self.reporting || wait || more {
             return None;
@@ -191,14 +192,14 @@ impl Work {
         Some(partitions)
     }
 
-    /// Notes that the partitions were reported, or not.
+    /// Records the outcome of a partition report.
     pub(super) fn reported(&mut self, partitions: Vec<(PartitionId, u64)>, is_done: bool) {
         self.reporting = false;
         for (id, index) in partitions {
             if self.unready.get(&id) == Some(&index) {
                 self.unready.remove(&id);
             }
-            // Refused or unknown: the partition may have changed, so it is compared anew.
+            // The report was rejected or its outcome is unknown. The partition may have changed, so compare it again.
             if !is_done {
                 self.partitions.insert(id);
             }
@@ -206,8 +207,8 @@ impl Work {
         self.report_after = (!is_done).then(|| Instant::now() + REPORT_AGAIN);
     }
 
-    /// The missing blobs to try now, `count` at most: first what has been due for the longest, so that those
-    /// which nobody gives do not keep the others from their turn.
+    /// Returns up to `count` missing blobs that are due, longest overdue first, so that unavailable blobs do not
+    /// starve the others.
     fn due(&self, count: usize) -> Vec<Digest> {
         if count == 0 {
             return Vec::new();
@@ -221,7 +222,7 @@ impl Work {
         due.into_iter().map(|(_, digest)| digest).collect()
     }
 
-    /// When something is to be tried next, if time alone brings it.
+    /// Returns the time at which the next work is due, if any is waiting only for time to pass.
     pub(super) fn next_due(&self) -> Option<Instant> {
         let now = Instant::now();
         if !self.blobs.is_empty() || (!self.partitions.is_empty() && self.room()) {

@@ -1,4 +1,4 @@
-//! Comparing all files with the agreed state at once, for tests. The running counts must come to the same.
+//! A full comparison of the files with the metadata, for tests. The incremental counts must match it.
 
 use std::collections::HashSet;
 
@@ -8,7 +8,7 @@ use trow_raft_types::{Digest, PartitionId};
 use crate::blobs::AgreedState;
 use crate::blobs::store::{Store, StoreError};
 
-/// What an audit found.
+/// The result of an audit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Audit {
     /// Blobs that this node owns and does not have.
@@ -20,7 +20,7 @@ pub struct Audit {
 /// The comparison failed.
 #[derive(Debug, thiserror::Error)]
 pub enum AuditError {
-    /// The state cannot be read.
+    /// The metadata store cannot be read.
     #[error("read the metadata store")]
     State(#[from] StateError),
     /// The files cannot be read.
@@ -36,15 +36,15 @@ pub struct Auditor {
 }
 
 impl Auditor {
-    /// For the store of this node.
+    /// Creates an auditor for this node's store.
     pub fn new(store: Store, state: AgreedState) -> Auditor {
         Auditor { store, state }
     }
 
-    /// Compares everything. Blocks.
+    /// Compares all files with the metadata. Blocks.
     ///
     /// # Errors
-    /// The state or the files cannot be read.
+    /// The metadata store or the files cannot be read.
     pub fn audit(&self) -> Result<Audit, AuditError> {
         let (view, mut audit) = ((self.state.view)()?, Audit::default());
         let mut files: HashSet<Digest> = HashSet::new();

@@ -1,7 +1,7 @@
-//! Comparing files with the agreed state, partition by partition. Everything here blocks.
+//! Compares the files with the metadata, partition by partition. All functions block.
 //!
-//! The counts of a partition are those of the state at `seen` and of the files at `files`, or later. What changed after that
-//! is looked at in the next turn.
+//! A partition's counts reflect the metadata at `snapshot`, and the files at `files` or later. Subsequent
+//! changes are processed in the next step.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -19,33 +19,33 @@ use super::{CountError, ReplicaCounts, Sum, UNKNOWN};
 use crate::blobs::AgreedState;
 use crate::blobs::store::{Store, bucket_of_partition, partitions_of_bucket};
 
-/// How many rows are read at once.
+/// The number of rows read at a time.
 const PAGE: usize = 1024;
-/// How often to look for a moment at which the state does not change, a millisecond apart.
+/// The number of attempts, a millisecond apart, to read the metadata while it is not changing.
 const TRIES: u32 = 200;
-/// Partitions with too many wrong replicas are compared again and again. In between it rests so many times as long as that
-/// took, so that it takes a tenth of the time.
+/// Partitions with too many discrepancies are compared repeatedly. The pause in between is this multiple of the
+/// comparison's duration, which limits it to a tenth of the time.
 const RESTS: u32 = 9;
 
-/// What is known, and what it covers.
+/// The state of the incremental comparison.
 pub(super) struct Comparison {
     store: Store,
     state: AgreedState,
     seen: Option<Seen>,
-    /// The position in the changes of files.
+    /// The position in the feed of file changes.
     files: u64,
     partitions: Vec<PartitionReplicas>,
-    /// How many blobs each partition has in the whole cluster.
+    /// The cluster-wide number of blobs in each partition.
     blobs: Arc<[AtomicU64]>,
     /// Partitions that are not compared yet.
     waiting: BTreeSet<PartitionId>,
-    /// Partitions that changed and have too many wrong replicas to follow them one by one.
+    /// Changed partitions that have too many discrepancies to track individually.
     again: BTreeSet<PartitionId>,
     again_at: Instant,
     pace: Pace,
 }
 
-/// The state as it was at a position in its changes.
+/// A view of the metadata and its position in the change feed.
 struct Seen {
     view: View,
     position: u64,
@@ -53,7 +53,7 @@ struct Seen {
 }
 
 impl Comparison {
-    /// Nothing is compared yet.
+    /// Creates a comparison in which all partitions are waiting.
     pub(super) fn new(store: Store, state: AgreedState, blobs: Arc<[AtomicU64]>) -> Comparison {
         Comparison {
             files: store.changes().position(),
@@ -69,7 +69,7 @@ impl Comparison {
         }
     }
 
-    /// Looks at everything that changed, then compares waiting partitions for about `time`.
+    /// Processes all changes, then compares waiting partitions for about `time`.
     pub(super) fn turn(&mut self, time: Duration) -> Result<ReplicaCounts, CountError> {
         let end = Instant::now() + time;
         let index = self.follow_changes()?;
@@ -103,12 +103,12 @@ impl Comparison {
         Ok(ReplicaCounts { index, files: self.files, uncounted, sum, done_in })
     }
 
-    /// Looks at everything that changed since the last turn; the log index up to which all is counted then.
+    /// Processes all changes since the last step. Returns the log index up to which everything is counted.
     fn follow_changes(&mut self) -> Result<u64, CountError> {
         let Some(now) = self.see()? else { return Ok(self.seen.as_ref().map_or(0, |seen| seen.index)) };
         let (changed, files) = self.store.changes().since(self.files);
         let before = self.seen.take();
-        // What is wrong now and was not before is so since then, or later.
+        // Any new discrepancy arose at this index or later.
         let since = before.as_ref().map_or(0, |before| before.index);
         let news = match &before {
             Some(before) => self.state.changes.change_set_since(before.position),
@@ -130,7 +130,7 @@ impl Comparison {
         for digest in &news.blobs {
             self.look_at(&now.view, digest, since)?;
         }
-        // Blobs of which only the file changed.
+        // Blobs whose file changed without a metadata change.
         let mut touched = BTreeSet::new();
         for changed in changed {
             match changed {
@@ -146,7 +146,7 @@ impl Comparison {
         Ok(index)
     }
 
-    /// The state now, with its position in the changes. None if it changes all the time.
+    /// Returns the current metadata with its position in the change feed, or `None` if it keeps changing.
     fn see(&self) -> Result<Option<Seen>, CountError> {
         for _ in 0..TRIES {
             if let Some((view, position)) = self.state.changes.read_quiescent(|| (self.state.view)()) {
@@ -159,7 +159,7 @@ impl Comparison {
         Ok(None)
     }
 
-    /// Notes that the partition must be compared anew.
+    /// Queues the partition for a full comparison.
     fn compare_anew(&mut self, id: PartitionId) {
         self.partitions[at(id)].forget();
         self.again.remove(&id);
@@ -182,7 +182,7 @@ impl Comparison {
         Ok(())
     }
 
-    /// Looks at a blob of which only the file changed. If it is missing now, the blob itself may be an old one.
+    /// Updates a blob whose file changed without a metadata change. If it is now missing, it may be of any age.
     fn look_at_file(&mut self, view: &View, digest: &Digest, since: u64) -> Result<(), StateError> {
         let is_missing = matches!(self.wrong(view, digest)?, Some(Wrong::Missing { .. }));
         self.look_at(view, digest, if is_missing { 0 } else { since })
@@ -210,7 +210,7 @@ impl Comparison {
         Ok(())
     }
 
-    /// Compares the partitions of a bucket that wait for it.
+    /// Compares the queued partitions of a bucket.
     fn compare(&mut self, bucket: u8) -> Result<(), CountError> {
         let Some(seen) = &self.seen else { return Ok(()) };
         let due = |id: &PartitionId| self.waiting.contains(id) || self.again.contains(id);
@@ -244,7 +244,7 @@ impl Comparison {
     }
 }
 
-/// The rows of all blobs of a partition, in the order of their digests.
+/// Returns the rows of all blobs in a partition, ordered by digest.
 fn rows(view: &View, id: PartitionId) -> Result<Vec<(Digest, BlobRow)>, StateError> {
     let mut all: Vec<(Digest, BlobRow)> = Vec::new();
     loop {
@@ -258,7 +258,7 @@ fn rows(view: &View, id: PartitionId) -> Result<Vec<(Digest, BlobRow)>, StateErr
     }
 }
 
-/// The size of a blob in the rows of some partitions.
+/// Looks up the size of a blob in the rows of some partitions.
 fn size(partitions: &[Vec<(Digest, BlobRow)>], digest: &Digest) -> Option<u64> {
     partitions.iter().find_map(|rows| {
         let found = rows.binary_search_by(|(other, _)| other.cmp(digest)).ok()?;

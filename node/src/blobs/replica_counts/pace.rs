@@ -1,4 +1,4 @@
-//! How fast missing replicas arrive, and so how long the rest takes.
+//! Measures how fast missing replicas arrive, to estimate the remaining time.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -7,12 +7,12 @@ use tokio::time::Instant;
 
 use super::Sum;
 
-/// The time over which the pace is measured.
+/// The window over which the rate is measured.
 const SPAN: Duration = Duration::from_secs(60);
-/// The least time between two samples, and the least that an estimate needs.
+/// The minimum interval between samples, and the minimum duration needed for an estimate.
 const STEP: Duration = Duration::from_secs(2);
 
-/// Counts what arrives.
+/// Counts the replicas that have arrived.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
     blobs: u64,
@@ -21,13 +21,13 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// Missing replicas arrived.
+    /// Records the arrival of missing replicas.
     pub(super) fn came(&mut self, blobs: u64, bytes: u64) {
         self.blobs += blobs;
         self.bytes = self.bytes.saturating_add(bytes);
     }
 
-    /// How long the rest takes; none when nothing is missing, or nothing arrived lately.
+    /// Estimates the remaining time. Returns `None` if nothing is missing or nothing has arrived recently.
     pub(super) fn rest(&mut self, missing: &Sum, now: Instant) -> Option<Duration> {
         if missing.missing == 0 {
             self.samples.clear();
@@ -45,7 +45,7 @@ impl Pace {
         if took < STEP || blobs == 0 {
             return None;
         }
-        // Small blobs take time by their number, large ones by their bytes.
+        // The time depends on the count for small blobs, and on the size for large ones.
         let by_number = missing.missing as f64 / blobs as f64;
         let by_bytes = missing.missing_bytes as f64 / bytes.max(1) as f64;
         Duration::try_from_secs_f64(took.as_secs_f64() * by_number.max(by_bytes)).ok()

@@ -1,7 +1,7 @@
-//! The wrong replicas of one partition on this node.
+//! The missing and surplus replicas of one partition on this node.
 //!
-//! Up to [`FOLLOWED_MAX`] of them are known one by one, and their counts are exact. With more only the counts of the last
-//! comparison are known, so that memory is limited however much is missing.
+//! Up to [`TRACKED_MAX`] discrepancies are tracked individually, with exact counts. Beyond that, only the totals
+//! of the last comparison are kept, which bounds memory use.
 
 use std::collections::HashMap;
 
@@ -10,23 +10,23 @@ use trow_raft_types::{Digest, NodeId};
 
 use super::Sum;
 
-/// How many are known one by one. For all partitions together this takes some 15 MB.
+/// The maximum number of individually tracked discrepancies. For all partitions, this takes about 15 MB.
 pub(super) const FOLLOWED_MAX: usize = 256;
 
-/// What is wrong with this node's replica of a blob.
+/// A difference between the metadata and this node's replica of a blob.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Wrong {
-    /// It should be here and is not.
+    /// The node should store the blob but does not.
     Missing {
         /// Its size.
         size: u64,
     },
-    /// It is here and should not be, or the state still counts it as away here.
+    /// The node stores a blob that it does not own, or the metadata still lists it as an away replica.
     Stray,
 }
 
 impl Wrong {
-    /// Compares a row of the state with what is `here`. `owned` says whether this node owns the partition.
+    /// Compares a metadata row with the local file. `owned` is whether this node owns the partition.
     pub(super) fn with(row: &BlobRow, owned: bool, here: bool, me: NodeId) -> Option<Wrong> {
         match (owned, here) {
             // A lost blob is missing everywhere.
@@ -37,17 +37,17 @@ impl Wrong {
     }
 }
 
-/// Something wrong, and the log index since which it is so, or an earlier one.
+/// A discrepancy, and the log index at or after which it arose.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Since {
     pub wrong: Wrong,
     pub index: u64,
 }
 
-/// The wrong replicas of one partition.
+/// The discrepancies of one partition.
 #[derive(Debug)]
 pub(super) struct PartitionReplicas {
-    /// Whether this node was an owner at the last look.
+    /// Whether this node was an owner at the last check.
     pub owned: bool,
     found: WrongReplicas,
     sum: Sum,
@@ -57,35 +57,35 @@ pub(super) struct PartitionReplicas {
 enum WrongReplicas {
     /// The partition was not compared yet.
     Nothing,
-    /// All wrong replicas, by the first 128 bits of their digests.
+    /// All discrepancies, keyed by the first 128 bits of the digest.
     Each(HashMap<u128, Since>),
-    /// Too many to follow. The sum is that of the last comparison.
+    /// Too many to track. The totals are from the last comparison.
     Many,
 }
 
 impl PartitionReplicas {
-    /// It was not compared yet.
+    /// Creates the state of a partition that has not been compared.
     pub(super) fn new() -> PartitionReplicas {
         PartitionReplicas { owned: false, found: WrongReplicas::Nothing, sum: Sum::default() }
     }
 
-    /// It must be compared anew.
+    /// Discards the results, so that the partition must be compared again.
     pub(super) fn forget(&mut self) {
         (self.found, self.sum) = (WrongReplicas::Nothing, Sum::default());
     }
 
-    /// Whether it was compared.
+    /// Returns whether the partition has been compared.
     pub(super) fn is_known(&self) -> bool {
         !matches!(self.found, WrongReplicas::Nothing)
     }
 
-    /// Whether single blobs can be updated. Otherwise the whole partition must be compared again.
+    /// Returns whether individual blobs can be updated. If not, the whole partition must be compared again.
     pub(super) fn follows(&self) -> bool {
         matches!(self.found, WrongReplicas::Each(_))
     }
 
-    /// Updates a blob. If something is wrong now and was not before, it is so since `index` or later. Returns the size of a
-    /// blob that was missing and is not any more.
+    /// Updates one blob. A new discrepancy arose at `index` or later. Returns the blob's size if it was missing and
+    /// no longer is.
     pub(super) fn note(&mut self, digest: &Digest, wrong: Option<Wrong>, index: u64) -> Option<u64> {
         let WrongReplicas::Each(each) = &mut self.found else { return None };
         let before = each.remove(&short(digest));
@@ -105,8 +105,8 @@ impl PartitionReplicas {
         }
     }
 
-    /// Takes the result of a comparison. Nothing says since when a replica is wrong: after a change of owners old blobs miss
-    /// replicas too.
+    /// Stores the result of a comparison. The age of a discrepancy is unknown, because old blobs also lack replicas
+    /// after a change of owners.
     pub(super) fn compared(&mut self, found: impl Iterator<Item = (Digest, Wrong)>) {
         let since = if self.is_known() { self.sum.oldest.unwrap_or_default() } else { 0 };
         let (mut each, mut all) = (HashMap::new(), Sum::default());
@@ -121,13 +121,13 @@ impl PartitionReplicas {
         self.found = if each.len() > FOLLOWED_MAX { WrongReplicas::Many } else { WrongReplicas::Each(each) };
     }
 
-    /// The counts.
+    /// Returns the totals.
     pub(super) fn sum(&self) -> Sum {
         self.sum
     }
 }
 
-/// The first 128 bits of a digest, which no two blobs share.
+/// Returns the first 128 bits of a digest, which are unique in practice.
 fn short(digest: &Digest) -> u128 {
     digest.as_bytes().iter().take(16).fold(0, |number, byte| (number << 8) | u128::from(*byte))
 }

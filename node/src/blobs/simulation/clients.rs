@@ -1,6 +1,6 @@
-//! Clients, and what a node does for their requests. A request ends with the process that took it.
+//! Simulated clients, and the node's handling of their requests. A request dies with the process that serves it.
 //!
-//! Requests become the commands that the real endpoints propose. What came of them is for the referee to see.
+//! Requests become the commands that the real endpoints propose. The checker verifies their results.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,10 +21,10 @@ use super::world::{BLOBS, GC, Phase, REPOS, World};
 use crate::blobs::candidates::{Members, to_hold};
 use crate::blobs::store::Store;
 
-/// How often evidence is gathered for one push.
+/// The number of commit attempts per push.
 const ATTEMPTS: usize = 3;
 
-/// One client: it sends a request to any node, waits a while for the answer, and sends the next.
+/// Runs one client, which repeatedly sends a request to a random node and waits briefly for the response.
 pub async fn run(world: Arc<World>) {
     while world.phase() == Phase::Faults {
         let nodes: Vec<NodeId> = world.machines().keys().copied().collect();
@@ -97,7 +97,7 @@ impl Request {
         Some(Command::PutManifest { repo, manifest, tags, condition: None, sparse: false })
     }
 
-    /// Whether the client is told that the blob is there. The rule is that of the API's `link_grace.rs`.
+    /// Returns whether a HEAD request finds the blob. It follows the rule in the API's `link_grace.rs`.
     async fn head(&self, digest: Digest) -> bool {
         let (view, repo) = (self.process.view(), &self.repo);
         let is_durable = view.blob(&digest).unwrap().is_some_and(|row| !row.lost);
@@ -114,7 +114,7 @@ impl Request {
         true
     }
 
-    /// Has a write quorum hold the blob, and commits it.
+    /// Persists the blob on a write quorum and commits it.
     async fn push(&self, digest: Digest, bytes: Bytes) -> Option<Outcome> {
         let (world, me) = (&self.world, self.process.agreed.me);
         let mut evidence = self.upload(digest, &bytes).await?;
@@ -122,7 +122,7 @@ impl Request {
             world.note(Event::UploadAbandoned, digest);
             return None;
         }
-        // The time between evidence and commit is what fences are for.
+        // Fences protect the interval between evidence and commit.
         if world.strikes(12) {
             spawn(None, crash(world.clone(), pick(&evidence)?.node, up_to(500)));
             sleep(up_to(5000)).await;
@@ -142,7 +142,7 @@ impl Request {
         None
     }
 
-    /// The evidence of as many members as this node takes for a write quorum.
+    /// Uploads the blob to a write quorum, as this node computes it, and returns the evidence.
     async fn upload(&self, digest: Digest, bytes: &Bytes) -> Option<Vec<Evidence>> {
         let (world, view) = (&self.world, self.process.view());
         let (members, needed) = (Members::of(&view).unwrap(), view.write_quorum().unwrap());

@@ -1,4 +1,4 @@
-//! Stands for `tokio::time` in tests: simulated time on the thread of a simulation, and Tokio's everywhere else.
+//! Replaces `tokio::time` in tests: simulated time on a simulation's thread, and Tokio's time elsewhere.
 
 use std::ops::Add;
 use std::pin::pin;
@@ -9,7 +9,7 @@ use futures::future::{Either, select};
 
 use super::scheduler;
 
-/// From when on Tokio's time is counted.
+/// The origin of Tokio's time.
 static START: LazyLock<tokio::time::Instant> = LazyLock::new(tokio::time::Instant::now);
 
 /// A point in time.
@@ -17,12 +17,12 @@ static START: LazyLock<tokio::time::Instant> = LazyLock::new(tokio::time::Instan
 pub struct Instant(Duration);
 
 impl Instant {
-    /// This moment.
+    /// Returns the current time.
     pub fn now() -> Instant {
         Instant(if scheduler::is_running() { scheduler::now() } else { START.elapsed() })
     }
 
-    /// The time since then.
+    /// Returns the time since this instant.
     pub fn elapsed(self) -> Duration {
         Instant::now().0.saturating_sub(self.0)
     }
@@ -36,11 +36,11 @@ impl Add<Duration> for Instant {
     }
 }
 
-/// The time was up first.
+/// The timeout elapsed.
 #[derive(Debug)]
 pub struct Elapsed;
 
-/// Waits until then.
+/// Sleeps until `at`.
 pub async fn sleep_until(at: Instant) {
     match scheduler::is_running() {
         true => scheduler::wait_until(at.0).await,
@@ -48,12 +48,12 @@ pub async fn sleep_until(at: Instant) {
     }
 }
 
-/// Waits so long.
+/// Sleeps for `time`.
 pub async fn sleep(time: Duration) {
     sleep_until(Instant::now() + time).await;
 }
 
-/// Waits for `future`, at most until then.
+/// Awaits `future` until the deadline `at`.
 pub async fn timeout_at<T>(at: Instant, future: impl Future<Output = T>) -> Result<T, Elapsed> {
     match select(pin!(future), pin!(sleep_until(at))).await {
         Either::Left((value, _)) => Ok(value),
@@ -61,7 +61,7 @@ pub async fn timeout_at<T>(at: Instant, future: impl Future<Output = T>) -> Resu
     }
 }
 
-/// Waits for `future`, at most so long.
+/// Awaits `future` for at most `time`.
 pub async fn timeout<T>(time: Duration, future: impl Future<Output = T>) -> Result<T, Elapsed> {
     timeout_at(Instant::now() + time, future).await
 }

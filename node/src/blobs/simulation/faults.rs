@@ -1,4 +1,4 @@
-//! What is done to the cluster: it is founded, and nodes crash, are cut off, fall behind, join, drain and are removed.
+//! Bootstraps the cluster and injects faults: nodes crash, are partitioned, lag, join, drain and are removed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use super::scheduler::{below, now, one_in, pick, spawn, up_to};
 use super::trace::Event;
 use super::world::{BLOBS, Phase, World};
 
-/// The most nodes that a cluster has in its life.
+/// The maximum number of nodes over a cluster's lifetime.
 const NODES_MAX: u64 = 7;
 
-/// Makes a cluster of three to five members, which own nothing yet.
+/// Bootstraps a cluster of three to five members, which own no partitions yet.
 pub fn found(world: &Arc<World>) {
     let rf = pick(&[2, 2, 3, 3, 3, 4]).unwrap();
     administer(world, Command::Bootstrap { cluster: ClusterId(1), rf, level: LEVEL });
@@ -27,7 +27,7 @@ pub fn found(world: &Arc<World>) {
     }
 }
 
-/// Does one thing after the other to the cluster, without waiting for it to recover.
+/// Injects one fault after another, without waiting for the cluster to recover.
 pub async fn run(world: Arc<World>) {
     let mut nodes = world.machines().len() as u64;
     loop {
@@ -64,7 +64,7 @@ pub async fn run(world: Arc<World>) {
     }
 }
 
-/// Whether every blob is promised a copy on another node.
+/// Returns whether every blob has a guaranteed replica on another node.
 fn survives_without(world: &World, node: NodeId) -> bool {
     BLOBS.iter().all(|(digest, _)| world.promises().copies(digest) != 1 || !world.has_file(node, digest))
 }

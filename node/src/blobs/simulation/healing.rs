@@ -1,4 +1,4 @@
-//! The end of a run: all faults end, and the cluster must come to rest with nothing missing and nothing left over.
+//! The end of a run: all faults stop, and the cluster must converge with no missing or surplus replicas.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,18 +11,18 @@ use super::clock::sleep;
 use super::faults;
 use super::world::{BLOBS, Phase, World, partitions};
 
-/// Requests and entries that were on their way arrive within this time, or never.
+/// In-flight requests and entries arrive within this time or never.
 const IN_FLIGHT: Duration = Duration::from_secs(15);
 
-/// Heals the cluster, and says what it lacks if it does not come to rest in time.
+/// Heals the cluster, and returns the reason if it does not converge in time.
 pub async fn run(world: &Arc<World>) -> Result<(), String> {
     world.enter(Phase::Healed);
     faults::heal(world);
     sleep(IN_FLIGHT).await;
-    // Five minutes, in which nothing is found by the hourly search.
+    // Five minutes, which is too short for the hourly scan to help.
     until(150, Duration::from_secs(2), || is_at_rest(world, true)).await?;
     world.enter(Phase::Waiting);
-    // An upload without a commit is found by the hourly search, and deleted after the grace and two fences.
+    // An uncommitted upload is found by the hourly scan, and deleted after the grace period and two fences.
     until(4, Duration::from_secs(3700), || is_at_rest(world, false)).await
 }
 
@@ -53,7 +53,7 @@ fn is_at_rest(world: &World, may_keep_uploads: bool) -> Result<(), String> {
             return Err(format!("{digest} has the row {row:?}, and images use {used:?}"));
         }
         let mut owners = BTreeSet::new();
-        // A blob whose last holders were removed by force must be known to be lost.
+        // A blob whose last replicas were forcibly removed must be marked as lost.
         if let Some(row) = row.filter(|row| !(row.lost && holders.is_empty())) {
             if row.lost || !row.away.is_empty() {
                 return Err(format!("{digest} is on {holders:?}, and not settled: {row:?}"));

@@ -1,6 +1,6 @@
-//! The leader: it takes the controller's steps, advances state time, and reclaims.
+//! The simulated leader, which runs the controller, advances cluster time and collects garbage.
 //!
-//! It decides on its own state, which may be behind. What a former leader proposed may still arrive.
+//! It decides from its own metadata, which may be stale. A former leader's proposals may still arrive.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,14 +20,14 @@ use super::trace::Event;
 use super::world::{GC, Phase, World, partitions};
 use crate::reclaim::unused::{due_before, due_blobs};
 
-/// How often the leader looks.
+/// The interval of the leader's loops.
 const EVERY: Duration = Duration::from_millis(500);
 /// `repair.grace`.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// Sees to it that a voter leads while there is a quorum, and if possible one that stays.
+/// Keeps a voter elected while there is a quorum, preferably one that is not draining.
 pub async fn elect(world: Arc<World>) {
-    // The leader with the number of its start, and what ends its term when it is dropped.
+    // The leader with its boot number, and a guard that ends its term on drop.
     let mut term: Option<((NodeId, u64), watch::Receiver<()>)> = None;
     while world.phase() < Phase::Waiting {
         let view = world.log.view();
@@ -108,7 +108,7 @@ fn next_step(world: &World, process: &Process) -> Option<Step> {
     })
 }
 
-/// The steps of `reclaim/unused.rs`, which needs the real handle: undo, links, blobs, one page of each.
+/// Mirrors the steps of `gc/unused.rs`, which needs the real handle: one page each of undo, links and blobs.
 async fn reclaim(process: &Process) -> Option<()> {
     let (read, first) = (&process.agreed.confirmed, Position::default());
     let take = |command| async { process.propose(command).await.filter(|done| *done == Outcome::Done) };

@@ -1,6 +1,7 @@
-//! Stands for consensus: one ordered log, to which proposals come late, twice, or without an answer.
+//! Replaces consensus with one ordered log. Proposals may be delayed or duplicated, or lose their response.
 //!
-//! An entry is committed when it is appended. The referee's state applies it at once, the nodes' states later.
+//! An entry is committed when it is appended. The checker's metadata applies it immediately, and the nodes
+//! later.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -23,7 +24,7 @@ use super::world::{Phase, World};
 /// How long a proposer waits for the outcome.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The committed entries, and the state after the last.
+/// The committed entries, and the metadata after the last one.
 pub struct Log {
     entries: Mutex<Vec<ApplyEntry>>,
     state: State,
@@ -34,32 +35,32 @@ pub struct Log {
 }
 
 impl Log {
-    /// An empty log, with its state in `file`.
+    /// Creates an empty log, with its metadata store in `file`.
     pub fn new(file: &Path, planted: Planted) -> Log {
         let state = State::open(file, planted).unwrap();
         Log { entries: Mutex::default(), state, hashes: Mutex::default(), last: watch::Sender::new(0) }
     }
 
-    /// The state after all entries.
+    /// Returns the metadata after all entries.
     pub fn view(&self) -> View {
         self.state.view().unwrap()
     }
 
-    /// At most `limit` entries after the one at `index`.
+    /// Returns at most `limit` entries after `index`.
     pub fn after(&self, index: u64, limit: usize) -> Vec<ApplyEntry> {
         self.entries.lock().unwrap()[index as usize..].iter().take(limit).cloned().collect()
     }
 
-    /// Whether a state has the hash that the first one had at its index.
+    /// Returns whether `view` has the first hash that was recorded for its index.
     pub fn agrees(&self, view: &View) -> bool {
         let (hash, index) = view.state_hash().unwrap();
         *self.hashes.lock().unwrap().entry(index).or_insert(hash) == hash
     }
 }
 
-/// What a node sends to have `command` applied.
+/// Builds the envelope in which a node proposes `command`.
 pub fn envelope(node: NodeId, boot: u64, seq: u64, mut command: Command) -> Envelope {
-    // The order in these lists means nothing, and comes from hash maps.
+    // These lists come from hash maps, so sort them to keep the run deterministic.
     match &mut command {
         Command::PartitionReady { partitions, .. } => partitions.sort(),
         Command::SettleBlobs { blobs } => blobs.iter_mut().for_each(|(_, evidence)| evidence.sort()),
@@ -77,7 +78,7 @@ pub fn envelope(node: NodeId, boot: u64, seq: u64, mut command: Command) -> Enve
     }
 }
 
-/// Commits an administrator's command at once.
+/// Commits an administrator's command immediately.
 pub fn administer(world: &World, command: Command) -> Outcome {
     let seq = *world.log.last.borrow() + 1;
     append(world, &envelope(NodeId(0), 1, seq, command), false).outcome
@@ -105,7 +106,7 @@ fn append(world: &World, envelope: &Envelope, is_repeated: bool) -> Applied {
     applied
 }
 
-/// Sends a proposal to the log. It may get there although this fails, or its proposer has crashed.
+/// Sends a proposal to the log. It may be committed even if this fails or the proposer crashes.
 pub async fn propose(world: Arc<World>, envelope: Envelope) -> Result<Applied, ProposeError> {
     let node = envelope.node;
     if !world.reaches_log(node) {
@@ -124,7 +125,7 @@ pub async fn propose(world: Arc<World>, envelope: Envelope) -> Result<Applied, P
 }
 
 async fn deliver(world: Arc<World>, envelope: Envelope, answer: oneshot::Sender<Applied>) {
-    // A reclaim can be wrong only if something comes between its list and its entry.
+    // A collection can be wrong only if another entry is committed between its listing and its own entry.
     let is_late = world.strikes(if matches!(envelope.command, Command::Reclaim { .. }) { 2 } else { 15 });
     if is_late {
         world.count(Event::EntryDelayed);

@@ -1,4 +1,4 @@
-//! Stands for the network: who reaches whom, and requests from one node to the store of another.
+//! Replaces the network: reachability, and requests from one node to another node's store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,17 +16,17 @@ use crate::blobs::other_nodes::OtherNodes;
 use crate::blobs::store::Store;
 
 impl World {
-    /// True once in so many times, as long as there are faults.
+    /// Returns true with a probability of one in `times`, during the fault phase only.
     pub fn strikes(&self, times: u64) -> bool {
         self.phase() == Phase::Faults && one_in(times)
     }
 
-    /// The node's process, if it runs and is not cut off.
+    /// Returns the node's process, if it is running and not isolated.
     pub fn connected(&self, node: NodeId) -> Option<Process> {
         self.machines().get(&node).filter(|machine| !machine.is_cut_off)?.process.clone()
     }
 
-    /// For how long a member has not answered.
+    /// Returns how long a member has been unreachable.
     pub fn silence(&self, node: NodeId) -> Option<Duration> {
         let machines = self.machines();
         let machine = machines.get(&node)?;
@@ -34,30 +34,30 @@ impl World {
         Some(if answers { Duration::ZERO } else { now() - machine.silent_since + Duration::from_nanos(1) })
     }
 
-    /// Whether the node runs and is not cut off.
+    /// Returns whether the node is running and not isolated.
     pub fn answers(&self, node: NodeId) -> bool {
         self.silence(node) == Some(Duration::ZERO)
     }
 
-    /// Whether a majority of the voters answers.
+    /// Returns whether a majority of the voters is reachable.
     pub fn has_quorum(&self) -> bool {
         let voters = self.voters();
         2 * voters.iter().filter(|voter| self.answers(**voter)).count() > voters.len()
     }
 
-    /// Whether the node can propose, and hears of new entries.
+    /// Returns whether the node can propose and receive entries.
     pub fn reaches_log(&self, node: NodeId) -> bool {
         self.answers(node) && self.has_quorum()
     }
 }
 
-/// Has the process of `to` do `work` on its store. That may be done although this fails.
+/// Runs `work` on the store of `to`. The work may be done even if this fails.
 pub async fn call<T: Send + 'static, F: Future<Output = Result<T, String>> + Send + 'static>(
     world: Arc<World>,
     (from, to): (NodeId, NodeId),
     work: impl FnOnce(Store) -> F,
 ) -> Result<T, String> {
-    // Callers begin several calls at once in the order of a hash map, so this delay must not draw a number.
+    // Callers start concurrent calls in hash map order, so this delay must not use the random generator.
     let delay = mix(mix(now().as_nanos() as u64) ^ (from.0 << 32) ^ to.0) % 20_000_000;
     sleep(Duration::from_nanos(10_000 + delay)).await;
     let Some(process) = world.connected(to).filter(|_| world.answers(from)) else {
@@ -72,7 +72,7 @@ pub async fn call<T: Send + 'static, F: Future<Output = Result<T, String>> + Sen
     done.ok().filter(|_| world.answers(from)).unwrap_or_else(|| Err("the connection broke".to_owned()))
 }
 
-/// Asks `to` for evidence of blobs.
+/// Requests evidence for blobs from `to`.
 pub async fn confirm(
     world: Arc<World>,
     (from, to): (NodeId, NodeId),
@@ -88,7 +88,7 @@ pub async fn confirm(
     call(world, (from, to), work).await
 }
 
-/// The other nodes as `me` reaches them.
+/// Returns the peer operations of the node `me`.
 pub fn others(world: &Arc<World>, me: NodeId) -> OtherNodes {
     let (fetching, confirming, listening) = (world.clone(), world.clone(), world.clone());
     let fetch = move |node, digest| {

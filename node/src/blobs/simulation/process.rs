@@ -1,6 +1,6 @@
-//! The process of one node: a real state and a real store, with repair and removal at work on them.
+//! The process of one node: a real metadata store and blob store, with repair and removal running on them.
 //!
-//! A crash ends all of its tasks wherever they wait. Its files stay, and the state as of its last checkpoint.
+//! A crash cancels all of its tasks. Its files survive, and so does the metadata as of its last checkpoint.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -28,11 +28,11 @@ use crate::blobs::store::Store;
 #[derive(Clone)]
 pub struct Process(Arc<Parts>);
 
-/// What a process has.
+/// The components of a process.
 pub struct Parts {
     /// Its blobs.
     pub store: Store,
-    /// Its state, and its way to the log.
+    /// Its metadata handle.
     pub agreed: AgreedState,
 }
 
@@ -45,12 +45,12 @@ impl Deref for Process {
 }
 
 impl Process {
-    /// What it has applied.
+    /// Returns the applied metadata.
     pub fn view(&self) -> View {
         (self.agreed.view)().unwrap()
     }
 
-    /// Proposes a command. None if the outcome is not known.
+    /// Proposes a command. Returns `None` if the outcome is unknown.
     pub async fn propose(&self, command: Command) -> Option<Outcome> {
         (self.agreed.propose)(SYSTEM, command).await.ok().map(|applied| applied.outcome)
     }
@@ -58,10 +58,10 @@ impl Process {
 
 /// Starts the process on a machine that is down.
 pub fn start(world: &Arc<World>, node: NodeId) {
-    // The process before may have left staged files to be deleted by the one real thread.
+    // The previous process may have left staged files for the single real thread to delete.
     scheduler::block_on(tokio::task::spawn_blocking(|| {})).unwrap();
     let dir = world.dir(node);
-    // With a directory in the place of this mark the store does without its index, which has threads of its own.
+    // A directory in place of this marker disables the store's index, which has its own threads.
     std::fs::create_dir_all(dir.join("index.running")).unwrap();
     let store = Store::begin(&dir, world.planted).unwrap();
     store.finish_opening();
@@ -89,7 +89,7 @@ pub fn start(world: &Arc<World>, node: NodeId) {
     machine.process = Some(Process(Arc::new(Parts { store, agreed })));
 }
 
-/// Ends the process at once.
+/// Kills the process.
 pub fn stop(world: &World, node: NodeId) {
     let answered = world.answers(node);
     scheduler::kill(node);
@@ -113,7 +113,7 @@ fn agreed(
         let (proposed, here) = (log::propose(proposing.clone(), envelope), here.clone());
         async move {
             let applied = proposed.await?;
-            // As in the real handle, the outcome is given after a second even if this node is still behind.
+            // Like the real handle, return the outcome after a second even if this node is still behind.
             has_applied(here, applied.index, Duration::from_secs(1)).await;
             Ok(applied)
         }
@@ -148,7 +148,7 @@ async fn has_applied(mut applied: watch::Receiver<u64>, index: u64, within: Dura
     timeout(within, applied.wait_for(|applied| *applied >= index).map(drop)).await.is_ok()
 }
 
-/// Applies the log, late and in batches of any size.
+/// Applies the log with random delays and batch sizes.
 async fn follow(
     world: Arc<World>,
     node: NodeId,

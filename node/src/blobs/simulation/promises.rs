@@ -1,7 +1,7 @@
-//! What clients may rely on, kept apart from the state so that the state can be judged by it.
+//! A model of the guarantees to clients, kept separate from the metadata so that the metadata can be checked.
 //!
-//! A commit promises W copies. That falls by one when a holder is removed by force, and to W or the number of owners when
-//! these become fewer. It rises again once a ready partition's owners all have the blob.
+//! A commit guarantees W replicas. That drops by one when a node with a replica is forcibly removed, and to W or
+//! the number of owners when those shrink. It rises again once all owners of a ready partition have the blob.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,19 +14,19 @@ use super::world::GC;
 /// A blob or a manifest in a repository.
 type InRepo = (RepoName, Digest);
 
-/// The promises of one cluster.
+/// The guarantees of one cluster.
 #[derive(Default)]
 pub struct Promises {
-    /// How many disks of members must have each blob that the state knows.
+    /// The number of members' disks that must have each blob in the metadata.
     copies: BTreeMap<Digest, usize>,
-    /// Until which state time each link stays at least.
+    /// The cluster time until which each link must be kept.
     links: BTreeMap<InRepo, u64>,
     /// The log index at which a client last deleted each link.
     unlinked: BTreeMap<InRepo, u64>,
     images: BTreeMap<InRepo, Image>,
-    /// Where clients have sent blobs. If no commit followed, only the hourly search finds them.
+    /// The nodes that clients have uploaded each blob to. Without a commit, only the hourly scan finds them.
     pub uploaded: BTreeSet<(NodeId, Digest)>,
-    /// When each of these was first stored there.
+    /// The time at which each of these was first stored.
     pub first_held: BTreeMap<(NodeId, Digest), Duration>,
     /// The blobs that were ever collected. The file of any other unlisted blob is kept for the grace.
     pub collected: BTreeSet<Digest>,
@@ -34,7 +34,7 @@ pub struct Promises {
 
 struct Image {
     blobs: Vec<Digest>,
-    /// The state time at which a client deleted it.
+    /// The cluster time at which a client deleted it.
     deleted_at: Option<u64>,
 }
 
@@ -46,17 +46,17 @@ impl Promises {
         self.images.keys().cloned()
     }
 
-    /// How many copies of the blob are promised.
+    /// Returns the guaranteed number of replicas of the blob.
     pub fn copies(&self, digest: &Digest) -> usize {
         self.copies.get(digest).copied().unwrap_or_default()
     }
 
-    /// Changes that number.
+    /// Updates the guaranteed number of replicas.
     pub fn set_copies(&mut self, digest: Digest, change: impl FnOnce(usize) -> usize) {
         self.copies.insert(digest, change(self.copies(&digest)));
     }
 
-    /// A HEAD was answered from `view` without a renewal: the link stays for half a grace from then.
+    /// Records a HEAD served from `view` without a renewal. The link must be kept for half a grace period.
     pub fn told(&mut self, repo: &RepoName, digest: Digest, view: &View) {
         if self.unlinked.get(&(repo.clone(), digest)).is_none_or(|index| *index <= view.applied().unwrap()) {
             self.keep(repo, digest, view.time().unwrap() + GRACE / 2);
@@ -68,7 +68,7 @@ impl Promises {
         *promised = until.max(*promised);
     }
 
-    /// Notes what a command promises that was carried out and led to `view`.
+    /// Records the guarantees of a successful command that resulted in `view`.
     pub fn note(&mut self, command: &Command, view: &View) {
         let time = view.time().unwrap();
         match command {
@@ -106,7 +106,7 @@ impl Promises {
         there.flat_map(|image| image.blobs.iter().copied()).collect()
     }
 
-    /// Whether the state has every link and manifest that it must have, and the blobs of these.
+    /// Checks that the metadata has every guaranteed link and manifest, and their blobs.
     pub fn check_rows(&self, view: &View) -> Result<(), String> {
         let time = view.time().unwrap();
         let is_known = |digest| view.blob(digest).unwrap().is_some();

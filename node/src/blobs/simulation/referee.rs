@@ -1,6 +1,6 @@
-//! Looks at every entry, at every batch that a node applies, and at every file that comes or goes.
+//! Checks every log entry, every batch that a node applies, and every file that is created or deleted.
 //!
-//! It sees the committed state and all disks at once, as no node does, and ends the run at the first broken promise.
+//! Unlike a node, it sees the committed metadata and all disks. It ends the run at the first violated guarantee.
 
 use trow_raft_consensus::Touched;
 use trow_raft_state::View;
@@ -11,7 +11,7 @@ use super::scheduler::now;
 use super::trace::Event;
 use super::world::{BLOBS, GC, World};
 
-/// An entry led from one state to the other.
+/// Checks an entry that changed the metadata from `before` to `after`.
 pub fn look_at_entry(world: &World, command: &Command, outcome: &Outcome, before: &View, after: &View) {
     if let Outcome::Rejected(refusal) = outcome {
         if matches!((command, refusal), (Command::CommitBlob { .. }, Rejection::StaleEvidence { .. })) {
@@ -61,7 +61,7 @@ fn event_of(command: &Command, before: &View, after: &View) -> Option<Event> {
     let state = |node: &NodeId| before.member(*node).unwrap().map(|member| member.state);
     Some(match command {
         Command::SetMemberState { state: MemberState::Retired, .. } => Event::Retired,
-        // Founders are admitted before there are partitions.
+        // Initial members are admitted before there are partitions.
         Command::SetMemberState { node, state: MemberState::Active }
             if state(node) == Some(MemberState::Joining) && before.partitions_base().unwrap() > 0 =>
         {
@@ -91,7 +91,7 @@ fn event_of(command: &Command, before: &View, after: &View) -> Option<Event> {
     })
 }
 
-/// A cluster with fewer members or owners promises fewer copies.
+/// A cluster with fewer members or owners guarantees fewer replicas.
 fn placement_changed(world: &World, view: &View) {
     let quorum = view.write_quorum().unwrap();
     for (digest, _) in BLOBS.iter() {
@@ -118,7 +118,7 @@ fn check_copies(world: &World, digest: &Digest, view: &View) {
     }
 }
 
-/// A task of the node has had its turn, and may have changed its files.
+/// Checks the node's files after one of its tasks was polled.
 pub fn look_at_disk(world: &World, node: NodeId) {
     let touched = {
         let mut machines = world.machines();
@@ -158,7 +158,7 @@ pub fn look_at_disk(world: &World, node: NodeId) {
     }
 }
 
-/// The node has applied a batch, which led to `view`.
+/// Checks the node's metadata after it applied a batch.
 pub fn look_at_state(world: &World, node: NodeId, view: &View) {
     if !world.log.agrees(view) {
         world.fail(format!("a state differs: that of n{} at entry {}", node.0, view.applied().unwrap()));

@@ -1,6 +1,6 @@
-//! Runs the tasks of one simulation on this thread, in an order and at times that the seed decides.
+//! Runs the tasks of one simulation on this thread, in an order and at times determined by the seed.
 //!
-//! Time passes only when no task can go on. All chance comes from here.
+//! Time advances only when no task is ready. All randomness comes from this module.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +29,7 @@ struct Scheduler {
 }
 
 struct Task {
-    /// The node with whose process it ends.
+    /// The node whose crash cancels the task.
     owner: Option<NodeId>,
     future: BoxFuture<'static, ()>,
     waker: Waker,
@@ -67,12 +67,12 @@ pub fn is_running() -> bool {
     RUNNING.with_borrow(Option::is_some)
 }
 
-/// The time since it began.
+/// Returns the simulated time since the start.
 pub fn now() -> Duration {
     with(|scheduler| scheduler.now)
 }
 
-/// Begins a task, which ends at the latest with the process of `owner`.
+/// Spawns a task, which is cancelled when the process of `owner` ends.
 pub fn spawn(owner: Option<NodeId>, future: impl Future<Output = ()> + Send + 'static) {
     with(|scheduler| {
         scheduler.spawned += 1;
@@ -82,7 +82,7 @@ pub fn spawn(owner: Option<NodeId>, future: impl Future<Output = ()> + Send + 's
     });
 }
 
-/// Ends the tasks of a node wherever they are. None of them may call this.
+/// Cancels all tasks of a node. None of them may call this.
 pub fn kill(node: NodeId) {
     let is_its = |_: &u64, task: &mut Task| task.owner == Some(node);
     drop(with(|scheduler| scheduler.tasks.extract_if(.., is_its).collect::<Vec<_>>()));
@@ -108,7 +108,7 @@ pub fn step() -> Option<NodeId> {
     owner
 }
 
-/// Waits until then, but at least for a moment, so that no loop keeps the others from their turn.
+/// Waits until `at`, and always for at least a microsecond, so that no loop starves the other tasks.
 pub async fn wait_until(at: Duration) {
     let (at, mut is_set) = (at.max(now() + Duration::from_micros(1)), false);
     std::future::poll_fn(|context| {
@@ -120,14 +120,14 @@ pub async fn wait_until(at: Duration) {
     .await;
 }
 
-/// Now and then lets other tasks go first, as happens before any work on a disk.
+/// Occasionally yields to other tasks, to simulate the delay before disk I/O.
 pub async fn wait_for_disk() {
     if one_in(8) {
         wait_until(now() + up_to(if one_in(40) { 1000 } else { 10 })).await;
     }
 }
 
-/// Waits for work on a real thread, while nothing else happens and no time passes.
+/// Waits for work on a real thread, while no task runs and no simulated time passes.
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     struct Unpark(Thread);
     impl Wake for Unpark {
@@ -153,7 +153,7 @@ pub fn mix(mut x: u64) -> u64 {
     x ^ (x >> 31)
 }
 
-/// A number below `end`.
+/// Returns a random number below `end`.
 pub fn below(end: u64) -> u64 {
     with(|scheduler| {
         scheduler.random = scheduler.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -161,17 +161,17 @@ pub fn below(end: u64) -> u64 {
     })
 }
 
-/// True once in so many times.
+/// Returns true with a probability of one in `times`.
 pub fn one_in(times: u64) -> bool {
     below(times) == 0
 }
 
-/// A time of less than so many milliseconds.
+/// Returns a random duration below `millis` milliseconds.
 pub fn up_to(millis: u64) -> Duration {
     Duration::from_nanos(below(millis * 1_000_000))
 }
 
-/// One of them, if there is any.
+/// Returns a random element, if there is any.
 pub fn pick<T: Clone>(among: &[T]) -> Option<T> {
     (!among.is_empty()).then(|| among[below(among.len() as u64) as usize].clone())
 }

@@ -1,4 +1,4 @@
-//! What happened in a run: each event as a line, and how often there was each kind.
+//! The trace of a run: one line per event, and a count of each kind.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -7,7 +7,7 @@ use super::scheduler::now;
 
 macro_rules! events {
     ($($name:ident,)*) => {
-        /// A kind of event. Each must happen in some seed of a run, or the run shows too little.
+        /// A kind of event. Each must occur for some seed, or the simulation's coverage is insufficient.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Event { $($name,)* }
         impl Event {
@@ -44,7 +44,7 @@ events! {
     ManifestPut,
     ManifestDeleted,
     ManifestRestored,
-    // Repair, reclaim and removal.
+    // Repair, garbage collection and removal.
     CopyMade,
     Settled,
     UndoGivenUp,
@@ -55,12 +55,12 @@ events! {
     GarbageRemoved,
 }
 
-/// How often each kind of event happened.
+/// The number of events of each kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts(BTreeMap<Event, u64>);
 
 impl Counts {
-    /// Adds those of another seed.
+    /// Adds the counts of another seed.
     pub fn add(&mut self, other: &Counts) {
         other.0.iter().for_each(|(event, count)| *self.0.entry(*event).or_default() += count);
     }
@@ -74,11 +74,11 @@ impl Counts {
 /// The record of one seed.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Trace {
-    /// Every log entry, state hash, fault, and file that came or went, with its time.
+    /// Every log entry, state hash, fault and file change, with its time.
     pub lines: Vec<String>,
     /// The events by kind.
     pub counts: Counts,
-    /// The first promise that was broken.
+    /// The first violated guarantee.
     pub broken: Option<String>,
 }
 

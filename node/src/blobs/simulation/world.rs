@@ -1,6 +1,7 @@
-//! What the tasks of a simulation share: machines, the log, the record, and the few blobs and images that there are.
+//! The state shared by a simulation's tasks: machines, the log, the trace, and a few blobs and images.
 //!
-//! The locks only satisfy the types of the node's code. All tasks are on one thread, and none waits while it has one.
+//! The locks only satisfy the types of the node's code. All tasks run on one thread, and none awaits with a
+//! lock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -18,10 +19,10 @@ use super::promises::Promises;
 use super::trace::{Event, Trace};
 use crate::reclaim::Settings;
 
-/// Only the first partitions are placed and have blobs. The others would do the same at 64 times the cost.
+/// The number of simulated partitions. The others would behave the same at 64 times the cost.
 pub const PARTITIONS: usize = 16;
 
-/// The settings for reclaiming. The grace is so short that it often ends while a request is on its way.
+/// The GC settings. The grace period is so short that it often ends while a request is in flight.
 pub const GC: Settings = Settings {
     grace: Duration::from_secs(6),
     interval: Duration::from_secs(2),
@@ -30,7 +31,7 @@ pub const GC: Settings = Settings {
     may_delete: true,
 };
 
-/// All blobs that clients push. They are few, so that clients meet each other and the reclaim.
+/// The blobs that clients push. There are few, so that clients conflict with each other and with GC.
 pub static BLOBS: LazyLock<Vec<(Digest, Bytes)>> = LazyLock::new(|| {
     let all =
         (0..100_000).map(|n| Bytes::from(format!("blob {n}"))).map(|bytes| (Digest::sha256(&bytes), bytes));
@@ -45,14 +46,14 @@ pub fn partitions(view: &View) -> Vec<Partition> {
     PartitionId::all().take(PARTITIONS).map(|id| view.partition(id).unwrap()).collect()
 }
 
-/// How far the story has come.
+/// The phase of the scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
     /// Faults happen and clients work.
     Faults,
     /// All members run and are connected.
     Healed,
-    /// Nobody leads any more, so that hours pass quickly.
+    /// There is no leader, so that hours pass quickly.
     Waiting,
     /// The run is at its end.
     Over,
@@ -63,23 +64,23 @@ pub enum Phase {
 pub struct Machine {
     /// None while it is down.
     pub process: Option<Process>,
-    /// How often it was started.
+    /// The number of times that it was started.
     pub boots: u64,
-    /// It reaches neither the log nor other nodes.
+    /// Whether it is isolated from the log and from other nodes.
     pub is_cut_off: bool,
-    /// When it last stopped to answer.
+    /// The time at which it last became unreachable.
     pub silent_since: Duration,
-    /// Until then it applies no entries, though it answers.
+    /// The time until which it applies no entries, although it is reachable.
     pub stalled_until: Duration,
-    /// How far the referee has followed the changes of its store.
+    /// The checker's position in its store's change feed.
     pub watched: u64,
 }
 
 /// One simulated cluster.
 pub struct World {
-    /// The wrong rule that all nodes follow.
+    /// The deliberate protocol violation that all nodes follow.
     pub planted: Planted,
-    /// What is agreed.
+    /// The committed log.
     pub log: Log,
     dir: PathBuf,
     machines: Mutex<BTreeMap<NodeId, Machine>>,
@@ -90,7 +91,7 @@ pub struct World {
 }
 
 impl World {
-    /// Without machines. Their files will be in `dir`.
+    /// Creates a world without machines, whose files will be in `dir`.
     pub fn new(dir: &Path, planted: Planted) -> World {
         World {
             planted,
@@ -109,12 +110,12 @@ impl World {
         self.machines.try_lock().unwrap()
     }
 
-    /// The members of which a majority must be connected for the log to take entries.
+    /// Returns the voters, a majority of which must be connected for the log to accept entries.
     pub fn voters(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
         self.voters.try_lock().unwrap()
     }
 
-    /// What clients may rely on.
+    /// Returns the guarantees to clients.
     pub fn promises(&self) -> MutexGuard<'_, Promises> {
         self.promises.try_lock().unwrap()
     }
@@ -130,17 +131,17 @@ impl World {
         self.dir(node).join(format!("blobs/sha256/{}/{hex}", &hex[..2])).exists()
     }
 
-    /// The members that have the blob's file.
+    /// Returns the members that have the blob's file.
     pub fn holders(&self, digest: &Digest) -> BTreeSet<NodeId> {
         self.machines().keys().copied().filter(|node| self.has_file(*node, digest)).collect()
     }
 
-    /// How far the story has come.
+    /// Returns the current phase.
     pub fn phase(&self) -> Phase {
         *self.phase.try_lock().unwrap()
     }
 
-    /// Begins the next part of the story.
+    /// Enters the next phase.
     pub fn enter(&self, phase: Phase) {
         self.write(format_args!("{phase:?}"));
         let phase = phase.max(self.phase());
@@ -152,7 +153,7 @@ impl World {
         self.trace.try_lock().unwrap().write(line);
     }
 
-    /// Counts an event that has its line already.
+    /// Counts an event that is already in the trace.
     pub fn count(&self, event: Event) {
         self.trace.try_lock().unwrap().count(event);
     }
@@ -163,14 +164,14 @@ impl World {
         self.count(event);
     }
 
-    /// A promise is broken, which ends the run.
+    /// Records a violated guarantee and ends the run.
     pub fn fail(&self, why: String) {
         self.write(&why);
         self.trace.try_lock().unwrap().broken.get_or_insert(why);
         self.enter(Phase::Over);
     }
 
-    /// All that was recorded.
+    /// Takes the trace.
     pub fn take_trace(&self) -> Trace {
         std::mem::take(&mut self.trace.try_lock().unwrap())
     }

@@ -1,22 +1,22 @@
-//! Whether this node's disk is slow, decided purely from how long the members take to write the same log.
+//! Detects whether this node's disk is slow, solely from the time that members take to write the same log.
 //!
-//! Only a comparison counts, and only one with a majority: where all are busy or all disks are alike, none is slow.
+//! The disk is compared with a majority of the members. If all disks are equally slow or busy, none is slow.
 
 use std::time::Duration;
 
 use trow_api_admin::types::node::PeerSpeed;
 
-/// A disk is slower if it takes so many times as long as those of a majority of the members.
+/// A disk is slower if its write latency is at least this multiple of a majority of the members' latencies.
 const FACTOR: u32 = 8;
-/// And at least this long, since nobody would notice less.
+/// The minimum latency of a slower disk. Lower latencies are not noticeable.
 const FLOOR: Duration = Duration::from_millis(20);
-/// A look at which it is slower adds so much to the score, and any other takes 1 away. So a disk stays behind for three
-/// times as long as it was slower, and one that is slower now and then never becomes slow.
+/// The score added by a slower sample. Any other sample subtracts 1. A disk therefore stays behind for three
+/// times as long as it was slower, and an occasional slower sample never makes it slow.
 const SLOWER: u32 = 3;
-/// At this score it is slow, until the score is 0 again: after 30 looks, and for 90 more.
+/// The score at which a disk is slow, until the score returns to 0: after 30 samples, and for 90 more.
 const SLOW: u32 = 90;
 
-/// Remembers how the disk did lately.
+/// Tracks the disk's recent performance.
 #[derive(Default)]
 pub(super) struct Judge {
     score: u32,
@@ -24,7 +24,7 @@ pub(super) struct Judge {
 }
 
 impl Judge {
-    /// Judges one look at the time of a write here, and at what each other member says.
+    /// Updates the score from this node's write latency and the other members' reported speeds.
     pub(super) fn look(&mut self, write: Duration, others: &[Option<PeerSpeed>]) -> PeerSpeed {
         let is_faster = |other: &&PeerSpeed| Duration::from_micros(other.write_us) <= write / FACTOR;
         let (faster, members) = (others.iter().flatten().filter(is_faster).count(), others.len() + 1);

@@ -1,7 +1,7 @@
-//! Keeps the table of slow disks up to date, and gives the leadership away while this node's is one of them.
+//! Keeps the table of slow disks up to date, and transfers leadership away while this node's disk is slow.
 //!
-//! The log's own writes are what is timed, so an idle cluster writes nothing for this. Only while a disk is in doubt do all
-//! members write more often: times of different moments cannot be compared.
+//! Latency is measured on regular log writes, so an idle cluster writes nothing for it. Members write extra only
+//! while a disk is suspect, because latencies from different times are not comparable.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,18 +15,18 @@ use crate::blobs::candidates::HEALTHY;
 use crate::blobs::store::Store;
 use crate::cluster::peers::Peers;
 
-/// A write that has not ended counts once it has taken so long.
+/// An unfinished write counts once it has taken this long.
 const OVERDUE: Duration = Duration::from_millis(250);
-/// While a disk is in doubt, the log is written at least this often.
+/// The maximum interval between log writes while a disk is suspect.
 const FRESH: Duration = Duration::from_millis(250);
-/// The pause after leadership was handed over, or nobody took it. Writes wait during each attempt.
+/// The pause after an attempted leadership transfer. Writes are blocked during each attempt.
 const HANDED_OVER: Duration = Duration::from_secs(15);
 
-/// Watches the disks for one node.
+/// Monitors the members' disks for one node.
 pub struct DiskWatch {
-    /// The table.
+    /// The table to update.
     pub disks: SlowDisks,
-    /// Has the log.
+    /// The metadata handle, whose log writes are timed.
     pub metadata: Metadata,
     /// This node's blobs.
     pub store: Store,
@@ -35,9 +35,9 @@ pub struct DiskWatch {
 }
 
 impl DiskWatch {
-    /// Never returns.
+    /// Runs the monitor. Never returns.
     pub async fn run(self) {
-        // What a node writes to catch up after its start, the others do not write.
+        // Catch-up writes after startup are not comparable, because the other members do not make them.
         while !self.metadata.is_caught_up() {
             sleep(LOOK).await;
         }

@@ -1,11 +1,11 @@
-//! Running work that blocks.
+//! Helpers for running blocking work.
 
 use tokio::task::JoinHandle;
 
 #[cfg(test)]
 use crate::blobs::simulation::scheduler;
 
-/// Runs `work` on a thread that may block.
+/// Runs `work` on a blocking thread.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     #[cfg(test)]
     if scheduler::is_running() {
@@ -15,8 +15,8 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
     joined(&mut tokio::task::spawn_blocking(work)).await
 }
 
-/// The result of a blocking task. If the task panicked, this panics too. If the runtime shuts down and did not run the
-/// task, this waits until it is dropped.
+/// Awaits a blocking task and propagates its panic. If the runtime shuts down without running the task, this
+/// future never completes.
 pub(super) async fn joined<T>(task: &mut JoinHandle<T>) -> T {
     #[cfg(test)]
     if scheduler::is_running() {

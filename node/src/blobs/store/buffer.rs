@@ -1,4 +1,4 @@
-//! Memory for chunks on their way from a file to a socket. It is used again, since new memory costs a page fault and
+//! A pool of buffers for sending chunks from a file to a socket. Fresh memory would cost a page fault and
 //! zeroing for every 4 KiB.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -7,26 +7,26 @@ use bytes::Bytes;
 
 use super::CHUNK;
 
-/// How many unused buffers are kept: 4 MiB.
+/// The maximum number of pooled buffers, 4 MiB in total.
 const KEPT: usize = 16;
 
 static UNUSED: Mutex<Vec<Box<[u8]>>> = Mutex::new(Vec::new());
 
-/// Room for one chunk. It has whatever an earlier user left in it.
+/// A buffer for one chunk. It may contain data from an earlier use.
 pub(super) struct Buffer {
     memory: Box<[u8]>,
     len: usize,
 }
 
 impl Buffer {
-    /// Of `len` bytes, at most [`CHUNK`].
+    /// Takes a buffer of `len` bytes, at most [`CHUNK`].
     pub(super) fn take(len: usize) -> Buffer {
-        // The one that came back last is most likely in the processor's cache.
+        // The most recently returned buffer is the most likely to be in the CPU cache.
         let unused = unused().pop();
         Buffer { memory: unused.unwrap_or_else(|| vec![0; CHUNK].into()), len }
     }
 
-    /// The buffer is used again once these bytes and their clones are dropped.
+    /// Converts the buffer to [`Bytes`]. It returns to the pool when all clones are dropped.
     pub(super) fn into_bytes(self) -> Bytes {
         Bytes::from_owner(self)
     }

@@ -1,8 +1,8 @@
-//! How many bytes the blobs on this disk take.
+//! Tracks the total size of the blobs on this disk.
 //!
-//! The buckets are counted one after the other after the start, so that it need not look at every file. Later changes are
-//! added, also those during the counting. Until all buckets are counted, the total is estimated from those that are,
-//! since digests are spread evenly.
+//! The buckets are counted one by one after startup, so that startup need not examine every file. Later changes
+//! are added, including those made during the count. Until all buckets are counted, the total is extrapolated,
+//! because digests are evenly distributed.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -21,7 +21,7 @@ pub(super) struct ByteCount(Mutex<Vec<Bucket>>);
 struct Bucket {
     /// None until the bucket is counted.
     bytes: Option<u64>,
-    /// The files that changed while the bucket is being counted: their sizes, or none for one that is gone.
+    /// The new sizes of the files that changed while the bucket is being counted. `None` for a deleted file.
     meanwhile: Option<HashMap<Digest, Option<u64>>>,
 }
 
@@ -32,12 +32,12 @@ impl Default for ByteCount {
 }
 
 impl ByteCount {
-    /// Takes note that a blob's file changed: its size before and now, none if there was or is no file.
+    /// Records a change of a blob's file from size `before` to size `now`. `None` means that there is no file.
     pub(super) fn changed(&self, digest: &Digest, before: Option<u64>, now: Option<u64>) {
         let mut buckets = self.lock();
         let bucket = &mut buckets[usize::from(bucket(digest))];
         if let Some(bytes) = &mut bucket.bytes {
-            // Damage may have changed a file's size since it was counted, and this must not go below zero.
+            // Corruption may have changed the file's size since it was counted, so avoid an underflow.
             *bytes = bytes.saturating_sub(before.unwrap_or(0)).saturating_add(now.unwrap_or(0));
         }
         if let Some(meanwhile) = &mut bucket.meanwhile {
@@ -45,12 +45,12 @@ impl ByteCount {
         }
     }
 
-    /// Begins to count a bucket. To be called before its files are listed.
+    /// Starts counting a bucket. Call it before listing the bucket's files.
     pub(super) fn begin(&self, bucket: u8) {
         self.lock()[usize::from(bucket)].meanwhile = Some(HashMap::new());
     }
 
-    /// Ends counting a bucket with its files and their sizes; none if they could not be listed.
+    /// Finishes counting a bucket with its files and their sizes, or `None` if they could not be listed.
     pub(super) fn finish(&self, bucket: u8, files: Option<Vec<(Digest, u64)>>) {
         let mut buckets = self.lock();
         let bucket = &mut buckets[usize::from(bucket)];
@@ -67,7 +67,7 @@ impl ByteCount {
         self.lock()[usize::from(bucket)].bytes.is_some()
     }
 
-    /// The bytes of all blobs; an estimate until all buckets are counted.
+    /// Returns the total size of all blobs, which is an estimate until all buckets are counted.
     pub(super) fn total(&self) -> u64 {
         let buckets = self.lock();
         let (counted, bytes) = buckets

@@ -1,11 +1,11 @@
-//! Which blobs here are only cached, when each was last read, and which upstream it came from.
+//! Tracks the blobs that are only cached, with their last access time and upstream repository.
 //!
-//! A cached blob was fetched from another registry and promised to nobody. So it may be evicted, the least recently read
-//! first, and removal leaves it alone. The list is in memory, about 200 bytes for each blob, so that a read need not
-//! write. The index on disk follows with a delay of minutes.
+//! A cached blob was fetched from an upstream registry, and the cluster does not rely on it. It may be evicted
+//! in LRU order, and removal ignores it. The list is kept in memory, about 200 bytes per blob, so that reads
+//! need no writes. The index on disk lags by minutes.
 //!
-//! Invariant: a blob is in the list only while its file exists, since both change under the digest's lock. But a blob in
-//! the list may have become durable since: the agreed state says so.
+//! Invariant: a blob is listed only while its file exists, because both change under the digest's lock. A listed
+//! blob may have become durable since, which only the metadata shows.
 
 mod rows;
 
@@ -22,18 +22,18 @@ use super::layout::Layout;
 use super::locks::Locks;
 use rows::{Row, Rows};
 
-/// By how much the time of an access in the index may be out of date, in milliseconds.
+/// The maximum staleness of an access time in the index, in milliseconds.
 const INDEX_DELAY: u64 = 5 * 60 * 1000;
-/// With more cached blobs than this, [`CachedBlobs::least`] looks at all of them only every [`LEAST_EVERY`].
+/// Above this many cached blobs, [`CachedBlobs::digest_sample`] is recomputed only every [`SAMPLE_TTL`].
 const LEAST_COUNT: u64 = 10_000;
 const LEAST_EVERY: Duration = Duration::from_secs(10);
 
-/// How much is cached.
+/// The number and total size of the cached blobs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CachedTotals {
     /// Number of blobs.
     pub blobs: u64,
-    /// Their bytes.
+    /// Total size in bytes.
     pub bytes: u64,
 }
 
@@ -42,9 +42,9 @@ pub struct CachedTotals {
 pub struct CachedBlob {
     /// Its digest.
     pub digest: Digest,
-    /// In bytes.
+    /// Its size in bytes.
     pub size: u64,
-    /// When it was last read, in ms since 1970.
+    /// The last access time, in milliseconds since the Unix epoch.
     pub accessed: u64,
 }
 
@@ -52,7 +52,7 @@ pub struct CachedBlob {
 pub struct CachedBlobs {
     rows: Mutex<Rows>,
     is_complete: AtomicBool,
-    /// What [`CachedBlobs::least`] found last, and when.
+    /// The last result of [`CachedBlobs::digest_sample`], and its time.
     least: Mutex<Option<(Instant, u64, Vec<u64>)>>,
     index: Arc<Index>,
     layout: Arc<Layout>,
@@ -60,7 +60,7 @@ pub struct CachedBlobs {
 }
 
 impl CachedBlobs {
-    /// The list is empty at first. It is complete only if the store is empty too.
+    /// Creates an empty list, which is complete only if the store is empty too.
     pub(super) fn new(
         is_empty: bool,
         index: Arc<Index>,
@@ -75,7 +75,7 @@ impl CachedBlobs {
         self.rows.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds what the index knows. Blobs that were added since the start stay as they are. Blocks.
+    /// Loads the entries of the index, keeping the blobs that were added since startup. Blocks.
     pub(super) fn load(&self) {
         for (digest, accessed) in self.index.cached() {
             let _lock = self.locks.lock(&digest);
@@ -117,7 +117,7 @@ impl CachedBlobs {
         self.rows().get(digest).is_some()
     }
 
-    /// Notes that a blob was read, if it is a cached one.
+    /// Records an access to the blob, if it is cached.
     pub fn touch(&self, digest: &Digest) {
         let now = millis(SystemTime::now());
         let is_due = self.rows().touch(digest, now, INDEX_DELAY);
@@ -126,13 +126,13 @@ impl CachedBlobs {
         }
     }
 
-    /// How much is cached.
+    /// Returns the number and total size of the cached blobs.
     pub fn totals(&self) -> CachedTotals {
         self.rows().totals()
     }
 
-    /// How many blobs are cached, and the `max` least numbers of their digests, in order. With many blobs the answer may
-    /// be some seconds old.
+    /// Returns the number of cached blobs and their `max` lowest digest prefixes, in order. With many blobs, the
+    /// result may be several seconds old.
     pub fn least(&self, max: usize) -> (u64, Vec<u64>) {
         let mut last = self.least.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((at, count, numbers)) = &*last
@@ -146,28 +146,27 @@ impl CachedBlobs {
         (count, numbers)
     }
 
-    /// Up to `count` blobs that `filter` accepts, the least recently read first.
+    /// Returns up to `count` blobs that match `filter`, least recently read first.
     pub fn oldest(&self, count: usize, filter: impl Fn(&CachedBlob) -> bool) -> Vec<CachedBlob> {
         self.rows().oldest(count, filter)
     }
 
-    /// How many bytes came from each repository of an upstream. Blobs of unknown origin are left out.
+    /// Returns the cached bytes per upstream repository, excluding blobs of unknown origin.
     pub fn bytes_by_origin(&self) -> Vec<(RepoName, u64)> {
         self.rows().bytes_by_origin()
     }
 
-    /// All cached blobs, unordered.
+    /// Returns all cached blobs, in no particular order.
     pub fn all(&self) -> Vec<Digest> {
         self.rows().digests()
     }
 
-    /// When a cached blob was last read, in ms since 1970.
+    /// Returns the last access time of a cached blob, in milliseconds since the Unix epoch.
     pub fn accessed(&self, digest: &Digest) -> Option<u64> {
         self.rows().get(digest).map(|row| row.accessed)
     }
 
-    /// The upstream's repository that the bytes of a blob came from, if that is known. The blob may have become durable
-    /// since.
+    /// Returns the upstream repository that a blob came from, if known. The blob may have become durable since.
     pub fn origin(&self, digest: &Digest) -> Option<RepoName> {
         if let Some(row) = self.rows().get(digest) {
             return row.origin.clone();
@@ -175,7 +174,7 @@ impl CachedBlobs {
         self.layout.blob_size(digest).and_then(|_| self.index.origin(digest))
     }
 
-    /// Sets the origin of a blob that is here; one that came from several upstreams has the last. Blocks.
+    /// Sets the origin of a stored blob. A blob fetched from several upstreams keeps the latest. Blocks.
     pub fn set_origin(&self, digest: &Digest, origin: RepoName) {
         let _lock = self.locks.lock(digest);
         if self.layout.blob_size(digest).is_some() {
@@ -186,7 +185,7 @@ impl CachedBlobs {
         }
     }
 
-    /// Loses the origin of a blob, as when the index is lost.
+    /// Discards the origin of a blob, to simulate a lost index.
     #[cfg(test)]
     pub fn lose_origin(&self, digest: &Digest) {
         self.index.remove(digest);
@@ -195,28 +194,28 @@ impl CachedBlobs {
         }
     }
 
-    /// Removes a blob that is, or may be, a pushed one. Its file stays, and repair and removal look after it. Blocks.
+    /// Unlists a blob that was or may have been pushed. Its file is kept for repair and removal to manage. Blocks.
     pub fn unmark(&self, digest: &Digest) {
         let _lock = self.locks.lock(digest);
         self.remove(digest);
     }
 
-    /// Whether no cached blob is missing in the list. If the index was lost or not closed, some may be. Then removal must
-    /// leave alone what the state does not know, until [`CachedBlobs::set_complete`].
+    /// Returns whether the list contains every cached blob. It may not if the index was lost or not closed cleanly.
+    /// Removal must then keep the files that the metadata does not list, until [`CachedBlobs::set_complete`].
     pub fn is_complete(&self) -> bool {
         self.is_complete.load(Ordering::Acquire)
     }
 
-    /// Says that no cached blob is missing.
+    /// Marks the list as complete.
     pub fn set_complete(&self) {
         self.is_complete.store(true, Ordering::Release);
     }
 
-    /// Adds a blob that is here but missing in the list, as if it was last read when it was written. True if it was
-    /// missing. Blocks.
+    /// Adds a stored blob that is missing from the list, with its modification time as the access time. Returns
+    /// whether it was missing. Blocks.
     ///
     /// # Errors
-    /// The file cannot be looked at.
+    /// The file's metadata cannot be read.
     pub fn recover(&self, digest: &Digest) -> Result<bool, StoreError> {
         let _lock = self.locks.lock(digest);
         let path = self.layout.blob(digest);

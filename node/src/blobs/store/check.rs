@@ -1,4 +1,4 @@
-//! Checking blobs that are here already, and quarantining damaged ones.
+//! Verifies stored blobs when they are opened, and quarantines corrupt ones.
 
 use std::fs::File;
 use std::io;
@@ -14,14 +14,14 @@ use super::hot_chunks::FileVersion;
 use super::quarantine::quarantine_locked;
 use super::{Held, Inner, SMALL, no_wait, sidecar, unreadable};
 
-/// The most bytes that are read and checked without another thread when a blob is opened.
+/// The maximum number of bytes read and verified on the async thread when a blob is opened.
 const AT_ONCE: u64 = 16 << 10;
 
-/// A blob that can be read.
+/// A blob that is open for reading.
 pub(super) enum Opened {
-    /// All bytes of a small one, which have its digest.
+    /// The verified content of a small blob.
     Small(Bytes),
-    /// The file of a larger one. Readers check every chunk.
+    /// The file of a larger blob. Readers verify each chunk.
     Chunked(File, FileVersion, Checksums),
 }
 
@@ -34,10 +34,11 @@ impl Opened {
     }
 }
 
-/// Opens a blob for reading; none if it is not here or damaged. The caller holds the digest's lock. Blocks.
+/// Opens a blob for reading, or returns `None` if it is missing or corrupt. The caller holds the digest's lock.
+/// Blocks.
 ///
-/// For a blob that is not small, a valid sidecar and the right length are enough. Without a valid sidecar the whole blob
-/// is verified and the sidecar is made anew.
+/// A large blob needs only a valid sidecar and the right length. Without a valid sidecar, the whole blob is
+/// verified and the sidecar is rebuilt.
 pub(super) fn open_locked(inner: &Inner, digest: &Digest) -> Result<Option<Opened>, StoreError> {
     let Some((file, metadata)) = open_file(inner, digest)? else { return Ok(None) };
     let damaged = |why| quarantine_locked(inner, digest, metadata.ino(), why).map(|()| None);
@@ -70,8 +71,8 @@ pub(super) fn open_locked(inner: &Inner, digest: &Digest) -> Result<Option<Opene
     }
 }
 
-/// As [`open_locked`], if the blob is sound and the kernel has what it takes in memory. It needs no lock: all files of one
-/// digest are the same.
+/// Like [`open_locked`], but succeeds only if the blob is intact and the kernel has the needed data cached. It
+/// needs no lock, because all files of one digest are identical.
 pub(super) fn open_without_waiting(inner: &Inner, digest: &Digest) -> Option<Opened> {
     let file = no_wait::open(&inner.layout.blob(digest))?;
     let metadata = file.metadata().ok()?;
@@ -89,18 +90,18 @@ pub(super) fn open_without_waiting(inner: &Inner, digest: &Digest) -> Option<Ope
     Some(Opened::Chunked(file, version, sums))
 }
 
-/// The `len` bytes of a file, if they have the digest.
+/// Reads the `len` bytes of a file, or returns `None` if they do not match the digest.
 fn read_small(file: &File, len: u64, digest: &Digest) -> io::Result<Option<Bytes>> {
     let mut bytes = vec![0; len as usize];
     file.read_exact_at(&mut bytes, 0)?;
     Ok((Digest::of(digest.algorithm(), &bytes) == *digest).then(|| bytes.into()))
 }
 
-/// Acknowledges a blob that is here, if it can be opened. Blocks.
+/// Acknowledges a stored blob if it can be opened. Blocks.
 pub(super) fn confirm(inner: &Inner, digest: &Digest) -> Result<Option<Held>, StoreError> {
     let _lock = inner.locks.lock(digest);
     let Some(opened) = open_locked(inner, digest)? else { return Ok(None) };
-    // Opening a large blob reads none of its bytes. Other nodes delete their replicas on the strength of a confirmation.
+    // Opening a large blob reads none of its data, but other nodes delete their replicas based on a confirmation.
     if inner.unreadable.contains(digest) {
         return Err(StoreError::io("read", &inner.layout.blob(digest), rustix::io::Errno::IO.into()));
     }

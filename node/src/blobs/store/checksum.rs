@@ -1,10 +1,10 @@
-//! Checksums of a blob's chunks, and the format of the sidecar file that has them.
+//! Checksums of a blob's chunks, and the format of the sidecar file that stores them.
 //!
-//! They are made when a blob of more than one chunk is written. With them every chunk is checked when it is read, also for
-//! a range, at almost no cost.
+//! They are computed when a blob of more than one chunk is written. They allow each chunk to be verified cheaply
+//! when it is read, even in a range request.
 //!
-//! If a sidecar is missing or invalid, the blob is hashed again and the sidecar is made anew. So only a valid
-//! sidecar can prove that a blob is damaged.
+//! If a sidecar is missing or invalid, the blob is hashed again and the sidecar is rebuilt. Only a valid sidecar
+//! can therefore prove that a blob is corrupt.
 //!
 //! ```text
 //! 0   8  magic and version, "TROWCRC" 0x01
@@ -34,13 +34,13 @@ impl Checksums {
         self.length
     }
 
-    /// Whether `bytes` are chunk number `index` of the blob.
+    /// Returns whether `bytes` match the checksum of chunk `index`.
     pub(super) fn matches(&self, index: u64, bytes: &[u8]) -> bool {
         let known = usize::try_from(index).ok().and_then(|index| self.chunks.get(index));
         known.is_some_and(|crc| *crc == crc32c(bytes))
     }
 
-    /// How long the sidecar of a blob of `length` bytes is.
+    /// Returns the size of the sidecar for a blob of `length` bytes.
     pub(super) fn encoded_len(length: u64) -> u64 {
         HEADER as u64 + 4 * length.div_ceil(CHUNK as u64)
     }
@@ -59,7 +59,7 @@ impl Checksums {
         out
     }
 
-    /// Reads a sidecar; none if any bit of it was changed.
+    /// Decodes a sidecar, or returns `None` if it is corrupt.
     pub(super) fn decode(file: &[u8]) -> Option<Checksums> {
         let chunk_size = u32_at(file, 8)?;
         if file.get(..8)? != MAGIC || chunk_size as usize != CHUNK || file.len() < HEADER {
@@ -82,12 +82,12 @@ fn u32_at(file: &[u8], at: usize) -> Option<u32> {
     Some(u32::from_le_bytes(file.get(at..at + 4)?.try_into().ok()?))
 }
 
-/// The CRC of a sidecar without the four bytes that hold it.
+/// Computes the CRC of a sidecar, excluding the CRC field itself.
 fn own_crc(file: &[u8]) -> u32 {
     crc32c(&[&file[..12], &file[16..]].concat())
 }
 
-/// Computes [`Checksums`] of bytes that arrive in any pieces.
+/// Computes [`Checksums`] incrementally from pieces of any size.
 #[derive(Default)]
 pub(super) struct ChecksumBuilder {
     length: u64,

@@ -1,13 +1,15 @@
-//! The only code that deletes blob files, in `blobs/` and in `quarantine/`. It implements rule C2 of `docs/development/protocol.md`.
+//! The only code that deletes blob files, in `blobs/` and in `quarantine/`. It implements rule C2 of
+//! `docs/development/protocol.md`.
 //!
-//! A deletion needs a [`Proof`], which only the checks of [`Subject`] can produce. There are three kinds of evidence:
+//! A deletion needs a [`Proof`], which only the checks of [`LockedBlob`] can produce. There are three kinds of
+//! evidence:
 //!
-//! - the cluster collected or purged the blob;
-//! - every owner has confirmed its replica;
-//! - the file is only a cache entry.
+//! - The cluster collected or purged the blob.
+//! - Every owner has confirmed its replica.
+//! - The file is only a cache entry.
 //!
-//! That the metadata does not list a file is not evidence. Such a file is deleted only after its grace period, or at an
-//! operator's request. If the state cannot be read, no check succeeds.
+//! Absence from the metadata is not evidence. Such a file is deleted only after its grace period, or at an
+//! operator's request. If the metadata cannot be read, no check succeeds.
 
 use std::marker::PhantomData;
 use std::path::Path;
@@ -23,14 +25,14 @@ use trow_raft_types::{Digest, Evidence, NodeId, Variant};
 use super::error::StoreError;
 use super::{Acknowledged, Inner};
 
-/// A blob whose digest is locked, so that nobody can acknowledge it. The checks need a view that was taken after locking.
+/// A blob whose digest is locked, so that it cannot be acknowledged. The checks need a view taken after locking.
 pub struct Subject<'a> {
     inner: &'a Inner,
     digest: Digest,
     acknowledged: Acknowledged,
 }
 
-/// Permission to delete files of one [`Subject`]. It cannot outlive the lock.
+/// Permission to delete files of one [`LockedBlob`]. It cannot outlive the lock.
 pub struct Proof<'a> {
     reason: Reason,
     subject: PhantomData<&'a ()>,
@@ -58,10 +60,10 @@ pub struct Purged {
 }
 
 impl Purged {
-    /// The purged blobs that the node `me` has yet to delete.
+    /// Returns the purged blobs that the node `me` has yet to delete.
     ///
     /// # Errors
-    /// The state cannot be read.
+    /// The metadata store cannot be read.
     pub fn pending(view: &View, me: NodeId) -> Result<Vec<Purged>, StateError> {
         Ok(view.purged_on(me)?.into_iter().map(|(index, digest)| Purged { index, digest }).collect())
     }
@@ -77,7 +79,7 @@ impl Purged {
     }
 }
 
-/// What a deletion removed.
+/// The files that a deletion removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Deleted {
     /// The size of the file in `blobs/`.
@@ -92,8 +94,8 @@ impl Subject<'_> {
         self.acknowledged
     }
 
-    /// The cluster collected the blob, and it was not pushed or cached again. That says nothing about the images of a
-    /// previous cluster, so it is no evidence while this node has unrecovered metadata.
+    /// Returns a proof if the cluster collected the blob and it was not pushed or cached again. A collection says
+    /// nothing about a previous cluster's images, so it is no evidence while this node has unrecovered metadata.
     pub fn collected(&self, view: &View, collected: &Collected) -> Option<Proof<'_>> {
         if self.inner.keeps_collected.load(Ordering::Relaxed) {
             return None;
@@ -102,25 +104,26 @@ impl Subject<'_> {
         self.prove(Reason::Collected, is_garbage && self.is_unlisted(view) && !self.may_be_committed())
     }
 
-    /// The cluster purged the blob, and it was not pushed again.
+    /// Returns a proof if the cluster purged the blob and it was not pushed again.
     pub fn purged(&self, view: &View, purged: Purged) -> Option<Proof<'_>> {
         let is_purged = purged.digest == self.digest && self.is_unlisted(view);
         self.prove(Reason::Purged, is_purged && !self.is_promised())
     }
 
-    /// The cluster does not need the replica on the node `me`, and every owner has `confirmed` its own.
+    /// Returns a proof if the cluster does not need the replica on `me` and every owner has `confirmed` its own.
     pub fn replicated(&self, view: &View, me: NodeId, confirmed: &[Evidence]) -> Option<Proof<'_>> {
         let is_surplus =
             !is_needed(view, me, &self.digest).ok()? && self.is_on_all_owners(view, confirmed)?;
         self.prove(Reason::Replicated, is_surplus && !self.is_promised())
     }
 
-    /// Every owner has `confirmed` its replica, so the quarantined files are of no use.
+    /// Returns a proof for the quarantined files if every owner has `confirmed` its replica.
     pub fn replaced(&self, view: &View, confirmed: &[Evidence]) -> Option<Proof<'_>> {
         self.prove(Reason::Replaced, self.is_on_all_owners(view, confirmed)?)
     }
 
-    /// The file is only a cache entry of this cluster. One that is recorded as unknown may have been pushed to another.
+    /// Returns a proof if the file is only a cache entry of this cluster. A file that is recorded as unknown may
+    /// have been pushed to another cluster.
     pub fn cache_entry(&self, view: &View) -> Option<Proof<'_>> {
         let Inner { cached, unknown, .. } = self.inner;
         let is_cached =
@@ -128,14 +131,14 @@ impl Subject<'_> {
         self.prove(Reason::CacheEntry, is_cached && self.is_unlisted(view) && !self.may_be_committed())
     }
 
-    /// The file has been unknown to this cluster for `grace`.
+    /// Returns a proof if the file has been unknown to this cluster for `grace`.
     pub fn grace_expired(&self, view: &View, grace: Duration) -> Option<Proof<'_>> {
         let is_expired = self.inner.unknown.is_expired(&self.digest, grace);
         self.prove(Reason::GraceExpired, is_expired && self.is_unknown(view) && !self.may_be_committed())
     }
 
-    /// An operator asked to delete unknown files now. An upload whose commit may be in flight is kept, and so is
-    /// everything while this node has unrecovered metadata.
+    /// Returns a proof for an unknown file at an operator's request. An upload whose commit may be in flight is
+    /// kept, and so is everything while this node has unrecovered metadata.
     pub fn requested(&self, view: &View) -> Option<Proof<'_>> {
         let is_in_flight = self.is_promised() || self.inner.ledger.is_recent(&self.digest);
         let may_be_salvaged = self.inner.keeps_collected.load(Ordering::Relaxed);
@@ -163,13 +166,14 @@ impl Subject<'_> {
         is_recorded && self.is_unlisted(view) && view.is_restoring().is_ok_and(|is_restoring| !is_restoring)
     }
 
-    /// Whether another node may hold a valid confirmation. Those of earlier processes are valid until the first fence.
+    /// Returns whether another node may have a valid confirmation. Confirmations from earlier processes are valid
+    /// until the first fence.
     fn is_promised(&self) -> bool {
         !self.inner.planted.is(Variant::C2NoFence)
             && (self.acknowledged.now || !self.inner.ledger.is_fenced())
     }
 
-    /// An upload whose confirmation was invalidated by the last fence may be about to ask for a new one.
+    /// An upload whose confirmation was invalidated by the last fence may be about to request a new one.
     fn may_be_committed(&self) -> bool {
         self.is_promised() || (self.acknowledged.before && !self.inner.planted.is(Variant::C2NoFence))
     }
@@ -187,10 +191,10 @@ impl Subject<'_> {
     }
 }
 
-/// Whether the cluster needs the replica on the node `me`: as an owner's, a source's, or an away holder's.
+/// Returns whether the cluster needs the replica on `me`, as an owner, a source or an away replica.
 ///
 /// # Errors
-/// The state cannot be read.
+/// The metadata store cannot be read.
 pub fn is_needed(view: &View, me: NodeId, digest: &Digest) -> Result<bool, StateError> {
     let is_away_here = view.blob(digest)?.is_some_and(|row| row.away.contains(&me));
     let partition = view.partition(digest.partition())?;
@@ -234,10 +238,10 @@ fn unlink(path: &Path) -> Result<Option<u64>, StoreError> {
     }
 }
 
-/// Removes everything derived from a blob file that is gone and was counted with `size` bytes. The caller holds the
+/// Removes all state derived from a deleted blob file that was counted as `size` bytes. The caller holds the
 /// digest's lock.
 pub(super) fn forget(inner: &Inner, digest: &Digest, size: u64) {
-    // A sidecar that a crash leaves behind is harmless: it is right for any file of that digest.
+    // A sidecar left behind by a crash is harmless, because it is valid for any file of that digest.
     let _ = fs::remove_file(inner.layout.sidecar(digest));
     inner.bytes.changed(digest, Some(size), None);
     inner.small.remove(digest);

@@ -5,25 +5,25 @@ use std::path::{Path, PathBuf};
 
 use trow_raft_types::Digest;
 
-/// The store could not do something with its files.
+/// A failed file operation in the store.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The disk is full up to the headroom. A client gets 507.
+    /// Only the headroom is free. Clients receive 507.
     #[error("no space left for blobs in the data directory, or no inodes; free space or expand the disk")]
     NoSpace,
-    /// The file with the store's generation is damaged. It cannot start from 1 again, since no generation may be used twice.
+    /// The generation file is corrupt. The store cannot restart at 1, because a generation must never be reused.
     #[error("{} is corrupt ({why}); restore it, or overwrite it with the current Unix time in milliseconds, which \
         exceeds every generation used so far; keep the rest of the data directory", path.display())]
     Damaged {
-        /// Which file.
+        /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The reason why it is invalid.
         why: &'static str,
     },
-    /// Any other error of the operating system.
+    /// Any other I/O error.
     #[error("{doing} {}", path.display())]
     Io {
-        /// What was being done, as a verb that the path can follow.
+        /// The operation, as a verb that the path can follow.
         doing: &'static str,
         /// The file.
         path: PathBuf,
@@ -34,7 +34,7 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// An error of the operating system; ENOSPC and EDQUOT become [`StoreError::NoSpace`].
+    /// Wraps an I/O error. ENOSPC and EDQUOT become [`StoreError::NoSpace`].
     pub(super) fn io(doing: &'static str, path: &Path, source: io::Error) -> StoreError {
         match source.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => StoreError::NoSpace,
@@ -43,15 +43,15 @@ impl StoreError {
     }
 }
 
-/// Staged bytes did not become a blob.
+/// An error turning staged data into a blob.
 #[derive(Debug, thiserror::Error)]
 pub enum HoldError {
-    /// The bytes have another digest. A client gets 400 `DIGEST_INVALID`.
+    /// The data does not match the digest. Clients receive 400 `DIGEST_INVALID`.
     #[error("the content has digest {computed}, not {claimed}")]
     DigestMismatch {
-        /// The digest that they should have.
+        /// The expected digest.
         claimed: Digest,
-        /// The digest that they have.
+        /// The actual digest.
         computed: Digest,
     },
     /// The store failed.
@@ -62,15 +62,15 @@ pub enum HoldError {
 /// A blob could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// It is not here, or was found damaged when it was opened.
+    /// The blob is missing, or was found corrupt when it was opened.
     #[error("the blob is not on this node")]
     NotHere,
-    /// A chunk is damaged. Nothing of it was returned.
+    /// A chunk is corrupt. None of its data was returned.
     #[error("blob {digest} is corrupt at byte {offset} and was quarantined")]
     Damaged {
-        /// Which blob.
+        /// The blob's digest.
         digest: Digest,
-        /// Where the bad chunk begins.
+        /// The offset of the corrupt chunk.
         offset: u64,
     },
     /// The store failed.

@@ -1,4 +1,4 @@
-//! Hashing: whole files, and bytes as they arrive.
+//! Hashes whole files and streams.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -8,10 +8,10 @@ use trow_raft_types::{Algorithm, Digest, Hasher};
 
 use super::checksum::{ChecksumBuilder, Checksums};
 
-/// How much of a file is read at once, in bytes.
+/// The size of each read, in bytes.
 const READ: usize = 256 << 10;
 
-/// The digest and the checksums of a whole file. Blocks.
+/// Computes the digest and checksums of a whole file. Blocks.
 pub(super) fn hash_file(mut file: &File, algorithm: Algorithm) -> io::Result<(Digest, Checksums)> {
     let mut hasher = Hasher::new(algorithm);
     let mut sums = ChecksumBuilder::default();
@@ -28,20 +28,20 @@ pub(super) fn hash_file(mut file: &File, algorithm: Algorithm) -> io::Result<(Di
     }
 }
 
-/// The checksums of a whole file, if it has the digest. Blocks.
+/// Returns the checksums of a whole file if it matches the digest. Blocks.
 pub(super) fn verify_file(file: &File, digest: &Digest) -> io::Result<Option<Checksums>> {
     let (computed, sums) = hash_file(file, digest.algorithm())?;
     Ok((computed == *digest).then_some(sums))
 }
 
-/// The digest and checksums of bytes as they arrive.
+/// Computes the digest and checksums of a stream.
 pub(super) struct StreamHasher {
     hasher: Hasher,
     sums: ChecksumBuilder,
 }
 
 impl StreamHasher {
-    /// `expected` is the algorithm of the digest, if it is known already.
+    /// Creates a hasher. `expected` is the digest algorithm, if known.
     pub(super) fn new(expected: Option<Algorithm>) -> StreamHasher {
         let hasher = Hasher::new(expected.unwrap_or(Algorithm::Sha256));
         StreamHasher { hasher, sums: ChecksumBuilder::default() }
@@ -54,7 +54,7 @@ impl StreamHasher {
         }
     }
 
-    /// The digest of the bytes so far; none if the algorithm was not expected.
+    /// Returns the digest of the data so far, or `None` if the hasher uses another algorithm.
     pub(super) fn digest(&self, algorithm: Algorithm) -> Option<Digest> {
         (self.hasher.algorithm() == algorithm).then(|| self.hasher.clone().finish())
     }

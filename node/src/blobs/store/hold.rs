@@ -1,8 +1,8 @@
-//! How a verified staged file becomes a blob.
+//! Turns a verified staged file into a blob.
 //!
-//! The order of the steps makes it durable: fsync of the bytes, fsync of the sidecar, rename, fsync of the directory. Only
-//! then is the blob acknowledged. A crash between two steps leaves a whole blob or none. A small blob has no sidecar,
-//! which halves its fsyncs: it is read whole and checked against its digest.
+//! Durability depends on the order of the steps: fsync the data, fsync the sidecar, rename, fsync the directory.
+//! Only then is the blob acknowledged. A crash between two steps leaves a complete blob or none. A small blob
+//! has no sidecar, which halves its fsyncs: it is read whole and verified against its digest.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -17,7 +17,7 @@ use super::index::millis;
 use super::layout::bucket;
 use super::{Inner, SMALL, sidecar, sync};
 
-/// A blob that is verified and durable here, and acknowledged.
+/// A blob that is verified, durable and acknowledged on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Held {
     /// Its size in bytes.
@@ -27,13 +27,13 @@ pub struct Held {
 }
 
 impl Held {
-    /// The evidence for it; `node` is the one that has this store.
+    /// Returns the evidence for the blob. `node` is the node that owns this store.
     pub fn evidence(self, node: NodeId) -> Evidence {
         Evidence { node, generation: self.generation }
     }
 }
 
-/// Makes a staged file a held blob and acknowledges it. Blocks.
+/// Installs a staged file as a blob and acknowledges it. Blocks.
 pub(super) fn hold(
     inner: &Inner,
     staged: &Path,
@@ -45,10 +45,10 @@ pub(super) fn hold(
     Ok(Held { size: sums.length(), generation: inner.ledger.acknowledge(digest) })
 }
 
-/// Makes a staged file a cached blob, which is promised to nobody; its size. Blocks.
+/// Installs a staged file as a cached blob, without acknowledging it, and returns its size. Blocks.
 ///
-/// The file is as durable as a held one, since it may be acknowledged later without another look at how it came here.
-/// Readers do not wait for that: they have their last byte as soon as the digest is verified.
+/// The file is as durable as a persisted one, because it may be acknowledged later without further checks.
+/// Readers do not wait for this: they receive their last byte as soon as the digest is verified.
 pub(super) fn cache(
     inner: &Inner,
     staged: &Path,
@@ -62,7 +62,7 @@ pub(super) fn cache(
     Ok(sums.length())
 }
 
-/// Durably puts a staged file in the place of the blob's; returns the digest's lock.
+/// Durably renames a staged file into place, and returns the digest's lock.
 fn install<'a>(
     inner: &'a Inner,
     staged: &Path,
@@ -80,7 +80,7 @@ fn install<'a>(
     let path = inner.layout.blob(digest);
     let dir = inner.layout.blob_dir(digest.algorithm(), bucket(digest));
     inner.dirs.ensure(inner.layout.root(), &dir)?;
-    // An older file is replaced even if it looks good, since these bytes were verified just now.
+    // Replace an existing file even if it looks intact, because this data has just been verified.
     let before = inner.layout.blob_size(digest);
     fs::rename(staged, &path).map_err(|err| StoreError::io("move a staged file to", &path, err))?;
     inner.bytes.changed(digest, before, Some(sums.length()));
@@ -89,7 +89,7 @@ fn install<'a>(
     }
     inner.unreadable.remove(digest);
     inner.changes.touch_blob(digest);
-    // Without a row in the index the file's own time counts, which for a new small blob is now.
+    // Without an index row, the file's modification time is used, which is correct for a new small blob.
     if before.is_some() || sums.length() > SMALL {
         inner.index.set_verified(digest);
     }

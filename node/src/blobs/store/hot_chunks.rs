@@ -1,7 +1,8 @@
-//! Checked chunks of blobs of a few MiB in memory. When many machines pull such a layer, few of them read its bytes.
+//! An in-memory cache of verified chunks of blobs of a few MiB. When many clients pull such a layer, few of the
+//! pulls read its file.
 //!
-//! Always holds: a chunk is served from here only to a reader who has opened the file that it was read from, with the
-//! same time of change. Damage that leaves that time as it is goes unnoticed until the scrub, and is not served.
+//! Invariant: a chunk is served only to a reader that has opened the same file, with the same ctime. Corruption
+//! that leaves the ctime unchanged is not served, and goes unnoticed until the scrub.
 
 use std::fs::{File, Metadata};
 use std::os::unix::fs::MetadataExt as _;
@@ -12,14 +13,14 @@ use trow_raft_types::Digest;
 
 use super::CHUNK;
 
-/// How much memory all chunks may take, in bytes.
+/// The capacity of the cache, in bytes.
 const LIMIT: u64 = 32 << 20;
-/// Chunks of longer blobs are not kept: they would be pushed out before they are read again.
+/// The maximum size of a cached blob. Chunks of larger blobs would be evicted before they are read again.
 pub(super) const LONGEST: u64 = 4 << 20;
-/// What a chunk takes besides its bytes.
+/// The memory overhead per chunk, in bytes.
 const OVERHEAD: u64 = 200;
 
-/// Tells a file from another one of its name, and from itself before a write.
+/// Identifies a file's contents. It changes when the file is replaced or written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FileVersion {
     inode: u64,
@@ -36,7 +37,7 @@ impl FileVersion {
     }
 }
 
-/// A blob, and the number of one of its chunks.
+/// A blob's digest and a chunk index.
 type Key = (Digest, u64);
 
 /// The chunks in memory.
@@ -62,26 +63,26 @@ impl HotChunks {
         self.0.get(&key, |(read_from, _)| *read_from == version).map(|(_, bytes)| bytes)
     }
 
-    /// Keeps a copy of a chunk that was just read from `file` and checked, if it is likely to be read again.
+    /// Caches a chunk that was just read from `file` and verified, if it is likely to be read again.
     pub(super) fn offer(&self, key: Key, file: &File, version: FileVersion, checked: &[u8]) {
         if !self.0.admit(&key) {
             return;
         }
         self.0.put(key, (version, Bytes::copy_from_slice(checked)));
-        // A download goes on after its blob was purged, and must leave nothing here.
+        // A download may continue after its blob was purged, and must leave nothing in the cache.
         if !file.metadata().is_ok_and(|now| now.nlink() > 0 && FileVersion::of(&now) == version) {
             self.0.remove(&key);
         }
     }
 
-    /// To be called after a blob's file was unlinked or put aside.
+    /// Evicts a blob's chunks. Call it after the blob's file was unlinked or quarantined.
     pub(super) fn remove(&self, digest: &Digest) {
         for number in 0..LONGEST / CHUNK as u64 {
             self.0.remove(&(*digest, number));
         }
     }
 
-    /// How well this memory does.
+    /// Returns the cache statistics.
     pub fn stats(&self) -> CacheStats {
         self.0.stats()
     }

@@ -1,9 +1,9 @@
-//! The index on disk: when each blob was last verified, which blobs are cached, and where those came from.
+//! The on-disk index of verification times, cached blobs and their origins.
 //!
-//! It is in sled, which can lose writes at a power cut. So nothing depends on it. A blob that is missing here counts as
-//! verified when its file was written. Which blobs are cached is found out again from the agreed state if the index may
-//! be incomplete. Only their origin is unknown then, and whoever asks for it must assume the worst. An index that does
-//! not open is deleted, unless the disk is full. So is one that an earlier process died on while opening it.
+//! It uses sled, which can lose writes on power loss, so correctness never depends on it. A blob without an
+//! entry counts as verified when its file was written. If the index may be incomplete, the set of cached blobs
+//! is rebuilt from the metadata. Their origin is then unknown, and callers must assume the worst. An index that
+//! fails to open is deleted, unless the disk is full. So is one that crashed an earlier process while opening.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,16 +18,16 @@ use super::space::Space;
 pub(super) struct Index {
     path: PathBuf,
     space: Arc<Space>,
-    /// Empty until the index is open. Until then nothing is written or found.
+    /// Unset until the index is open. Until then, writes are dropped and lookups find nothing.
     opened: OnceLock<Opened>,
-    /// A file that exists while a process has the index open. A process that finds it there knows that the last writes
-    /// of an earlier one may be lost.
+    /// A marker file that exists while a process has the index open. If it exists at startup, the previous
+    /// process's last writes may be lost.
     running: PathBuf,
-    /// Whether it was not there.
+    /// Whether the marker was absent at startup.
     was_closed: bool,
 }
 
-/// What came of opening the index.
+/// The result of opening the index.
 struct Opened {
     /// None if it cannot be opened.
     trees: Option<Trees>,
@@ -37,14 +37,14 @@ struct Opened {
 struct Trees {
     db: sled::Db,
     verified: sled::Tree,
-    /// When each cached blob was last read.
+    /// The last access time of each cached blob.
     cached: sled::Tree,
-    /// The upstream's repository that each cached blob was fetched from.
+    /// The upstream repository of each cached blob.
     origins: sled::Tree,
 }
 
 impl Index {
-    /// Marks the index as in use. [`Index::open`] opens it later, since a large one takes a while.
+    /// Marks the index as in use. [`Index::open`] opens it later, because a large index is slow to open.
     pub(super) fn begin(path: &Path, space: Arc<Space>) -> Index {
         let running = path.with_extension("running");
         let was_closed = !running.exists();
@@ -87,18 +87,18 @@ impl Index {
         self.opened.get()?.trees.as_ref()
     }
 
-    /// The trees for writing. None if the disk is full, which sled does not handle well.
+    /// Returns the trees for writing, or `None` if the disk is full, which sled does not handle well.
     fn writable(&self) -> Option<&Trees> {
         self.space.require(0).ok()?;
         self.trees()
     }
 
-    /// Whether nothing that was ever written is missing: the index existed, and the last process closed it.
+    /// Returns whether no write was lost: the index existed, and the previous process closed it.
     pub(super) fn is_complete(&self) -> bool {
         self.opened.get().is_some_and(|opened| opened.is_complete)
     }
 
-    /// The cached blobs that it knows, with the time of their last access.
+    /// Iterates over the cached blobs and their last access times.
     pub(super) fn cached(&self) -> impl Iterator<Item = (Digest, u64)> + '_ {
         let rows = self.trees().into_iter().flat_map(|trees| trees.cached.iter());
         rows.filter_map(|row| {
@@ -116,20 +116,20 @@ impl Index {
         }
     }
 
-    /// Removes a blob from the cached ones. Its origin stays, since the blob may be a durable one by now.
+    /// Removes a blob from the cached set. Its origin is kept, because the blob may have become durable.
     pub(super) fn remove_cached(&self, digest: &Digest) {
         if let Some(trees) = self.trees() {
             let _ = trees.cached.remove(digest.to_string());
         }
     }
 
-    /// The upstream's repository that a blob was fetched from, if that is known.
+    /// Returns the upstream repository that a blob was fetched from, if known.
     pub(super) fn origin(&self, digest: &Digest) -> Option<RepoName> {
         let name = self.trees()?.origins.get(digest.to_string()).ok()??;
         std::str::from_utf8(&name).ok()?.parse().ok()
     }
 
-    /// Sets the origin of a blob. If one is left from an earlier copy, it is still true: that registry gave these bytes.
+    /// Sets the origin of a blob. An origin left from an earlier file is still true: that upstream served this data.
     pub(super) fn set_origin(&self, digest: &Digest, origin: &RepoName) {
         let Some(trees) = self.writable() else { return };
         if let Err(err) = trees.origins.insert(digest.to_string(), origin.as_str()) {
@@ -137,7 +137,7 @@ impl Index {
         }
     }
 
-    /// Says that all bytes of a blob were verified just now.
+    /// Records that the whole blob has just been verified.
     pub(super) fn set_verified(&self, digest: &Digest) {
         let Some(trees) = self.writable() else { return };
         let now = millis(SystemTime::now());
@@ -146,13 +146,13 @@ impl Index {
         }
     }
 
-    /// When a blob was last verified, in milliseconds since 1970, if that is known.
+    /// Returns the time of the blob's last verification, in milliseconds since the Unix epoch, if known.
     pub(super) fn verified_at(&self, digest: &Digest) -> Option<u64> {
         let value = self.trees()?.verified.get(digest.to_string()).ok()??;
         Some(u64::from_be_bytes(value.as_ref().try_into().ok()?))
     }
 
-    /// Removes what is known of a blob that is gone, but for [`Index::remove_cached`].
+    /// Removes the verification time and origin of a deleted blob. See also [`Index::remove_cached`].
     pub(super) fn remove(&self, digest: &Digest) {
         if let Some(trees) = self.trees() {
             let _ = trees.verified.remove(digest.to_string());
@@ -164,7 +164,7 @@ impl Index {
 impl Drop for Index {
     fn drop(&mut self) {
         let is_closed = match self.opened.get() {
-            // Nothing was written, so the mark must say what it said before.
+            // Nothing was written, so restore the marker's previous state.
             None => self.was_closed,
             Some(opened) => opened.trees.as_ref().is_none_or(|trees| trees.db.flush().is_ok()),
         };
@@ -174,7 +174,7 @@ impl Drop for Index {
     }
 }
 
-/// Milliseconds since 1970.
+/// Converts `time` to milliseconds since the Unix epoch.
 pub(super) fn millis(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }

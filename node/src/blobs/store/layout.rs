@@ -1,7 +1,7 @@
-//! Where the store's files are in the data directory.
+//! The layout of the store's files in the data directory.
 //!
-//! The paths under `blobs/` are documented and must not change; the others are private to the store. Paths are made of
-//! digests, which are valid by construction, and of numbers only.
+//! The paths under `blobs/` are documented and must not change. The others are private to the store. Paths are
+//! built only from numbers and from digests, which are valid by construction.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -32,12 +32,12 @@ impl Layout {
         self.root.join("staging")
     }
 
-    /// Numbers staged files from `next` on.
+    /// Sets the number of the next staged file.
     pub(super) fn number_staged_from(&self, next: u64) {
         self.next_staged.store(next, Ordering::Relaxed);
     }
 
-    /// A new name in `staging/`.
+    /// Returns a new path in `staging/`.
     pub(super) fn new_staged(&self) -> PathBuf {
         self.staging().join(self.next_staged.fetch_add(1, Ordering::Relaxed).to_string())
     }
@@ -61,7 +61,8 @@ impl Layout {
         self.below(&["blobs", digest.algorithm().as_str(), &hex[..2], &hex])
     }
 
-    /// A path in the data directory. It takes one allocation, where each `join` takes two, and a push needs a dozen paths.
+    /// Builds a path in the data directory with one allocation. Each `join` takes two, and a push needs a dozen
+    /// paths.
     fn below(&self, names: &[&str]) -> PathBuf {
         let length = self.root.as_os_str().len() + names.iter().map(|name| 1 + name.len()).sum::<usize>();
         let mut path = PathBuf::with_capacity(length);
@@ -70,7 +71,7 @@ impl Layout {
         path
     }
 
-    /// The size of the blob's file, if it is here.
+    /// Returns the size of the blob's file, if it exists.
     pub(super) fn blob_size(&self, digest: &Digest) -> Option<u64> {
         Some(fs::metadata(self.blob(digest)).ok()?.len())
     }
@@ -83,7 +84,7 @@ impl Layout {
         self.sidecar_dir(digest.algorithm(), bucket(digest)).join(format!("{}.crc", digest.hex()))
     }
 
-    /// The directories that every store needs sooner or later. They are made at the start, so that no push has to.
+    /// Returns the directories that every store eventually needs. They are created at startup rather than by a push.
     pub(super) fn common_dirs(&self) -> impl Iterator<Item = PathBuf> {
         let algorithm = Algorithm::Sha256;
         (0..=u8::MAX)
@@ -129,7 +130,7 @@ impl Layout {
             for entry in entries {
                 let name = entry?.file_name();
                 let text = format!("{}:{}", algorithm.as_str(), name.to_string_lossy());
-                // Files with other names are not ours and are ignored.
+                // Ignore files whose names are not digests.
                 found.extend(text.parse::<Digest>());
             }
         }
@@ -137,17 +138,17 @@ impl Layout {
     }
 }
 
-/// The bucket of a blob: the first byte of its digest, which names the directory of its files.
+/// Returns a blob's bucket: the first byte of its digest, which names the directory of its files.
 pub(super) fn bucket(digest: &Digest) -> u8 {
     digest.as_bytes()[0]
 }
 
-/// The bucket that has all blobs of a partition. A partition is the first ten bits of a digest.
+/// Returns the bucket that contains a partition. A partition is the first ten bits of a digest.
 pub fn bucket_of_partition(id: PartitionId) -> u8 {
     (id.index() >> 2) as u8
 }
 
-/// The four partitions whose blobs are in a bucket.
+/// Returns the four partitions in a bucket.
 pub fn partitions_of_bucket(bucket: u8) -> impl Iterator<Item = PartitionId> {
     (0..4).filter_map(move |low| PartitionId::new(u16::from(bucket) << 2 | low))
 }

@@ -1,16 +1,16 @@
-//! Which blobs this store has promised to keep, and in which generation.
+//! Tracks the blobs that this store has promised to keep, by generation.
 //!
-//! A node acknowledges a blob by evidence with the store's generation. A fence is a new generation that the cluster
-//! agrees on; evidence of earlier ones is void from then on. So after a fence a blob may be unlinked unless it was
-//! acknowledged again. One that the state does not know yet stays for two fences, since its evidence may be about to be
-//! renewed.
+//! A node acknowledges a blob with evidence that includes the store's generation. A fence commits a new
+//! generation and invalidates all earlier evidence. After a fence, a blob may therefore be unlinked unless it
+//! was acknowledged again. A blob that the metadata does not list yet is kept for two fences, because its
+//! evidence may be about to be renewed.
 //!
-//! Invariant: whoever got evidence of the current generation finds the digest here. Acknowledging and looking both happen
-//! under the digest's lock.
+//! Invariant: every digest with evidence from the current generation is in the ledger. Acknowledgements and
+//! lookups both happen under the digest's lock.
 //!
-//! `store.gen` has the highest generation that this store may ever have proposed, and is written before the proposal.
-//! Otherwise a process that starts with an old state could propose a generation in which an earlier process has
-//! acknowledged blobs, and then unlink them.
+//! `store.gen` contains the highest generation that this store may ever have proposed, and is written before the
+//! proposal. Otherwise, a process that starts with stale metadata could propose a generation in which an earlier
+//! process acknowledged blobs, and then unlink them.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fs;
@@ -24,15 +24,15 @@ use trow_raft_types::{Digest, Generation};
 use super::error::StoreError;
 use super::sync;
 
-/// For how long after an acknowledgement the blob's commit may be in flight. Uploads retry it for 15 s.
+/// How long after an acknowledgement the blob's commit may be in flight. Uploads retry it for 15 s.
 const IN_FLIGHT: Duration = Duration::from_secs(60);
 
-/// Whether a blob was acknowledged lately.
+/// Whether a blob was acknowledged in the last two generations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Acknowledged {
-    /// In the current generation: somebody may hold valid evidence.
+    /// Acknowledged in the current generation, so valid evidence may exist.
     pub now: bool,
-    /// In the generation before: whoever held evidence may be about to ask for new.
+    /// Acknowledged in the previous generation, so new evidence may be about to be requested.
     pub before: bool,
 }
 
@@ -47,7 +47,7 @@ struct Inner {
     /// The highest generation in which an earlier process can have acknowledged anything.
     at_start: Generation,
     current: Generation,
-    /// What `store.gen` has.
+    /// The generation in `store.gen`.
     reserved: Generation,
     now: HashSet<Digest>,
     before: HashSet<Digest>,
@@ -56,7 +56,7 @@ struct Inner {
 }
 
 impl Ledger {
-    /// Reads `file`, which is in the directory `root`, or begins with generation 1.
+    /// Reads `file`, which is in the directory `root`, or starts at generation 1.
     pub(super) fn open(root: &Path, file: &Path) -> Result<Ledger, StoreError> {
         let damaged = |why| StoreError::Damaged { path: file.to_owned(), why };
         let generation = match fs::read_to_string(file) {
@@ -86,31 +86,31 @@ impl Ledger {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The generation that evidence has now.
+    /// Returns the current generation.
     pub(super) fn generation(&self) -> Generation {
         self.inner().current
     }
 
-    /// Whether what earlier processes acknowledged is void, so that this ledger knows of every acknowledgement that
-    /// counts.
+    /// Returns whether the acknowledgements of earlier processes are invalidated, so that this ledger contains every
+    /// valid one.
     pub fn is_fenced(&self) -> bool {
         let inner = self.inner();
         inner.current > inner.at_start
     }
 
-    /// How many blobs are acknowledged in the current generation.
+    /// Returns the number of blobs acknowledged in the current generation.
     pub fn count(&self) -> usize {
         self.inner().now.len()
     }
 
-    /// Whether the blob was acknowledged lately. The answer may be old at once unless the digest's lock is held, as in
-    /// [`Store::delete`](super::Store::delete).
+    /// Returns the blob's acknowledgements. The result may be stale immediately unless the digest's lock is held,
+    /// as in [`Store::delete`](super::Store::delete).
     pub fn acknowledged(&self, digest: &Digest) -> Acknowledged {
         let inner = self.inner();
         Acknowledged { now: inner.now.contains(digest), before: inner.before.contains(digest) }
     }
 
-    /// Whether the blob was acknowledged so recently that its commit may be in flight, however many fences there were since.
+    /// Returns whether the blob was acknowledged so recently that its commit may be in flight, regardless of fences.
     pub(super) fn is_recent(&self, digest: &Digest) -> bool {
         self.inner().recent.get(digest).is_some_and(|at| at.elapsed() < IN_FLIGHT)
     }
@@ -133,8 +133,8 @@ impl Ledger {
         inner.current
     }
 
-    /// Durably reserves a generation that no process of this store ever used, for one fence. `agreed` is the store's
-    /// generation in the agreed state. Blocks.
+    /// Durably reserves a generation that this store has never used, for one fence. `agreed` is the store's
+    /// generation in the metadata. Blocks.
     pub(super) fn reserve(&self, agreed: Generation) -> Result<Generation, StoreError> {
         let mut inner = self.inner();
         let next = Generation(inner.reserved.max(inner.current).max(agreed).0 + 1);
@@ -143,7 +143,7 @@ impl Ledger {
         Ok(next)
     }
 
-    /// Begins the generation that the cluster agreed on. Older ones are ignored.
+    /// Switches to the committed generation `agreed`. Older generations are ignored.
     pub fn adopt(&self, agreed: Generation) {
         let mut inner = self.inner();
         if agreed > inner.current {
@@ -154,7 +154,7 @@ impl Ledger {
     }
 }
 
-/// Replaces the file. `atomic_file` is not used, since in the store a failed fsync must end the process.
+/// Replaces the file. It does not use `atomic_file`, because a failed fsync must terminate the process.
 fn write(root: &Path, file: &Path, generation: Generation) -> Result<(), StoreError> {
     let (new, text) = (file.with_extension("gen.new"), format!("{generation}\n"));
     let write_to = |path: &Path, create| {
@@ -166,7 +166,7 @@ fn write(root: &Path, file: &Path, generation: Generation) -> Result<(), StoreEr
     };
     let rename = |()| fs::rename(&new, file).map_err(|err| StoreError::io("rename", &new, err));
     match write_to(&new, true).and_then(rename) {
-        // Deleting needs a fence, so this must work on a full disk. The number is within one sector and never gets shorter.
+        // Deletion needs a fence, so this must work on a full disk. The number fits in one sector and never shrinks.
         Err(StoreError::NoSpace) if file.exists() => write_to(file, false),
         replaced => replaced.and_then(|()| sync::directory(root)),
     }

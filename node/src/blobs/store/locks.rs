@@ -1,7 +1,7 @@
-//! A lock for each digest. To save memory, digests share [`STRIPES`] locks.
+//! Per-digest locks, striped over [`STRIPES`] mutexes to save memory.
 //!
-//! Locks are taken on blocking threads only, where the work goes on to its end when a request is cancelled. No thread
-//! takes two at once, so there is no deadlock.
+//! Locks are taken only on blocking threads, where work runs to completion even if the request is cancelled. No
+//! thread holds two locks, so they cannot deadlock.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -18,7 +18,7 @@ impl Locks {
 
     /// Waits for the digest's lock.
     pub(super) fn lock(&self, digest: &Digest) -> MutexGuard<'_, ()> {
-        // Not the first bytes: blobs of one directory are often handled together.
+        // Avoid the first bytes, because the blobs of one directory are often processed together.
         let bytes = digest.as_bytes();
         let stripe = usize::from(u16::from_be_bytes([bytes[8], bytes[9]])) % STRIPES;
         self.0[stripe].lock().unwrap_or_else(PoisonError::into_inner)

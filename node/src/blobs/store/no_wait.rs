@@ -1,7 +1,7 @@
-//! Access to files that the kernel can answer from memory, and that needs no other thread therefore.
+//! File access that the kernel can serve from its caches, and that therefore needs no blocking thread.
 //!
-//! None means "take the way that blocks": the disk is needed, something is wrong, or the kernel or the file system cannot
-//! tell.
+//! `None` means that the caller must use the blocking path: disk I/O is needed, an error occurred, or the kernel
+//! or file system does not support non-blocking access.
 
 use std::fs::File;
 use std::io::IoSliceMut;
@@ -18,7 +18,7 @@ pub(super) fn open(path: &Path) -> Option<File> {
         .map(File::from)
 }
 
-/// Fills `into` with the bytes from `offset` on.
+/// Fills `into` with the data at `offset`.
 pub(super) fn read(file: &File, into: &mut [u8], offset: u64) -> Option<()> {
     may_try()?;
     let read = preadv2(file, &mut [IoSliceMut::new(into)], offset, ReadWriteFlags::NOWAIT).ok()?;
@@ -32,7 +32,7 @@ thread_local! {
 }
 
 fn may_try() -> Option<()> {
-    // A simulation must decide how long every access takes.
+    // The simulation must control the duration of every access.
     #[cfg(test)]
     if crate::blobs::simulation::scheduler::is_running() || BLOCK_NEXT.take() {
         return None;

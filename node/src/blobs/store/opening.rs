@@ -1,7 +1,8 @@
-//! The part of opening the store that is done after the start, so that a node with many blobs is ready soon.
+//! The part of opening the store that runs after startup, so that a node with many blobs is ready quickly.
 //!
-//! Blobs can be read at once. Before a blob is acknowledged or cached, the whole file system is synced: an earlier process
-//! may have died between a rename and its fsync. What is cached is known only once the index was read.
+//! Blobs are readable immediately. The whole file system is synced before any blob is acknowledged or cached,
+//! because an earlier process may have crashed between a rename and its fsync. The set of cached blobs is known
+//! only after the index is loaded.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,18 +12,18 @@ use tokio::sync::watch;
 
 use super::{Inner, StoreError, sync};
 
-/// How far opening has come.
+/// The progress of opening the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum OpeningStage {
     /// Blobs can be read.
     Readable,
-    /// What earlier processes renamed is durable.
+    /// The renames of earlier processes are durable.
     Synced,
-    /// The index was read.
+    /// The index is loaded.
     Indexed,
 }
 
-/// What is left to do.
+/// The remaining work of opening the store.
 pub(super) struct Opening {
     /// Staged files of earlier processes, to be removed.
     leftovers: Mutex<Vec<PathBuf>>,
@@ -34,14 +35,14 @@ impl Opening {
         Opening { leftovers: Mutex::new(leftovers), stage: watch::Sender::new(OpeningStage::Readable) }
     }
 
-    /// Waits until opening has come so far.
+    /// Waits until `stage` is reached.
     pub(super) async fn wait(&self, stage: OpeningStage) {
         // This cannot fail, since the sender lives as long as `self`.
         let _ = self.stage.subscribe().wait_for(|reached| *reached >= stage).await;
     }
 }
 
-/// Does what is left. Blocks.
+/// Completes the opening of the store. Blocks.
 pub(super) fn finish(inner: &Inner) {
     let opening = &inner.opening;
     let leftovers = std::mem::take(&mut *opening.leftovers.lock().unwrap_or_else(PoisonError::into_inner));
@@ -50,8 +51,8 @@ pub(super) fn finish(inner: &Inner) {
             tracing::warn!(path = %path.display(), cause = %err, "failed to delete leftover temporary file");
         }
     }
-    // After the removal, since removed files need not be written. The index was marked as in use before, and this makes
-    // the mark durable too.
+    // Sync after the removal, so that deleted files are not written out. This also makes the index's in-use
+    // marker durable.
     sync::file_system(inner.layout.root());
     opening.stage.send_replace(OpeningStage::Synced);
     inner.index.open();
@@ -63,7 +64,7 @@ pub(super) fn finish(inner: &Inner) {
     opening.stage.send_replace(OpeningStage::Indexed);
 }
 
-/// The files in `staging`, and a number that is greater than all their names.
+/// Returns the files in `staging`, and a number greater than all their names.
 ///
 /// # Errors
 /// The directory cannot be read.

@@ -1,7 +1,8 @@
-//! Keeps large blobs that only pass through from filling the kernel's memory.
+//! Keeps large blobs that are only being transferred out of the page cache.
 //!
-//! A push of gigabytes would push out what is being pulled, on every node that gets a copy. And pages that are used again
-//! cost much less than new ones, above all on a virtual machine. The price: the first pull of such a blob reads the disk.
+//! A push of gigabytes would evict the data being pulled, on every node that receives a replica. Reused pages
+//! are also much cheaper than fresh ones, especially on a virtual machine. The cost is that the first pull of
+//! such a blob reads from disk.
 
 use std::fs::File;
 use std::num::NonZeroU64;
@@ -9,17 +10,17 @@ use std::ops::Range;
 
 use rustix::fs::{Advice, fadvise};
 
-/// So many of a blob's first bytes stay in memory. Most layers are shorter.
+/// The length of a blob's prefix that stays in the page cache. Most layers are smaller.
 pub(super) const KEPT: u64 = 64 << 20;
-/// The kernel drops only whole runs of pages, which may be so long, and may begin before a range.
+/// The kernel evicts only whole runs of pages, which may be this long and may start before a range.
 const RUN: u64 = 2 << 20;
 
-/// Lets the kernel drop these bytes of a blob's file, but for the first [`KEPT`]. It keeps what is not on the disk yet.
-/// Blocks.
+/// Advises the kernel to evict `bytes` of a blob's file, except for the first [`RETAINED_PREFIX`]. Dirty pages
+/// are kept. Blocks.
 pub(super) fn release(file: &File, bytes: Range<u64>) {
     let from = (bytes.start / RUN * RUN).max(KEPT);
     if let Some(length) = NonZeroU64::new(bytes.end.saturating_sub(from)) {
-        // It is only advice.
+        // The call is only advisory, so errors are ignored.
         let _ = fadvise(file, from, Some(length), Advice::DontNeed);
     }
 }

@@ -1,7 +1,8 @@
-//! Taking corrupt blobs out of service, and putting back those that turn out to be intact.
+//! Quarantines corrupt blobs, and restores those that turn out to be intact.
 //!
-//! A quarantined blob counts as missing, and repair fetches it again. Its file is moved to `quarantine/`, as
-//! `<hex>.<milliseconds since 1970>`. It stays there until `delete.rs` is given evidence, since it may be the last copy.
+//! A quarantined blob counts as missing, and repair fetches it again. Its file is moved to `quarantine/` as
+//! `<hex>.<Unix time in milliseconds>`. It may be the last replica, so it is kept until `delete.rs` has
+//! evidence.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -84,12 +85,12 @@ impl Quarantine {
         self.files().iter().filter(|(_, files)| files.keys().all(is_old)).map(|(digest, _)| *digest).collect()
     }
 
-    /// All quarantined files.
+    /// Returns the number and total size of the quarantined files.
     pub fn count(&self) -> FileCount {
         self.files().values().flat_map(BTreeMap::values).copied().collect()
     }
 
-    /// How many files this process has quarantined.
+    /// Returns the number of files that this process has quarantined.
     pub(super) fn moved(&self) -> u64 {
         self.moved.load(Ordering::Relaxed)
     }
@@ -114,8 +115,8 @@ impl Quarantine {
     }
 }
 
-/// Quarantines the blob if its file is still the one with `inode`, which was found corrupt. Another reader may have been
-/// faster, and the blob may have been repaired. Blocks.
+/// Quarantines the blob if its file is still the corrupt one with `inode`. Another reader may have quarantined
+/// it already, and the blob may have been repaired since. Blocks.
 pub(super) fn quarantine(inner: &Inner, digest: &Digest, inode: u64, why: &str) -> Result<(), StoreError> {
     let _lock = inner.locks.lock(digest);
     quarantine_locked(inner, digest, inode, why)
@@ -151,7 +152,7 @@ pub(super) fn quarantine_locked(
     let size = sidecar::read(inner, digest).map_or(metadata.len(), |sums| sums.length());
     forget(inner, digest, size);
     inner.quarantine.moved.fetch_add(1, Ordering::Relaxed);
-    // Repair finds missing files by itself too, so it does not matter if nobody listens.
+    // Repair also finds missing files itself, so a missing receiver is harmless.
     let _ = inner.damaged.send(*digest);
     Ok(())
 }

@@ -1,7 +1,7 @@
-//! Reading blobs. Every chunk is checked before it is returned.
+//! Reads blobs, verifying each chunk before it is returned.
 //!
-//! A chunk that the kernel has in memory is read by the task that sends it. That saves two changes of thread, and the bytes
-//! are still in the processor's cache when they are checked and sent. Only a read that has to wait goes to another thread.
+//! A chunk in the page cache is read by the task that sends it. This saves two thread switches, and the data is
+//! still in the CPU cache when it is verified and sent. Only a read that would block moves to another thread.
 
 use std::fs::File;
 use std::io;
@@ -27,16 +27,16 @@ use super::hot_chunks::{self, FileVersion};
 use super::quarantine::quarantine;
 use super::{CHUNK, Inner, blocking, no_wait, page_cache, unreadable};
 
-/// Once a read had to wait, the disk is asked for so many bytes ahead of the client.
+/// The read-ahead after a read has blocked, in bytes.
 const AHEAD: u64 = 2 << 20;
-/// After so many chunks a download lets other requests have the thread.
+/// The number of chunks after which a download yields to other tasks.
 const TURN: u64 = 8;
-/// A read for a copy releases the kernel's memory in steps of so many bytes.
+/// The step, in bytes, in which a read for replication releases the page cache.
 const RELEASE: u64 = 16 << 20;
 
-/// The bytes of a blob, or of a range of it, in pieces of at most [`CHUNK`] bytes.
+/// The content of a blob or of a range, in pieces of at most [`CHUNK`] bytes.
 ///
-/// For a damaged chunk there is an error in the place of its bytes, and then the stream ends.
+/// A corrupt chunk yields an error instead of its data, and ends the stream.
 pub struct BlobBody {
     chunks: BoxStream<'static, Result<Bytes, ReadError>>,
 }
@@ -49,16 +49,16 @@ impl Stream for BlobBody {
     }
 }
 
-/// What a blob is read for.
+/// The purpose of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// A client pulls it, so others may follow.
+    /// A client's pull, which other pulls may follow.
     Pull,
-    /// Another node makes a copy. What has to come from the disk for that does not stay in memory.
+    /// Replication to another node. Data read from disk for it is not kept in the page cache.
     Copy,
 }
 
-/// Opens a blob for reading `range`, cut to the blob's size, or all of it.
+/// Opens `range` of a blob, clamped to its size, or the whole blob.
 pub(super) async fn open(
     inner: Arc<Inner>,
     digest: Digest,
@@ -96,7 +96,7 @@ pub(super) async fn open(
     Ok(BlobBody { chunks })
 }
 
-/// All bytes of a small blob of `size` bytes. From now on they are in memory. Blocks.
+/// Reads a small blob of `size` bytes and caches it in memory. Blocks.
 pub(super) fn small(inner: &Inner, digest: &Digest, size: u64) -> Result<Bytes, ReadError> {
     let _lock = inner.locks.lock(digest);
     match open_locked(inner, digest)? {
@@ -108,10 +108,10 @@ pub(super) fn small(inner: &Inner, digest: &Digest, size: u64) -> Result<Bytes, 
     }
 }
 
-/// A blob, and the bytes of it that are still to be read.
+/// An open blob and its remaining range.
 type Reading = (Arc<OpenBlob>, Range<u64>);
 
-/// The next chunk, or the part of it that is wanted.
+/// Returns the next chunk, or the requested part of it.
 async fn next((blob, left): Reading) -> Result<Option<(Bytes, Reading)>, ReadError> {
     if left.is_empty() {
         return Ok(None);
@@ -130,7 +130,7 @@ async fn next((blob, left): Reading) -> Result<Option<(Bytes, Reading)>, ReadErr
     Ok(Some((part, (blob, end..left.end))))
 }
 
-/// Chunk `number`, checked. The reader goes on `until` that byte.
+/// Reads and verifies chunk `number`. `until` is the end of the requested range.
 async fn from_file(blob: &Arc<OpenBlob>, number: u64, until: u64) -> Result<Bytes, ReadError> {
     let chunk = blob.bytes_of(number);
     let buffer = match blob.read_without_waiting(number) {
@@ -160,9 +160,9 @@ struct OpenBlob {
     version: FileVersion,
     sums: Checksums,
     purpose: Purpose,
-    /// Whether a chunk had to be waited for. It stays set: what follows may be in memory only because it was read ahead.
+    /// Whether a read has blocked. It stays set, because later chunks may be cached only due to read-ahead.
     ///
-    /// If the disk is always ahead of the reader, this is never set, and the blob stays in the page cache like any other file.
+    /// If the disk is always ahead of the reader, this is never set, and the blob stays in the page cache.
     was_cold: AtomicBool,
 }
 
@@ -180,7 +180,7 @@ impl OpenBlob {
         self.may_be_hot().then(|| self.inner.hot_chunks.get((self.digest, number), self.version))?
     }
 
-    /// Chunk `number`, if it is in memory and sound, and the file system can say so. [`OpenBlob::read`] finds out the rest.
+    /// Returns chunk `number` if it can be read without blocking and is intact. [`OpenBlob::read`] handles the rest.
     fn read_without_waiting(&self, number: u64) -> Option<Buffer> {
         let Range { start, end } = self.bytes_of(number);
         let mut buffer = Buffer::take((end - start) as usize);
@@ -188,7 +188,7 @@ impl OpenBlob {
         self.sums.matches(number, buffer.as_ref()).then_some(buffer)
     }
 
-    /// Chunk `number`, checked. The reader goes on `until` that byte. Blocks.
+    /// Reads and verifies chunk `number`. `until` is the end of the requested range. Blocks.
     fn read(&self, number: u64, until: u64) -> Result<Buffer, ReadError> {
         let Range { start, end } = self.bytes_of(number);
         self.was_cold.store(true, Ordering::Relaxed);
@@ -206,7 +206,7 @@ impl OpenBlob {
         }
     }
 
-    /// Quarantines the blob.
+    /// Quarantines the blob and returns the error for the reader.
     fn damaged(&self, offset: u64, why: &str) -> ReadError {
         match quarantine(&self.inner, &self.digest, self.version.inode(), why) {
             Ok(()) => ReadError::Damaged { digest: self.digest, offset },

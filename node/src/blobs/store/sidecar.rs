@@ -1,4 +1,4 @@
-//! Reading and writing the sidecar file of a blob, which has its checksums.
+//! Reads and writes a blob's sidecar file, which contains its checksums.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -10,12 +10,12 @@ use super::error::StoreError;
 use super::layout::bucket;
 use super::{Inner, sync};
 
-/// The checksums of a blob, if its sidecar is there and valid.
+/// Returns a blob's checksums, if its sidecar exists and is valid.
 pub(super) fn read(inner: &Inner, digest: &Digest) -> Option<Checksums> {
     Checksums::decode(&fs::read(inner.layout.sidecar(digest)).ok()?)
 }
 
-/// As [`write()`], for a blob that is here already. On a full disk the blob is served without a sidecar.
+/// Like [`write()`], for a blob that is already stored. On a full disk, the blob is served without a sidecar.
 pub(super) fn rebuild(inner: &Inner, digest: &Digest, sums: &Checksums) -> Result<(), StoreError> {
     match write(inner, digest, sums) {
         Err(StoreError::NoSpace) => Ok(()),
@@ -25,8 +25,8 @@ pub(super) fn rebuild(inner: &Inner, digest: &Digest, sums: &Checksums) -> Resul
 
 /// Writes or replaces a sidecar. The caller holds the digest's lock. Blocks.
 ///
-/// `trow_raft_consensus::durable` is not used: the new file is in `staging/`, which the start cleans up, a failed fsync must end
-/// the process, and tests leave out the fsyncs.
+/// This does not use `atomic_file`: the temporary file must be in `staging/`, which is cleaned at startup, a
+/// failed fsync must terminate the process, and tests skip the fsyncs.
 pub(super) fn write(inner: &Inner, digest: &Digest, sums: &Checksums) -> Result<(), StoreError> {
     let fsync = !inner.planted.is(Variant::SkipFsyncSidecar);
     let path = inner.layout.sidecar(digest);

@@ -1,7 +1,7 @@
-//! Small blobs in memory, so that blobs that are pulled often are not read from disk each time.
+//! An in-memory cache of small blobs, so that frequent pulls do not read the disk.
 //!
-//! All bytes in here have their digest. A blob is removed with its file, under the digest's lock. That a blob is in here
-//! does not mean that this node holds it: it may have come from another node.
+//! All cached data matches its digest. A blob is evicted when its file is deleted, under the digest's lock. A
+//! blob in this cache is not necessarily stored on this node: it may have come from a peer.
 
 use bytes::Bytes;
 use trow_api_oci::registry::memory_cache::{CacheStats, MemoryCache, Weighter};
@@ -9,9 +9,9 @@ use trow_raft_types::Digest;
 
 use super::CHUNK;
 
-/// How much memory all small blobs may take, in bytes.
+/// The capacity of the cache, in bytes.
 const LIMIT: u64 = 64 << 20;
-/// What a blob takes besides its bytes.
+/// The memory overhead per blob, in bytes.
 const OVERHEAD: u64 = 200;
 /// The size of a typical small blob, such as a configuration or a signature.
 const TYPICAL: u64 = 4 << 10;
@@ -38,19 +38,19 @@ impl Default for SmallBlobs {
 }
 
 impl SmallBlobs {
-    /// The bytes of a blob. Damage to its file since then goes unnoticed.
+    /// Returns a cached blob. Later corruption of its file goes unnoticed.
     pub fn get(&self, digest: &Digest) -> Option<Bytes> {
         self.0.get(digest, |_| true)
     }
 
-    /// Keeps a blob that another node sent, if it is small and has the digest.
+    /// Caches a blob from a peer, if it is small and matches the digest.
     pub fn put(&self, digest: &Digest, bytes: Bytes) {
         if bytes.len() as u64 <= SMALL && Digest::of(digest.algorithm(), &bytes) == *digest {
             self.put_verified(digest, bytes);
         }
     }
 
-    /// Keeps bytes that have the digest.
+    /// Caches data that is known to match the digest.
     pub(super) fn put_verified(&self, digest: &Digest, bytes: Bytes) {
         self.0.put(*digest, bytes);
     }
@@ -59,7 +59,7 @@ impl SmallBlobs {
         self.0.remove(digest);
     }
 
-    /// How well this memory does.
+    /// Returns the cache statistics.
     pub fn stats(&self) -> CacheStats {
         self.0.stats()
     }

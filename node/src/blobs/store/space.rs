@@ -1,7 +1,7 @@
-//! Room on the disk.
+//! Manages the free space on the disk.
 //!
-//! Blobs stop before the disk is full and leave some headroom, so that the node can still write its log when pushes are
-//! refused with 507. Cached blobs stop earlier, and the evictor makes room for them.
+//! Blob writes stop before the disk is full, leaving headroom so that the node can still write its log while
+//! pushes are rejected with 507. Cached blobs stop earlier, and eviction frees space for them.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,42 +15,42 @@ use trow_api_admin::types::node::INODES_KEPT;
 
 use super::error::StoreError;
 
-/// Blobs leave this share of the disk free, as a divisor.
+/// The headroom as a divisor of the disk size.
 const HEADROOM_SHARE: u64 = 20;
-/// Bounds on what they leave free, in bytes.
+/// The bounds of the headroom, in bytes.
 const HEADROOM: std::ops::RangeInclusive<u64> = (8 << 20)..=(1 << 30);
-/// Blobs stop while so few are free. Zero is left out, since file systems
-/// that have no limit report it; where it is true, creating a file fails.
+/// The free inode counts at which blob writes stop. Zero is excluded, because file systems without a limit
+/// report it. If no inode is really free, creating a file fails anyway.
 const FEW_INODES: std::ops::Range<u64> = 1..INODES_KEPT;
-/// The most that is reserved for a cached blob before it arrives, in bytes. Its size is what an upstream says, which is
-/// no reason to evict everything else. Room for the rest is made as the disk fills.
+/// The maximum reservation for a cached blob before it arrives, in bytes. The size comes from the upstream and
+/// must not evict the whole cache. Space for the rest is freed as the disk fills.
 const RESERVED_MAX: u64 = 64 << 20;
 
-/// Makes room for so many bytes of a cached blob; `None` if it cannot.
+/// Frees and reserves space for this many bytes of a cached blob. Returns `None` if it cannot.
 pub type MakeRoom = Arc<dyn Fn(u64) -> BoxFuture<'static, Option<Reserved>> + Send + Sync>;
 
 /// Drops abandoned uploads for as long as the condition holds, and counts them.
 type DropUploads = Box<dyn Fn(&dyn Fn() -> bool) -> FileCount + Send + Sync>;
 
-/// The file system of the store, in bytes.
+/// The usage of the store's file system, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskUsage {
-    /// Its size.
+    /// The size of the file system.
     pub total: u64,
-    /// What is free for unprivileged writers.
+    /// The space available to unprivileged users.
     pub free: u64,
-    /// What the blobs take; an estimate until all were counted.
+    /// The space used by blobs. An estimate until all are counted.
     pub blobs: u64,
 }
 
-/// The room on the disk of the store.
+/// The free space manager of the store's disk.
 pub struct Space {
     root: PathBuf,
-    /// Notified when there was no room for something.
+    /// Notified when a write finds too little free space.
     full: Notify,
     make_room: OnceLock<MakeRoom>,
     drop_uploads: OnceLock<DropUploads>,
-    /// A test says that there is no room.
+    /// Simulates a full disk in tests.
     #[cfg(test)]
     is_full: std::sync::atomic::AtomicBool,
 }
@@ -67,12 +67,12 @@ impl Space {
         }
     }
 
-    /// Size of the file system and what is free, in bytes.
+    /// Returns the size of the file system and its free space, in bytes.
     pub(super) fn total_and_free(&self) -> Result<(u64, u64), StoreError> {
         Ok(total_and_free(&self.stat()?))
     }
 
-    /// The inodes of the file system and how many are free, if it has a limit.
+    /// Returns the total and free inodes, if the file system has a limit.
     pub fn inodes(&self) -> Option<(u64, u64)> {
         self.stat().ok().filter(|stat| stat.f_files > 0).map(|stat| (stat.f_files, stat.f_favail))
     }
@@ -81,7 +81,7 @@ impl Space {
         statvfs(&self.root).map_err(|err| StoreError::io("stat file system of", &self.root, err.into()))
     }
 
-    /// Fails if `bytes` more would not leave the headroom free, even without the abandoned uploads.
+    /// Fails if writing `bytes` would use the headroom, even after dropping abandoned uploads.
     pub(super) fn require(&self, bytes: u64) -> Result<(), StoreError> {
         if self.is_short(bytes)? {
             self.full.notify_one();
@@ -108,28 +108,29 @@ impl Space {
         self.drop_uploads.get().map(|drop_uploads| drop_uploads(is_needed)).unwrap_or_default()
     }
 
-    /// Sets how abandoned uploads are dropped. It must not keep the store alive. Only the first call counts.
+    /// Sets the callback that drops abandoned uploads. It must not keep the store alive. Only the first call counts.
     pub fn drop_uploads_with(&self, drop_uploads: DropUploads) {
         let _ = self.drop_uploads.set(drop_uploads);
     }
 
-    /// Waits until there was no room for something.
+    /// Waits until a write finds too little free space.
     pub async fn until_full(&self) {
         self.full.notified().await;
     }
 
-    /// Who makes room for cached blobs. It must not keep the store alive. Only the first one counts.
+    /// Sets the callback that frees space for cached blobs. It must not keep the store alive. Only the first call
+    /// counts.
     pub fn make_room_with(&self, make: MakeRoom) {
         let _ = self.make_room.set(make);
     }
 
-    /// Makes the store take its disk for full, or not any more.
+    /// Sets whether the store behaves as if its disk were full.
     #[cfg(test)]
     pub fn set_full(&self, is_full: bool) {
         self.is_full.store(is_full, Ordering::Relaxed);
     }
 
-    /// Room for a cached blob of `size` bytes, if that is known.
+    /// Reserves space for a cached blob of `size` bytes, if the size is known.
     pub(super) async fn reserve(&self, size: Option<u64>) -> Result<Option<Reserved>, StoreError> {
         let Some(make) = self.make_room.get() else { return Ok(None) };
         let reserved = make(size.unwrap_or(0).min(RESERVED_MAX)).await;
@@ -137,17 +138,17 @@ impl Space {
     }
 }
 
-/// Room for a cached blob that is arriving. It is given back as the bytes are written, since they show on the disk then,
-/// or when this is dropped.
+/// Space reserved for an incoming cached blob. It is released as the data is written and shows up in the disk
+/// usage, or on drop.
 #[derive(Debug)]
 pub struct Reserved {
-    /// What is reserved for all of them.
+    /// The total of all reservations.
     all: Arc<AtomicU64>,
     left: u64,
 }
 
 impl Reserved {
-    /// `bytes` that the caller has added to `all`.
+    /// Takes ownership of `bytes` that the caller has added to `all`.
     pub fn of(all: &Arc<AtomicU64>, bytes: u64) -> Reserved {
         Reserved { all: Arc::clone(all), left: bytes }
     }
@@ -165,13 +166,13 @@ impl Drop for Reserved {
     }
 }
 
-/// As df counts: blocks that are reserved for root are neither free nor in use.
+/// Counts like df: blocks reserved for root are neither free nor used.
 fn total_and_free(stat: &StatVfs) -> (u64, u64) {
     let blocks = stat.f_blocks.saturating_sub(stat.f_bfree).saturating_add(stat.f_bavail);
     (blocks * stat.f_frsize, stat.f_bavail * stat.f_frsize)
 }
 
-/// What blobs leave free on a disk of `total` bytes: a twentieth within bounds, and never more than a quarter.
+/// Returns the headroom for a disk of `total` bytes: a twentieth within bounds, and at most a quarter.
 pub(crate) fn headroom(total: u64) -> u64 {
     (total / HEADROOM_SHARE).clamp(*HEADROOM.start(), *HEADROOM.end()).min(total / 4)
 }

@@ -1,7 +1,8 @@
-//! A blob that is still arriving.
+//! A blob that is still being received.
 //!
-//! The bytes are gathered into batches, see [`BATCH`]. While one batch is hashed and written, on a blocking thread each, the
-//! next one is gathered. So an upload takes two batches of memory, and is as fast as the slowest of these steps.
+//! Data is collected into batches, see [`BATCH`]. While one batch is hashed and written, each on a blocking
+//! thread, the next is collected. An upload therefore uses two batches of memory and runs at the speed of the
+//! slowest step.
 
 mod file;
 mod write_back;
@@ -27,35 +28,35 @@ use file::StagedFile;
 pub use file::StagedReader;
 use write_back::WriteBack;
 
-/// How many bytes are hashed and written at once.
+/// The minimum number of bytes hashed and written at a time.
 const BATCH: usize = 256 << 10;
-/// As the blob grows, so do its batches, to a sixteenth of it and at most so many bytes: each takes two changes of thread.
+/// The maximum batch size. Batches grow to a sixteenth of the blob, because each costs two thread switches.
 const BATCH_MAX: usize = 1 << 20;
-/// A blob of so few bytes may stay in memory until it is held, see [`Staged::secure`].
+/// The maximum size of a blob that may stay in memory until it is persisted. See [`Staged::retain`].
 const IN_MEMORY: u64 = 8 << 10;
 
-/// Bytes in memory or in a file in `staging/`, and their running hashes. The file is removed when this is dropped, and does
-/// not outlive the process. After an error it cannot be used any more.
+/// Data in memory or in a file in `staging/`, with its running hashes. The file is deleted on drop and does not
+/// outlive the process. The value is unusable after an error.
 pub struct Staged {
     inner: Arc<Inner>,
-    /// None as long as all bytes are in memory. A small blob then takes one change of thread in all, when it is held.
+    /// `None` while all data is in memory. A small blob then needs only one thread switch, when it is persisted.
     file: Option<StagedFile>,
     /// Bytes appended.
     len: u64,
-    /// Bytes that are in the file, and bytes that the batch under way adds to it.
+    /// The number of bytes in the file, and in the batch being written.
     written: u64,
     writing: u64,
     gathered: Vec<Bytes>,
     gathered_len: usize,
     state: State,
     write_back: WriteBack,
-    /// Somebody reads the file while it is written.
+    /// Whether the file is read while it is being written.
     is_read_along: bool,
     reserved: Option<Reserved>,
     origin: Option<RepoName>,
 }
 
-/// The running hashes: here, or with the batch that is under way.
+/// The running hashes, which are either idle or owned by the batch in progress.
 enum State {
     Idle(Box<StreamHasher>),
     Busy(JoinHandle<Box<StreamHasher>>, JoinHandle<io::Result<()>>),
@@ -65,7 +66,7 @@ enum State {
 }
 
 impl Staged {
-    /// `reserved` is room that was made for it.
+    /// Creates an empty staged blob. `reserved` is the space reserved for it.
     pub(super) fn new(
         inner: Arc<Inner>,
         expected: Option<Algorithm>,
@@ -88,15 +89,15 @@ impl Staged {
         })
     }
 
-    /// Sets the upstream's repository that all of the bytes came from, for a blob that will be cached.
+    /// Sets the upstream repository that all the data came from, for a blob that will be cached.
     pub fn set_origin(&mut self, origin: Option<RepoName>) {
         self.origin = origin;
     }
 
-    /// Appends bytes. If the call is cancelled, it has appended all of them or none.
+    /// Appends data. If the call is cancelled, it has appended all of it or none.
     ///
     /// # Errors
-    /// [`StoreError::NoSpace`] when the disk is full up to the headroom.
+    /// [`StoreError::NoSpace`] if only the headroom is free.
     pub async fn write(&mut self, bytes: Bytes) -> Result<(), StoreError> {
         if bytes.is_empty() {
             return Ok(());
@@ -111,7 +112,7 @@ impl Staged {
     }
 
     fn batch(&self) -> usize {
-        // Whoever reads along waits for each batch.
+        // A concurrent reader waits for each batch.
         let most = if self.is_read_along { BATCH } else { BATCH_MAX };
         (self.written / 16).clamp(BATCH as u64, most as u64) as usize
     }
@@ -127,11 +128,12 @@ impl Staged {
         self.finish_batch().await
     }
 
-    /// Waits until all appended bytes are sure to stay for as long as this does, and there is room for them. A few stay in
-    /// memory, since no staged file outlives the process either. Most such blobs are then written and held in one step.
+    /// Waits until all appended data is retained for the lifetime of this value and has disk space. Small amounts
+    /// stay in memory, because a staged file does not outlive the process either. Most such blobs are then written
+    /// and persisted in one step.
     ///
     /// # Errors
-    /// As [`Staged::write`].
+    /// See [`Staged::write`].
     pub async fn secure(&mut self) -> Result<(), StoreError> {
         if self.len > IN_MEMORY {
             return self.flush().await;
@@ -140,7 +142,7 @@ impl Staged {
         if self.gathered.is_empty() {
             return Ok(());
         }
-        // A copy, since the pieces keep all of a connection's buffer alive.
+        // Copy the data, because the pieces keep a connection's whole buffer alive.
         self.gathered = vec![self.gathered.concat().into()];
         self.inner.space.require(self.len)
     }
@@ -163,26 +165,26 @@ impl Staged {
         self.len
     }
 
-    /// All bytes so far, if none has left memory.
+    /// Returns all data so far, if it is still entirely in memory.
     pub fn in_memory(&self) -> Option<&[Bytes]> {
         (self.gathered_len as u64 == self.len).then_some(&self.gathered)
     }
 
-    /// Bytes that are in the file and can be read there.
+    /// Returns the number of bytes that can be read from the file.
     pub fn written(&self) -> u64 {
         self.written
     }
 
-    /// Reads the file while more is written.
+    /// Returns a reader for the file while it is being written.
     ///
     /// # Errors
-    /// The file cannot be made.
+    /// The file cannot be created.
     pub async fn reader(&mut self) -> Result<StagedReader, StoreError> {
         self.is_read_along = true;
         Ok(self.file().await?.reader())
     }
 
-    /// The file, which is made if there is none yet.
+    /// Returns the file, creating it if necessary.
     async fn file(&mut self) -> Result<&StagedFile, StoreError> {
         let file = match self.file.take() {
             Some(file) => file,
@@ -194,20 +196,21 @@ impl Staged {
         Ok(self.file.insert(file))
     }
 
-    /// Reads at most `max` bytes from `offset`; none at the end.
+    /// Reads at most `max` bytes at `offset`. The result is empty at the end.
     ///
     /// # Errors
-    /// The file cannot be read, or as [`Staged::write`].
+    /// The file cannot be read, or see [`Staged::write`].
     pub async fn read(&mut self, offset: u64, max: usize) -> Result<Bytes, StoreError> {
         self.flush().await?;
         let len = self.len.saturating_sub(offset).min(max as u64) as usize;
         self.file().await?.reader().read(offset, len).await
     }
 
-    /// Whether the bytes so far have the digest. [`Staged::hold`] and [`Staged::cache`] check this too.
+    /// Returns whether the data so far matches the digest. [`Staged::persist`] and [`Staged::cache`] also check
+    /// this.
     ///
     /// # Errors
-    /// As [`Staged::write`].
+    /// See [`Staged::write`].
     pub async fn has_digest(&mut self, digest: &Digest) -> Result<bool, StoreError> {
         self.flush().await?;
         let State::Idle(hasher) = &self.state else { return Err(self.broken()) };
@@ -222,10 +225,10 @@ impl Staged {
         Ok(computed == *digest)
     }
 
-    /// Makes the bytes a held blob, if they have the digest. It is durable when this returns.
+    /// Verifies the data, stores it durably as a blob and acknowledges it.
     ///
     /// # Errors
-    /// [`HoldError::DigestMismatch`]; the staged bytes are gone then.
+    /// [`PersistError::DigestMismatch`]. The staged data is discarded.
     pub async fn hold(self, digest: &Digest) -> Result<Held, HoldError> {
         let digest = *digest;
         self.inner.opening.wait(OpeningStage::Synced).await;
@@ -235,14 +238,13 @@ impl Staged {
         self.install(digest, install).await
     }
 
-    /// Makes the bytes a cached blob, if they have the digest; its size. It is durable when this returns, but may be
-    /// evicted at once.
+    /// Verifies the data, stores it durably as a cached blob and returns its size. It may be evicted immediately.
     ///
     /// # Errors
-    /// As [`Staged::hold`].
+    /// See [`Staged::persist`].
     pub async fn cache(mut self, digest: &Digest) -> Result<u64, HoldError> {
         let (digest, origin) = (*digest, self.origin.take());
-        // That the blob is cached is written to the index, so the index must be open.
+        // The cache mark is written to the index, so the index must be open.
         self.inner.opening.wait(OpeningStage::Indexed).await;
         let install = move |inner: &Inner, file: &StagedFile, sums: &Checksums| {
             hold::cache(inner, &file.path, &file.file, &digest, sums, origin)
@@ -287,7 +289,7 @@ impl Staged {
         blocking(work).await
     }
 
-    /// Starts to hash and write what was gathered, once the batch before is done.
+    /// Starts hashing and writing the buffered data, after the previous batch has finished.
     async fn start_batch(&mut self) -> Result<(), StoreError> {
         self.finish_batch().await?;
         let file = Arc::clone(&self.file().await?.file);
@@ -310,8 +312,7 @@ impl Staged {
         Ok(())
     }
 
-    /// Waits for the batch under way. If the call is cancelled it can be repeated: a task's result is in the state before
-    /// its handle is dropped.
+    /// Waits for the batch in progress. Cancel-safe: a task's result is stored before its handle is dropped.
     async fn finish_batch(&mut self) -> Result<(), StoreError> {
         if let (State::Busy(_, writing), Some(file)) = (&mut self.state, &self.file) {
             let written = joined(writing).await;
@@ -340,13 +341,13 @@ impl Staged {
     }
 }
 
-/// Blocks.
+/// Creates a new staged file. Blocks.
 fn create_file(inner: &Inner) -> Result<StagedFile, StoreError> {
     let created = inner.write_times.time(|| StagedFile::create(inner.layout.new_staged()));
     created.inspect_err(|error| inner.write_failures.record(error))
 }
 
-/// The digest of a file under an algorithm that was not expected. Blocks.
+/// Hashes a file with an algorithm other than the expected one. Blocks.
 fn digest_of(path: &Path, algorithm: Algorithm) -> Result<Digest, StoreError> {
     let file = File::open(path).map_err(|err| StoreError::io("open", path, err))?;
     let (digest, _) = hash_file(&file, algorithm).map_err(|err| StoreError::io("read", path, err))?;

@@ -1,7 +1,7 @@
-//! fsync. If it fails the process ends.
+//! fsync helpers that terminate the process on failure.
 //!
-//! After a failed fsync the kernel marks the pages clean although they never reached the disk, so a second fsync would
-//! succeed wrongly. The only safe way is to acknowledge nothing more and to start again with what the disk has.
+//! After a failed fsync, the kernel marks the pages clean although they never reached the disk, so a retry would
+//! wrongly succeed. The only safe response is to acknowledge nothing more and restart from the data on disk.
 
 use std::collections::HashSet;
 use std::fs::{self, File};
@@ -11,24 +11,24 @@ use std::sync::{Mutex, PoisonError};
 
 use super::error::StoreError;
 
-/// Makes a file's bytes and size durable, or ends the process.
+/// Makes a file's data and size durable, or terminates the process.
 pub(super) fn file(file: &File, path: &Path) {
     if let Err(err) = file.sync_all() {
         end(path, &err);
     }
 }
 
-/// Makes the names in a directory durable, or ends the process.
+/// Makes a directory's entries durable, or terminates the process.
 ///
 /// # Errors
-/// The directory cannot be opened; nothing was tried then.
+/// The directory cannot be opened, so no fsync was attempted.
 pub(super) fn directory(path: &Path) -> Result<(), StoreError> {
     let dir = File::open(path).map_err(|err| StoreError::io("open", path, err))?;
     file(&dir, path);
     Ok(())
 }
 
-/// Makes everything durable that was ever written to the file system of `path`, or ends the process.
+/// Syncs the whole file system that contains `path`, or terminates the process.
 pub(super) fn file_system(path: &Path) {
     let synced = File::open(path).and_then(|dir| Ok(rustix::fs::syncfs(&dir)?));
     if let Err(err) = synced {
@@ -45,18 +45,18 @@ fn end(path: &Path, err: &io::Error) -> ! {
     std::process::exit(1)
 }
 
-/// Directories whose names are durable.
+/// The directories that are known to be durable.
 #[derive(Default)]
 pub(super) struct Directories {
     durable: Mutex<HashSet<PathBuf>>,
 }
 
 impl Directories {
-    /// Makes `dirs` with their parents, and takes them for durable. The caller syncs the file system before anything
-    /// depends on that.
+    /// Creates `dirs` and their parents, and records them as durable. The caller must sync the file system before
+    /// relying on that.
     ///
     /// # Errors
-    /// A directory cannot be made.
+    /// A directory cannot be created.
     pub(super) fn prepare(&self, dirs: impl Iterator<Item = PathBuf>) -> Result<(), StoreError> {
         for dir in dirs {
             fs::create_dir_all(&dir).map_err(|err| StoreError::io("create directory", &dir, err))?;
@@ -65,12 +65,12 @@ impl Directories {
         Ok(())
     }
 
-    /// Makes sure that `dir` exists and that its name is durable; `root` exists already.
+    /// Ensures that `dir` exists and is durable. `root` must already exist.
     ///
-    /// A directory that exists is synced all the same: another thread may have made it and not synced it yet.
+    /// An existing directory is still synced, because another thread may have created it without syncing it yet.
     ///
     /// # Errors
-    /// A directory cannot be made.
+    /// A directory cannot be created.
     pub(super) fn ensure(&self, root: &Path, dir: &Path) -> Result<(), StoreError> {
         if dir == root || self.durable().contains(dir) {
             return Ok(());

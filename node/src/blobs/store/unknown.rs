@@ -51,7 +51,7 @@ impl UnknownFiles {
         UnknownFiles { dir: Mutex::new(dir.to_owned()), list: Mutex::default(), added: Notify::new() }
     }
 
-    /// Reads what earlier processes saved. Blocks.
+    /// Loads the list and the counter saved by earlier processes. Blocks.
     pub(super) fn load(&self) {
         let dir = self.dir.lock().unwrap_or_else(PoisonError::into_inner);
         let mut list = checked_file::read(&dir, LIST, List::parse).unwrap_or_default();
@@ -70,7 +70,8 @@ impl UnknownFiles {
         view.cluster().is_ok_and(|cluster| cluster.is_some() && cluster == self.cluster())
     }
 
-    /// Starts a new list for `cluster` with these files and sizes, unless the list belongs to that cluster already. Blocks.
+    /// Starts a new list for `cluster` with these files and sizes, unless it already belongs to that cluster.
+    /// Blocks.
     pub fn join(&self, cluster: ClusterId, files: &[(Digest, u64)]) {
         let mut list = self.list();
         if list.cluster == Some(cluster) {
@@ -89,7 +90,7 @@ impl UnknownFiles {
         self.added.notify_one();
     }
 
-    /// Drops the record of a file that is gone, or that the metadata lists now.
+    /// Drops the record of a file that was deleted or that the metadata now lists.
     pub fn remove(&self, digest: &Digest) {
         let mut list = self.list();
         let Some(entries) = list.buckets.get_mut(&bucket(digest)) else { return };

@@ -27,7 +27,7 @@ struct Failure {
 }
 
 impl Unreadable {
-    /// For how long the blob has been unreadable.
+    /// Returns how long the blob has been unreadable.
     pub fn duration(&self, digest: &Digest) -> Option<Duration> {
         self.blobs().get(digest).map(|failure| failure.since.elapsed())
     }
@@ -42,7 +42,7 @@ impl Unreadable {
         self.blobs().get(digest).is_some_and(|failure| failure.is_persistent)
     }
 
-    /// How many blobs were still unreadable after a pause.
+    /// Returns the number of blobs that were still unreadable after a retry.
     pub fn persistent(&self) -> u64 {
         self.blobs().values().filter(|failure| failure.is_persistent).count() as u64
     }
@@ -52,7 +52,7 @@ impl Unreadable {
         self.blobs().keys().copied().collect()
     }
 
-    /// How many reads of blob files have failed in this process.
+    /// Returns the number of failed blob reads in this process.
     pub fn errors(&self) -> u64 {
         self.errors.load(Ordering::Relaxed)
     }

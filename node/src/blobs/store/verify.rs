@@ -1,6 +1,6 @@
-//! Checking all bytes of a blob against its digest, as slowly as the caller likes.
+//! Verifies a whole blob against its digest, at a rate that the caller controls.
 //!
-//! No lock is held while the file is read, so the blob may be served, replaced or unlinked meanwhile.
+//! No lock is held while the file is read, so the blob may be served, replaced or unlinked concurrently.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -33,7 +33,7 @@ pub(super) async fn verify<F: Future<Output = ()>>(
     }
 }
 
-/// A file that is read up to `offset`.
+/// A verification that has read its file up to `offset`.
 struct Reading {
     inner: Arc<Inner>,
     digest: Digest,
@@ -47,7 +47,7 @@ struct Reading {
 impl Reading {
     fn open(inner: Arc<Inner>, digest: Digest) -> Result<Option<Reading>, StoreError> {
         let Some((file, metadata)) = open_file(&inner, &digest)? else { return Ok(None) };
-        // The kernel's copy in memory would hide what is on the disk.
+        // The page cache would hide the data on disk.
         let _ = fadvise(&file, 0, None, Advice::DontNeed);
         let (hasher, sums) = (Hasher::new(digest.algorithm()), ChecksumBuilder::default());
         Ok(Some(Reading { inner, digest, file, inode: metadata.ino(), offset: 0, hasher, sums }))
@@ -60,7 +60,7 @@ impl Reading {
         self.hasher.update(&chunk);
         self.sums.update(&chunk);
         self.offset += chunk.len() as u64;
-        // What nobody asked for must not push out of memory what clients do ask for.
+        // Verification must not evict the data that clients read from the page cache.
         let _ = fadvise(&self.file, 0, NonZeroU64::new(self.offset), Advice::DontNeed);
         Ok(chunk.len())
     }

@@ -1,4 +1,4 @@
-//! Whether new blobs can be stored. A full disk is reported elsewhere.
+//! Detects whether new blobs can be stored. A full disk is reported elsewhere.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -10,7 +10,7 @@ use super::{Store, StoreError};
 /// This many consecutive failures are not transient.
 const FAILURES: u32 = 3;
 
-/// How many writes have failed since a blob was last stored, and the latest error.
+/// The number of failed writes since a blob was last stored, and the latest error.
 #[derive(Default)]
 pub struct WriteFailures(Mutex<(u32, String)>);
 
@@ -22,7 +22,7 @@ impl WriteFailures {
         }
     }
 
-    /// Forgets the failures so far.
+    /// Resets the failure count.
     pub fn clear(&self) {
         self.lock().0 = 0;
     }

@@ -1,4 +1,4 @@
-//! Reading the body of an upload's request.
+//! Reads the body of an upload request.
 
 use std::time::Duration;
 
@@ -9,15 +9,15 @@ use trow_api_oci::ByteStream;
 
 use crate::blobs::peers::wire::Fault;
 
-/// A client's body that brings nothing for this long has broken off.
+/// The idle timeout of a client's body.
 pub const IDLE: Duration = Duration::from_secs(60);
 
-/// The next bytes of a body, `None` after the last. `interrupts` is the session's, see
+/// Returns the next bytes of a body, or `None` at the end. For `interrupts`, see
 /// [`Session::interrupts`](super::sessions::Session::interrupts).
 ///
 /// # Errors
-/// [`Fault::BrokeOff`], also when nothing comes for as long as `idle`; [`Fault::Unavailable`] when another
-/// request interrupts this one.
+/// [`Fault::BrokeOff`] if the body fails or is idle for `idle`. [`Fault::Unavailable`] if another request
+/// interrupts this one.
 pub async fn next(
     body: &mut ByteStream,
     interrupts: &mut watch::Receiver<u64>,
@@ -38,7 +38,7 @@ pub async fn next(
     }
 }
 
-/// Reads a body to its end and throws it away. A client that still sends does not read the answer.
+/// Reads and discards the rest of a body. A client that is still sending does not read the response.
 pub async fn drain(mut body: ByteStream) {
     while let Ok(Some(Ok(_))) = tokio::time::timeout(IDLE, body.next()).await {}
 }

@@ -1,8 +1,8 @@
-//! Carries out a client's request on the home of its upload, whichever node the client talks to.
+//! Forwards a client's request to the upload's coordinator, from whichever node the client contacts.
 //!
-//! A body is passed on as it arrives, and sent once. When the home fails meanwhile, the mirror that takes
-//! over says how far the upload is. If it lacks some of the body, the client is told to try again, never that
-//! its content was wrong.
+//! A body is streamed as it arrives and sent only once. If the coordinator fails meanwhile, the replica that
+//! takes over reports the upload's length. If it lacks part of the body, the client is told to retry, and never
+//! that its content was wrong.
 
 mod counted;
 mod find;
@@ -24,21 +24,20 @@ use find::{find, find_without_home};
 pub use home_client::HomeClient;
 use home_client::Place;
 
-/// Passes the requests of clients on.
+/// Forwards client requests to upload coordinators.
 pub struct Forwarder {
     agreed: AgreedState,
     homes: HomeClient,
 }
 
 impl Forwarder {
-    /// To the nodes that `homes` reaches.
+    /// Creates a forwarder that reaches coordinators through `homes`.
     pub fn new(agreed: AgreedState, homes: HomeClient) -> Forwarder {
         Forwarder { agreed, homes }
     }
 
-    /// Begins an upload. Its home is this node, or another member if this one joins or leaves the cluster, so
-    /// that its copy would not count. When this node is about to end or its disk is slow, another one is the
-    /// home if possible.
+    /// Starts an upload. This node coordinates it, unless it is joining or leaving and its replica would not count.
+    /// If this node is shutting down or its disk is slow, another node is preferred.
     pub async fn begin(&self, repo: &RepoName, hint: Option<Algorithm>) -> Result<Claimed, Fault> {
         let view = (self.agreed.view)().map_err(Fault::unavailable)?;
         let members = Members::of(&view).map_err(Fault::unavailable)?;
@@ -58,7 +57,7 @@ impl Forwarder {
             "this node is joining or draining, and cannot reach a node that accepts uploads",
         );
         let mut homes = candidates::to_hold(&[me], &[], &members, &silence, &is_slow, rand::random());
-        // The home sees to a second zone, whichever it is in.
+        // The coordinator's zone does not matter, because it picks a replica in a second zone.
         candidates::slow_last(&mut homes, &silence, &is_slow);
         for home in homes {
             match self.homes.begin(home, repo, hint).await {
@@ -72,7 +71,7 @@ impl Forwarder {
         if counts { self.homes.begin(me, repo, hint).await.map_err(peer_fault) } else { Err(last) }
     }
 
-    /// Appends a chunk. Without `at` it begins where the client was last told that the upload ends.
+    /// Appends a chunk. Without `at`, it starts at the length last reported to the client.
     pub async fn append(
         &self,
         repo: &RepoName,
@@ -97,11 +96,11 @@ impl Forwarder {
             Err(error) => error,
         };
         let place = self.after_home_failed(repo, &place, begin, &count, error, false).await?;
-        // What the new home has counts once its mirrors have it too.
+        // The new coordinator's data counts only once its replicas have it too.
         self.homes.progress(repo, &place).await.map_err(|error| upload_error(peer_fault(error)))
     }
 
-    /// Appends the rest and makes the home and its mirrors hold the whole. The commit is the caller's.
+    /// Appends the rest, and has the coordinator and its replicas persist the blob. The caller commits it.
     pub async fn finish(
         &self,
         repo: &RepoName,
@@ -113,14 +112,14 @@ impl Forwarder {
         let place = match find(&self.homes, repo, ticket, true).await {
             Ok(place) => place,
             Err(fault) => {
-                // The body may be the whole blob, and many clients read no answer before they have sent it.
+                // The body may be the whole blob, and many clients read no response until they have sent it.
                 drain(body).await;
                 return Err(upload_error(fault));
             }
         };
         let begin = at.unwrap_or(ticket.length);
-        // It may begin before the home's end only where the client was last told to go on: it repeats the
-        // request then.
+        // The body may start before the coordinator's end only at the offset last reported to the client. That
+        // is a retry.
         let in_order = begin == place.claimed.length || begin == ticket.length;
         if !place.claimed.closed && (!in_order || begin > place.claimed.length) {
             return Err(self.out_of_order(repo, &place).await);
@@ -139,13 +138,13 @@ impl Forwarder {
         again.map_err(|error| upload_error(peer_fault(error)))
     }
 
-    /// How far the home and its mirrors are.
+    /// Returns the progress of the coordinator and its replicas.
     pub async fn progress(&self, repo: &RepoName, ticket: &Ticket) -> Result<Claimed, Fault> {
         let place = self.find_open(repo, ticket).await?;
         self.homes.progress(repo, &place).await.map_err(peer_fault)
     }
 
-    /// Ends the upload.
+    /// Cancels the upload.
     pub async fn cancel(&self, repo: &RepoName, ticket: &Ticket) -> Result<(), Fault> {
         let place = self.find_open(repo, ticket).await?;
         self.homes.cancel(repo, &place).await.map_err(peer_fault)
@@ -156,8 +155,8 @@ impl Forwarder {
         if place.claimed.closed { Err(Fault::Unknown) } else { Ok(place) }
     }
 
-    /// Tells the client where to go on. It may forget everything before that, so that only bytes count which
-    /// the home and all its mirrors have.
+    /// Builds the error that tells the client where to resume. The client may discard everything before that
+    /// offset, so it covers only data that the coordinator and all its replicas have.
     async fn out_of_order(&self, repo: &RepoName, place: &Place) -> UploadError {
         let progress = self.homes.progress(repo, place).await;
         let progress = progress.map_err(|error| upload_error(peer_fault(error)));
@@ -167,8 +166,8 @@ impl Forwarder {
         }
     }
 
-    /// After the home failed a request with `error`: the home that takes over, if the old one failed once
-    /// the whole body was sent, and the new one has all of it.
+    /// Handles a request that the coordinator failed with `error`. Returns the new coordinator if the whole body
+    /// had been sent and the new coordinator has all of it.
     async fn after_home_failed(
         &self,
         repo: &RepoName,
@@ -184,7 +183,7 @@ impl Forwarder {
         }
         let has_failed = match &error {
             PeerError::Unreachable { .. } => true,
-            // It was taken over and did not know.
+            // The coordinator had been replaced without knowing it.
             PeerError::Fault(Fault::Stale { .. }) => closing,
             PeerError::Fault(_) => false,
         };

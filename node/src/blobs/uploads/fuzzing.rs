@@ -1,4 +1,4 @@
-//! Tokens and tickets of uploads for [`crate::fuzzing`].
+//! Fuzz targets for upload tokens and tickets, used by [`crate::fuzzing`].
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -11,7 +11,7 @@ fn repo(name: &str) -> RepoName {
     name.parse().expect("a name")
 }
 
-/// Text from a client, which does not have the key: whatever it is, it does not open as a ticket.
+/// Checks that no text from a client, which lacks the key, opens as a ticket.
 pub(crate) fn text(bytes: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(bytes) else { return false };
     assert!(Seal::new(b"secret").open(&repo("a"), text, 0).is_err(), "{text:?} opens");
@@ -30,8 +30,8 @@ pub(crate) fn text(bytes: &[u8]) -> bool {
     token.is_some()
 }
 
-/// The payload of a ticket: read and written again it is the same. Sealed, it opens for its repository, under
-/// its key and until it expires, and never otherwise.
+/// Checks that a ticket's payload survives a round trip, and that a sealed ticket opens only for its repository,
+/// with its key and before its expiry.
 pub(crate) fn payload(bytes: &[u8]) -> bool {
     let Some(ticket) = decode(bytes) else { return false };
     assert_eq!(encode(&ticket), bytes);
@@ -48,7 +48,7 @@ pub(crate) fn payload(bytes: &[u8]) -> bool {
     assert!(Seal::new(b"other").open(&repo("a/b"), &text, 0).is_err());
     let mut sealed = URL_SAFE_NO_PAD.decode(&text).expect("our own text");
     assert_eq!(sealed.len(), bytes.len() + MAC_LEN);
-    // One bit, at a place that the input chooses.
+    // Flip one bit, at a position derived from the input.
     let at = usize::from(bytes.iter().fold(0u8, |sum, byte| sum.wrapping_add(*byte))) % sealed.len();
     sealed[at] ^= 1 << (at % 8);
     assert!(seal.open(&repo("a/b"), &URL_SAFE_NO_PAD.encode(sealed), 0).is_err());

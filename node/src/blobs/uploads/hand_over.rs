@@ -1,12 +1,12 @@
-//! How an upload gets another home: a mirror takes it over when the home does not answer, or is about to end.
+//! Upload failover: a replica takes over when the coordinator is unresponsive or shutting down.
 //!
-//! A takeover raises the term before anything else. From then on this node refuses the former home, so that
-//! it cannot acknowledge anything should it wake up. Only a node with every acknowledged byte takes over. No
-//! claim waits for bytes to be copied, and one without takeover not even for a body in progress: a busy home
-//! is a living one.
+//! A takeover first increments the term. From then on, this node rejects the former coordinator, which therefore
+//! cannot acknowledge anything if it resumes. Only a node with every acknowledged byte takes over. A claim never
+//! waits for data to be copied. Without a takeover, it does not even wait for a body in progress, because a busy
+//! coordinator is alive.
 //!
-//! A ticket from before the takeover is still accepted here until the client comes with a newer one, since it
-//! may not have been told. It is no longer accepted anywhere once the former home has been heard of again.
+//! This node accepts a ticket from before the takeover until the client presents a newer one, which the client
+//! may not have received. Once the former coordinator makes contact again, that ticket is accepted nowhere.
 
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -25,31 +25,31 @@ use super::sessions::{Content, Session, SessionStatus, Sessions};
 use super::ticket::Ticket;
 use crate::blobs::peers::wire::{Claimed, Fault};
 
-/// Sessions that are handed over at the same time. Most wait for a request, or ask their mirror one question.
+/// The number of sessions handed off concurrently. Most only wait for a request or query a replica once.
 const AT_ONCE: usize = 64;
 
-/// Says which uploads this node is the home of, and changes that.
+/// Confirms and changes which uploads this node coordinates.
 pub struct HandOver {
     me: NodeId,
     sessions: Arc<Sessions>,
     issuer: TicketIssuer,
     mirrors: Arc<Mirrors>,
-    /// This node is about to end.
+    /// Whether this node is shutting down.
     leaving: AtomicBool,
 }
 
 impl HandOver {
-    /// Of the node `me`.
+    /// Creates the failover handler of the node `me`.
     pub fn new(me: NodeId, sessions: Arc<Sessions>, issuer: TicketIssuer, mirrors: Arc<Mirrors>) -> HandOver {
         HandOver { me, sessions, issuer, mirrors, leaving: AtomicBool::new(false) }
     }
 
-    /// Says how far the session is, if this node is its home by `ticket`, or becomes so when `takeover` asks
-    /// for that. `closing` is said for the last request of an upload, see [`SessionStatus::check_home`].
+    /// Returns the session's status if this node is its coordinator according to `ticket`, or takes over if
+    /// `takeover` is set. `closing` marks the final request, see [`SessionStatus::check_coordinator`].
     ///
     /// # Errors
-    /// [`Fault::Unknown`] when there is no such session, or not every acknowledged byte of it;
-    /// [`Fault::Stale`] when it has moved on; [`Fault::Unavailable`] when a mirror is to take it over.
+    /// [`Fault::Unknown`] if the session is missing or lacks acknowledged data. [`Fault::Stale`] if it has a newer
+    /// coordinator. [`Fault::Unavailable`] if a replica should take over.
     pub async fn claim(
         &self,
         repo: &RepoName,
@@ -72,8 +72,7 @@ impl HandOver {
         Ok(self.issuer.claimed(&session))
     }
 
-    /// Makes this node the home of a session that it mirrors by `ticket`. The request that follows brings the
-    /// mirrors level.
+    /// Promotes this node from replica to coordinator of the session. The next request syncs the replicas.
     async fn take_over(
         &self,
         session: &Arc<Session>,
@@ -85,7 +84,7 @@ impl HandOver {
         if has_moved(&status) {
             return self.taken_already(session, &status, ticket, closing);
         }
-        // This ends what the former home is sending.
+        // Interrupt any body that the former coordinator is sending.
         let mut state = session.interrupt().await?;
         let status = session.status();
         if has_moved(&status) {
@@ -96,7 +95,7 @@ impl HandOver {
             Content::Gone => return Err(Fault::Unknown),
             Content::Open { .. } | Content::Held { .. } => {}
         }
-        // What came in a body that broke off counts from now on.
+        // Data from an interrupted body counts from now on.
         let flushed = session.flush(&mut state).await;
         self.sessions.drop_if_gone(session, &mut state, flushed)?;
         let me = self.me;
@@ -115,8 +114,8 @@ impl HandOver {
         Ok(self.issuer.claimed(session))
     }
 
-    /// Answers a takeover when the session has moved on since the ticket: another request was faster, or the
-    /// reply to the first takeover was lost, or the client goes on with an old ticket.
+    /// Handles a takeover with an outdated ticket: another request won, the response to the first takeover was
+    /// lost, or the client still uses an old ticket.
     fn taken_already(
         &self,
         session: &Session,
@@ -133,14 +132,13 @@ impl HandOver {
         }
     }
 
-    /// Whether this node is about to end, so that no upload should begin here.
+    /// Returns whether this node is shutting down, so that uploads should start elsewhere.
     pub fn is_leaving(&self) -> bool {
         self.leaving.load(Ordering::Relaxed)
     }
 
-    /// This node is about to end. From now on no upload begins here if another member can be its home. Those
-    /// that are open are handed over in at most `limit`, the ones with a request under way once that is done.
-    /// What cannot be handed over is served here to the end.
+    /// Prepares for shutdown. New uploads start on other members if possible. Open uploads are handed off within
+    /// `limit`, each after its running request. This node keeps serving those that cannot be handed off.
     pub async fn leave(&self, limit: Duration) {
         self.leaving.store(true, Ordering::Relaxed);
         let until = Instant::now() + limit;
@@ -154,8 +152,8 @@ impl HandOver {
         }
     }
 
-    /// Lets a mirror take the session over with the next request, wherever that arrives; `false` when none
-    /// could. The mirrors that the client was told of must have every byte, as they say just now.
+    /// Lets a replica take over on the next request, wherever it arrives. Returns `false` if none can. The replicas
+    /// in the client's ticket must confirm now that they have all the data.
     async fn give_up(&self, session: &Arc<Session>) -> bool {
         let mut state = session.wait().await;
         let status = session.status();
@@ -163,13 +161,13 @@ impl HandOver {
         if !here || !matches!(state.content, Content::Open { .. }) || status.mirrors.is_empty() {
             return false;
         }
-        // A mirror may have restarted since it was last heard, and have nothing any more.
+        // A replica may have restarted and lost its data since it last responded.
         state.acked.clear();
         if let Err(fault) = self.mirrors.catch_up(session, &mut state).await {
             debug!(upload = %session.id, %fault, "failed to hand over upload");
             return false;
         }
-        // The client knows the mirrors from before, and looks for the upload nowhere else.
+        // The client's ticket names only the previous replicas, so the upload is not looked for elsewhere.
         session.update(|now| {
             now.handed_over = now.mirrors == status.mirrors;
             now.handed_over

@@ -1,10 +1,8 @@
-//! This node as the home of an upload: it takes the client's bytes, and at the end holds the blob together
-//! with its mirrors.
+//! The upload coordinator, which receives the client's data and finally persists the blob with its replicas.
 //!
-//! An acknowledgement means that the home and every mirror have written the bytes, and that each mirror said
-//! so during this very request. That is also how a home that was taken over learns of it before it
-//! acknowledges anything. Should two nodes take themselves for the home, no harm is done: only verified bytes
-//! are ever committed.
+//! An acknowledgement means that the coordinator and every replica have written the data, and that each replica
+//! confirmed this during the same request. A replaced coordinator therefore learns of the takeover before it
+//! acknowledges anything. Two concurrent coordinators are harmless, because only verified data is committed.
 
 mod feed;
 mod mirrors;
@@ -33,34 +31,34 @@ pub use mirrors::Mirrors;
 pub use receive::Receiver;
 pub use slow_mirrors::SlowMirrors;
 
-/// The home's side of uploads.
+/// The coordinator role in uploads.
 pub struct Home {
     /// This node.
     pub me: NodeId,
-    /// Its files.
+    /// This node's blob store.
     pub store: Store,
-    /// Its uploads.
+    /// This node's upload sessions.
     pub sessions: Arc<Sessions>,
-    /// Makes the tickets that clients go on with.
+    /// Issues the tickets for clients' next requests.
     pub issuer: TicketIssuer,
-    /// Chooses the mirrors and keeps them level.
+    /// Selects the upload replicas and keeps them in sync.
     pub mirrors: Arc<Mirrors>,
-    /// Takes bodies in.
+    /// Receives request bodies.
     pub receiver: Receiver,
 }
 
 impl Home {
-    /// Begins a session here.
+    /// Starts a session on this node.
     ///
     /// # Errors
-    /// The limits, the disk, or too few members that could be mirrors.
+    /// A limit is reached, the disk failed, or too few members can be replicas.
     pub async fn begin(&self, repo: &RepoName, hint: Option<Algorithm>) -> Result<Claimed, Fault> {
         let status = SessionStatus::new(1, self.me);
         let who = (UploadId::random(), repo, hint);
         let session = self.sessions.stage(&self.store, who, status, self.issuer.expiry())?;
         let mut state = session.lock().await?;
         if let Err(fault) = self.mirrors.catch_up(&session, &mut state).await {
-            // Those that did become its mirrors need not wait for its expiry.
+            // Release the replicas that did open the session, rather than let it expire.
             self.end(&session, &mut state);
             return Err(fault);
         }
@@ -69,10 +67,10 @@ impl Home {
         Ok(self.issuer.claimed(&session))
     }
 
-    /// Appends `body`, which begins at `at`, here and on every mirror.
+    /// Appends `body` at offset `at`, locally and on every replica.
     ///
     /// # Errors
-    /// See [`Fault`]; what arrived before a body broke off is kept.
+    /// See [`Fault`]. Data received before an interruption is kept.
     pub async fn append(
         &self,
         repo: &RepoName,
@@ -91,7 +89,7 @@ impl Home {
         Ok(self.issuer.claimed(&session))
     }
 
-    /// How many bytes the home and all mirrors have, with a ticket to go on with.
+    /// Returns the length that the coordinator and all replicas have, with a ticket for the next request.
     ///
     /// # Errors
     /// See [`Fault`].
@@ -100,19 +98,18 @@ impl Home {
         if !matches!(state.content, Content::Open { .. }) {
             return Err(Fault::Unknown);
         }
-        // What the mirrors said during an earlier request may not be true any more.
+        // Confirmations from an earlier request may no longer be true.
         state.acked.clear();
         self.mirrors.catch_up(&session, &mut state).await?;
         session.prolong(self.issuer.expiry());
         Ok(self.issuer.claimed(&session))
     }
 
-    /// Appends the rest, and makes this node and every mirror verify the whole and hold it. When this is
-    /// repeated, with or without the rest, it gives fresh evidence. The commit is the work of the node that
-    /// the client talks to.
+    /// Appends the rest, and has this node and every replica verify and persist the blob. A retry, with or without
+    /// the rest, returns fresh evidence. The node that the client contacted commits the blob.
     ///
     /// # Errors
-    /// See [`Fault`]; after [`Fault::DigestMismatch`] the session is gone.
+    /// See [`Fault`]. [`Fault::DigestMismatch`] ends the session.
     pub async fn finish(
         self: &Arc<Self>,
         repo: &RepoName,
@@ -134,8 +131,8 @@ impl Home {
         }
         let Content::Open { staged, .. } = &state.content else { return Err(Fault::Unknown) };
         let have = staged.len();
-        // A repeated last request brings its chunk again. What an earlier one left of it here is skipped, and
-        // the digest says whether it was the same.
+        // A retried final request resends its chunk. Skip the part that was already received. The digest shows
+        // whether it was identical.
         let begin = at.unwrap_or(ticket.length);
         if begin > have {
             return Err(Fault::OutOfOrder { have });
@@ -158,8 +155,8 @@ impl Home {
         task::run_to_completion(held, Fault::unavailable).await
     }
 
-    /// Makes this node and every mirror verify what was written and hold it. A mirror that does not is left
-    /// out of the evidence; without this node's own copy nothing is held.
+    /// Has this node and every replica verify and persist the data. A replica that fails is omitted from the
+    /// evidence. The call fails if this node's own replica does.
     async fn hold(&self, session: &Session, state: &mut State, digest: &Digest) -> Result<Finished, Fault> {
         let Content::Open { staged, reservation: _until_held } =
             std::mem::replace(&mut state.content, Content::Gone)
@@ -172,7 +169,7 @@ impl Home {
         self.close(session, state, digest, here, at_mirrors)
     }
 
-    /// Closes the session by what came of holding its bytes, and gives the evidence.
+    /// Closes the session according to the results of persisting it, and returns the evidence.
     fn close(
         &self,
         session: &Session,
@@ -205,10 +202,10 @@ impl Home {
         Ok(Finished { size, evidence })
     }
 
-    /// Ends a session here and on its mirrors.
+    /// Cancels a session on this node and its replicas.
     ///
     /// # Errors
-    /// [`Fault::Unknown`] when it is not here, or closed; [`Fault::Stale`] when it was taken over.
+    /// [`Fault::Unknown`] if it is missing or closed. [`Fault::Stale`] if it was taken over.
     pub async fn cancel(&self, repo: &RepoName, ticket: &Ticket) -> Result<(), Fault> {
         let (session, mut state) = self.lock(repo, ticket, false).await?;
         if !matches!(state.content, Content::Open { .. }) {
@@ -219,14 +216,14 @@ impl Home {
         Ok(())
     }
 
-    /// Ends a session that no blob comes of. Its mirrors are told in the background.
+    /// Ends a session without a blob. Its replicas are notified in the background.
     fn end(&self, session: &Session, state: &mut State) {
         self.sessions.end(session, state);
         state.leftovers.extend(session.status().mirrors);
         self.mirrors.discard_leftovers(session, state);
     }
 
-    /// Writes `body` without its first `skip` bytes, here and on every mirror.
+    /// Writes `body`, except its first `skip` bytes, locally and on every replica.
     async fn receive(
         &self,
         session: &Session,
@@ -235,7 +232,7 @@ impl Home {
         skip: u64,
     ) -> Result<(), Fault> {
         if state.acked.is_empty() {
-            // After a takeover or a broken body no mirror would be sent anything.
+            // After a takeover or an interrupted body, no replica would receive the data.
             self.mirrors.catch_up(session, state).await?;
         }
         let before = state.len();
@@ -253,7 +250,7 @@ impl Home {
         session.touch();
         received?;
         if state.len() == before {
-            // Nothing was sent to the mirrors, so that none of them has said anything.
+            // Nothing was sent to the replicas, so none has confirmed anything in this request.
             state.acked.clear();
         }
         self.mirrors.catch_up(session, state).await?;
@@ -261,7 +258,7 @@ impl Home {
         Ok(())
     }
 
-    /// The session and its lock, when this node is its home by `ticket`.
+    /// Locks the session, if this node is its coordinator according to `ticket`.
     async fn lock(
         &self,
         repo: &RepoName,

@@ -1,4 +1,4 @@
-//! Gives out the tickets of this node's upload sessions, and reads those that come back.
+//! Issues and verifies the tickets of upload sessions.
 
 use std::time::Duration;
 
@@ -12,26 +12,26 @@ use crate::blobs::peers::wire::{Claimed, Fault};
 
 const INVALID: &str = "the upload coordinator issued a ticket that is not valid on this node; check that their clocks are synchronized";
 
-/// Makes and reads sealed tickets.
+/// Issues and opens sealed tickets.
 #[derive(Clone)]
 pub struct TicketIssuer {
     seal: Seal,
-    /// How long an upload lives after its last acknowledgement, and its ticket with it.
+    /// The lifetime of an upload and its ticket after the last acknowledgement.
     lifetime: Duration,
 }
 
 impl TicketIssuer {
-    /// `secret` is what all nodes of the cluster derived for uploads.
+    /// Creates an issuer. `secret` is the upload key, which all nodes of the cluster derive.
     pub fn new(secret: &[u8], lifetime: Duration) -> TicketIssuer {
         TicketIssuer { seal: Seal::new(secret), lifetime }
     }
 
-    /// When an upload expires that is acknowledged now, in seconds since 1970.
+    /// Returns the expiry time of an upload that is acknowledged now, in seconds since the Unix epoch.
     pub fn expiry(&self) -> u64 {
         now().saturating_add(self.lifetime.as_secs().max(1))
     }
 
-    /// The sealed ticket of a session as it is now.
+    /// Issues a sealed ticket for the session's current state.
     pub fn issue(&self, session: &Session) -> String {
         let status = session.status();
         let ticket = Ticket {
@@ -46,47 +46,47 @@ impl TicketIssuer {
         self.seal(&session.repo, &ticket)
     }
 
-    /// What other nodes are told of a session.
+    /// Returns the session's status for other nodes, with a new ticket.
     pub fn claimed(&self, session: &Session) -> Claimed {
         let status = session.status();
         Claimed { ticket: self.issue(session), length: status.length, closed: status.closed }
     }
 
-    /// Seals a ticket that was read before, to pass it on.
+    /// Seals an existing ticket, to forward it.
     pub fn seal(&self, repo: &RepoName, ticket: &Ticket) -> String {
         self.seal.seal(repo, ticket)
     }
 
-    /// The ticket in `text`.
+    /// Opens the ticket in `text`.
     ///
     /// # Errors
-    /// It is not one of this cluster for `repo`, or has expired.
+    /// The ticket was not issued by this cluster for `repo`, or has expired.
     pub fn open(&self, repo: &RepoName, text: &str) -> Result<Ticket, InvalidTicket> {
         self.seal.open(repo, text, now())
     }
 
-    /// The ticket in a client's token.
+    /// Opens the ticket in a client's token.
     ///
     /// # Errors
-    /// [`UploadError::Unknown`] when it is not valid.
+    /// [`UploadError::Unknown`] if it is invalid.
     pub fn read_token(&self, repo: &RepoName, token: &UploadToken) -> Result<Ticket, UploadError> {
         let ticket = self.open(repo, token.state()).map_err(|_| UploadError::Unknown)?;
         if ticket.id.to_string() == token.id() { Ok(ticket) } else { Err(UploadError::Unknown) }
     }
 
-    /// The ticket that an upload's home gave out.
+    /// Opens the ticket in a coordinator's response.
     ///
     /// # Errors
-    /// [`Fault::Unavailable`] when it is not valid here, as when the nodes' clocks are further apart than an
-    /// upload lives.
+    /// [`Fault::Unavailable`] if it is invalid on this node, for example because the clock skew between the nodes
+    /// exceeds an upload's lifetime.
     pub fn read_claimed(&self, repo: &RepoName, claimed: &Claimed) -> Result<Ticket, Fault> {
         self.open(repo, &claimed.ticket).map_err(|_| Fault::unavailable(INVALID))
     }
 
-    /// The token that the client goes on with, and the length that it is told.
+    /// Returns the token for the client's next request, and the length to report to it.
     ///
     /// # Errors
-    /// As [`TicketIssuer::read_claimed`].
+    /// See [`TicketIssuer::read_status`].
     pub fn token(&self, repo: &RepoName, claimed: &Claimed) -> Result<(UploadToken, u64), UploadError> {
         let ticket = self.read_claimed(repo, claimed).map_err(upload_error)?;
         let token = UploadToken::new(ticket.id.to_string(), claimed.ticket.clone());

@@ -1,9 +1,8 @@
-//! This node as the mirror of an upload: it writes what the upload's home sends, and holds the blob when
-//! told.
+//! The upload replica, which writes the data that the coordinator sends and persists the blob on request.
 //!
-//! A mirror obeys one home per term, and none of an older term. It reports only bytes that it can keep. A
-//! home sends one request at a time, so that a new one means that the home has given up an earlier one that
-//! still runs here: that one is interrupted.
+//! A replica follows one coordinator per term, and none from an older term. It reports only data that it can
+//! keep. A coordinator sends one request at a time, so a new request means that it has abandoned any earlier one
+//! still running here. The earlier request is interrupted.
 
 pub(in crate::blobs) mod client;
 
@@ -25,11 +24,11 @@ use crate::blobs::fault::{hold_fault, store_fault};
 use crate::blobs::peers::wire::{Fault, Finished, Length};
 use crate::blobs::store::Store;
 
-/// A home that sends nothing for this long in the middle of a body is gone. It gives up its own clients
-/// sooner, see [`body::IDLE`].
+/// The idle timeout of a coordinator's body. The coordinator times out its own clients sooner, see
+/// [`body::IDLE_TIMEOUT`].
 const IDLE: Duration = Duration::from_secs(75);
 
-/// The mirror's side of uploads.
+/// The replica role in uploads.
 pub struct Mirror {
     me: NodeId,
     store: Store,
@@ -39,7 +38,7 @@ pub struct Mirror {
 }
 
 impl Mirror {
-    /// Of the node `me`.
+    /// Creates the replica role of the node `me`.
     pub fn new(
         me: NodeId,
         store: Store,
@@ -50,11 +49,11 @@ impl Mirror {
         Mirror { me, store, agreed, sessions, issuer }
     }
 
-    /// Becomes a mirror of the session; says how much is here already. It begins from nothing when this node
-    /// did not obey that home in that term before, or when the home says `reset`.
+    /// Becomes a replica of the session, and returns the length already stored. Starts from zero if this node did
+    /// not already follow that coordinator in that term, or if `reset` is set.
     ///
     /// # Errors
-    /// [`Fault::Stale`] when the session has moved on; the limits; the disk.
+    /// [`Fault::Stale`] if the session has a newer coordinator. Also fails if a limit is reached or the disk fails.
     pub async fn open(&self, repo: &RepoName, ticket: &Ticket, reset: bool) -> Result<Length, Fault> {
         let session = match self.sessions.get(ticket.id, repo) {
             Ok(session) => session,
@@ -62,16 +61,16 @@ impl Mirror {
         };
         obeys(&session, ticket)?;
         let mut state = session.interrupt().await?;
-        // It may have become the home itself while we waited.
+        // This node may have become the coordinator while it waited.
         let obeyed = obeys(&session, ticket)?;
         match &state.content {
             Content::Open { staged, .. } if obeyed && !reset => {
                 session.prolong(ticket.expiry);
                 Ok(Length { length: staged.len() })
             }
-            // The home did not hear that the blob is held, and is about to ask again.
+            // The coordinator missed the response that the blob is persisted, and is about to retry.
             Content::Held { size, .. } if obeyed && !reset => Ok(Length { length: *size }),
-            // Another home may have got other bytes, so that those here prove nothing.
+            // Another coordinator may have received different data, so the local data cannot be reused.
             _ => {
                 state.content = Content::Gone;
                 self.begin(repo, ticket)
@@ -87,10 +86,10 @@ impl Mirror {
         Ok(Length { length: 0 })
     }
 
-    /// Writes what the home sends, which begins at `at`.
+    /// Appends the coordinator's data at offset `at`.
     ///
     /// # Errors
-    /// See [`Fault`]; what arrived before an error is kept.
+    /// See [`Fault`]. Data received before an error is kept.
     pub async fn append(
         &self,
         repo: &RepoName,
@@ -127,7 +126,7 @@ impl Mirror {
         Ok(())
     }
 
-    /// Verifies what is here, which must be `length` bytes, against `digest`, and holds it.
+    /// Verifies that the data has `length` bytes and matches `digest`, and persists it.
     ///
     /// # Errors
     /// See [`Fault`].
@@ -165,7 +164,7 @@ impl Mirror {
                 state.content = Content::Held { digest: *digest, size: held.size };
                 session.update(|status| status.closed = true);
                 self.sessions.note_closed(session.id);
-                // A home that did not wait for this disk has committed the blob already, so removal must look again.
+                // A coordinator that did not wait for this disk has already committed the blob, so notify removal.
                 if (self.agreed.view)().and_then(|view| view.blob(digest)).is_ok_and(|row| row.is_some()) {
                     self.agreed.changes.touch_blob(digest);
                 }
@@ -181,10 +180,10 @@ impl Mirror {
         Ok(Finished { size: held.size, evidence: vec![held.evidence(self.me)] })
     }
 
-    /// Records that the client's last request was cut off, unless the upload has continued beyond `length` since.
+    /// Records that the client's last request was interrupted, unless the upload has grown beyond `length` since.
     ///
     /// # Errors
-    /// As [`Mirror::discard`].
+    /// See [`UploadReplica::discard`].
     pub async fn cut_off(&self, repo: &RepoName, ticket: &Ticket, length: u64) -> Result<(), Fault> {
         let session = self.sessions.get(ticket.id, repo)?;
         // The end of that request's body may still be arriving.
@@ -195,10 +194,10 @@ impl Mirror {
         Ok(())
     }
 
-    /// Drops what is here of the session, as its home says, or the home of a later term.
+    /// Discards the session's data at the request of its coordinator, or of a coordinator from a later term.
     ///
     /// # Errors
-    /// [`Fault::Unknown`] when it is not here, [`Fault::Stale`] when it has another home.
+    /// [`Fault::Unknown`] if the session is missing. [`Fault::Stale`] if it has another coordinator.
     pub async fn discard(&self, repo: &RepoName, ticket: &Ticket) -> Result<(), Fault> {
         let session = self.sessions.get(ticket.id, repo)?;
         obeys(&session, ticket)?;
@@ -210,7 +209,7 @@ impl Mirror {
         Ok(())
     }
 
-    /// The session and its lock, for a home that is obeyed already.
+    /// Locks the session for the coordinator that this replica already follows.
     async fn lock(
         &self,
         repo: &RepoName,
@@ -219,7 +218,7 @@ impl Mirror {
         let session = self.sessions.get(ticket.id, repo)?;
         let check = || match obeys(&session, ticket)? {
             true => Ok(()),
-            // A later home begins with [`Mirror::open`].
+            // A newer coordinator must call [`UploadReplica::open`] first.
             false => Err(Fault::Unknown),
         };
         check()?;
@@ -230,10 +229,10 @@ impl Mirror {
     }
 }
 
-/// Whether the ticket's home is the one that is obeyed already; `false` for a home of a later term.
+/// Returns whether this replica already follows the ticket's coordinator, or `false` for a later term.
 ///
 /// # Errors
-/// [`Fault::Stale`] for a home of an older term, or another one of the same term.
+/// [`Fault::Stale`] for a coordinator from an older term, or a different one from the same term.
 fn obeys(session: &Session, ticket: &Ticket) -> Result<bool, Fault> {
     session.update(|status| {
         let obeyed = status.term == ticket.term && status.home == ticket.home;
@@ -241,8 +240,7 @@ fn obeys(session: &Session, ticket: &Ticket) -> Result<bool, Fault> {
             return Ok(obeyed);
         }
         if status.former_home == Some(ticket.home) {
-            // The home from before the takeover is awake, so that clients with its tickets are answered by
-            // it.
+            // The former coordinator is alive, so it handles the clients that still have its tickets.
             status.former_home = None;
         }
         Err(Fault::Stale { term: status.term })

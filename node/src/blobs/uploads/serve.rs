@@ -1,6 +1,6 @@
-//! Answers other nodes about uploads: those whose home is this node, and those that it mirrors.
+//! Serves peers' requests about the uploads for which this node is the coordinator or a replica.
 //!
-//! Every ticket is opened under the cluster's key before it is believed.
+//! Every ticket is verified with the cluster's key before it is trusted.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use super::ticket::Ticket;
 use crate::blobs::peers::answer::{JsonReply, repo_of};
 use crate::blobs::peers::wire::{self, Claimed, Fault, Finished, Length, UploadQuery};
 
-/// The routes, for peers only.
+/// Returns the routes, which must be served only to peers.
 pub fn router(uploads: Arc<Uploads>) -> Router {
     Router::new()
         .route("/upload", post(begin).get(progress).patch(append).delete(cancel))
@@ -126,7 +126,7 @@ async fn mirror_discard(State(uploads): State<Arc<Uploads>>, headers: HeaderMap)
     Ok(Json(uploads.mirror.discard(&repo, &ticket).await?))
 }
 
-/// The repository and ticket that a request names.
+/// Parses the repository and verifies the ticket in a request's headers.
 fn upload_of(uploads: &Uploads, headers: &HeaderMap) -> Result<(RepoName, Ticket), Fault> {
     let repo = repo_of(headers)?;
     let text = headers.get(wire::TICKET).and_then(|value| value.to_str().ok()).unwrap_or_default();

@@ -1,7 +1,7 @@
-//! The upload sessions of this node, as their home or as a mirror: a table with limits and expiry.
+//! The table of this node's upload sessions, as coordinator or replica, with limits and expiry.
 //!
-//! The limits count sessions of both kinds. A session that nobody works on ends at its expiry, which frees
-//! its file. Of a closed one only digest and size are remembered, since its last request may be repeated.
+//! The limits cover both kinds of session. An idle session is removed when it expires, which frees its file. A
+//! closed session keeps only its digest and size, because its final request may be retried.
 
 mod abandoned;
 mod limits;
@@ -26,11 +26,11 @@ use limits::Usage;
 pub use limits::{Limits, Reservation};
 pub use session::{Content, Session, SessionStatus, State};
 
-/// How many closed sessions are remembered; the oldest goes first. When the last request of a forgotten one
-/// is repeated, it is answered from the agreed state.
+/// The number of closed sessions that are kept, evicted oldest first. A retried final request of an evicted
+/// session is answered from the metadata.
 const CLOSED_MAX: usize = 10_000;
 
-/// The table.
+/// The table of upload sessions.
 pub struct Sessions {
     usage: Arc<Usage>,
     table: Mutex<Table>,
@@ -42,27 +42,27 @@ struct Table {
     closed: VecDeque<UploadId>,
 }
 
-/// What is open and staged on a node.
+/// The open sessions and staged bytes on a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UploadStats {
-    /// Open sessions that this node is the home of.
+    /// The number of open sessions that this node coordinates.
     pub home: u64,
-    /// Open sessions that it mirrors for others.
+    /// The number of open sessions for which it is a replica.
     pub mirror: u64,
     /// Bytes staged for both.
     pub bytes: u64,
 }
 
 impl Sessions {
-    /// An empty table.
+    /// Creates an empty table.
     pub fn new(limits: Limits) -> Sessions {
         Sessions { usage: Usage::new(limits), table: Mutex::default() }
     }
 
-    /// A new session whose bytes go to `store`. It is not in the table yet.
+    /// Creates a session that stages its data in `store`, without inserting it into the table.
     ///
     /// # Errors
-    /// The limits or the disk.
+    /// A limit is reached, or the disk failed.
     pub fn stage(
         &self,
         store: &Store,
@@ -79,10 +79,10 @@ impl Sessions {
         Ok(Session::new((id, repo.clone(), hint), status, content, expiry))
     }
 
-    /// Writes `bytes` behind what is staged.
+    /// Appends `bytes` to the staged data.
     ///
     /// # Errors
-    /// [`Fault::TooMany`] beyond the limit. When the file fails, the content is [`Content::Gone`].
+    /// [`Fault::TooMany`] if the limit is exceeded. If the file fails, the content becomes [`Content::Gone`].
     pub async fn write(&self, state: &mut State, bytes: Bytes) -> Result<(), Fault> {
         let Content::Open { staged, reservation } = &mut state.content else { return Err(Fault::Unknown) };
         let size = bytes.len() as u64;
@@ -97,13 +97,12 @@ impl Sessions {
         Ok(())
     }
 
-    /// Enters a session, replacing one of the same id.
+    /// Inserts a session, replacing any with the same ID.
     pub fn insert(&self, session: Arc<Session>) {
         lock(&self.table).sessions.insert(session.id, session);
     }
 
-    /// Enters a mirror's session, unless there is one of a later term: another home may have come first
-    /// meanwhile.
+    /// Inserts a replica's session, unless a newer coordinator has opened one with a later term in the meantime.
     ///
     /// # Errors
     /// [`Fault::Stale`].
@@ -117,7 +116,7 @@ impl Sessions {
         Ok(())
     }
 
-    /// The session `id` of `repo`, if it is here.
+    /// Returns the session `id` of `repo`.
     ///
     /// # Errors
     /// [`Fault::Unknown`].
@@ -126,12 +125,12 @@ impl Sessions {
         found.filter(|session| session.repo == *repo).ok_or(Fault::Unknown)
     }
 
-    /// Whether this very session is still in the table: it may have expired or been replaced.
+    /// Returns whether this exact session is still in the table. It may have expired or been replaced.
     pub fn has(&self, session: &Arc<Session>) -> bool {
         lock(&self.table).sessions.get(&session.id).is_some_and(|there| Arc::ptr_eq(there, session))
     }
 
-    /// Forgets a session, unless another one has its id by now.
+    /// Removes a session, unless another session has replaced it.
     pub fn remove(&self, session: &Session) {
         let mut table = lock(&self.table);
         if table.sessions.get(&session.id).is_some_and(|there| std::ptr::eq(&**there, session)) {
@@ -139,7 +138,7 @@ impl Sessions {
         }
     }
 
-    /// The open sessions that the node `me` is home of.
+    /// Returns the open sessions that the node `me` coordinates.
     pub fn open_at(&self, me: NodeId) -> Vec<Arc<Session>> {
         let table = lock(&self.table);
         let open = |session: &&Arc<Session>| {
@@ -149,7 +148,7 @@ impl Sessions {
         table.sessions.values().filter(open).cloned().collect()
     }
 
-    /// What is open and staged here, on the node `me`.
+    /// Returns the open sessions and staged bytes. `me` is this node.
     pub fn stats(&self, me: NodeId) -> UploadStats {
         let mut stats = UploadStats { bytes: self.usage.bytes(), ..UploadStats::default() };
         for session in lock(&self.table).sessions.values() {
@@ -162,8 +161,7 @@ impl Sessions {
         stats
     }
 
-    /// Passes `result` on. When it says that another node took the session over, or when the session's file
-    /// has failed, the session is dropped here.
+    /// Returns `result`, and drops the session if another node has taken it over or its file has failed.
     pub fn drop_if_gone<T>(
         &self,
         session: &Session,
@@ -180,22 +178,21 @@ impl Sessions {
         result
     }
 
-    /// Ends a session that no blob comes of. It is remembered as ended, so that nobody takes it over
-    /// meanwhile.
+    /// Ends a session without a blob. It is kept as ended, so that no node takes it over.
     pub fn end(&self, session: &Session, state: &mut State) {
         state.content = Content::Gone;
         session.update(|status| status.ended = true);
         self.note_closed(session.id);
     }
 
-    /// Notes that a session was closed or has ended, and forgets the oldest of these beyond [`CLOSED_MAX`].
+    /// Records that a session was closed or ended, and evicts the oldest ones beyond [`CLOSED_MAX`].
     pub fn note_closed(&self, id: UploadId) {
         let mut table = lock(&self.table);
         table.closed.push_back(id);
         while table.closed.len() > CLOSED_MAX
             && let Some(oldest) = table.closed.pop_front()
         {
-            // It may be open again by now, as the mirror of another home.
+            // It may have been reopened as the replica of another coordinator.
             let over = |session: &Arc<Session>| session.status().closed || session.status().ended;
             if table.sessions.get(&oldest).is_some_and(over) {
                 table.sessions.remove(&oldest);
@@ -203,7 +200,7 @@ impl Sessions {
         }
     }
 
-    /// Drops what expired before `now` (seconds since 1970) and is not in use; says how many.
+    /// Removes the idle sessions that expired before `now`, in seconds since the Unix epoch. Returns their number.
     pub fn expire(&self, now: u64) -> usize {
         let mut table = lock(&self.table);
         let before = table.sessions.len();
@@ -214,7 +211,7 @@ impl Sessions {
     }
 }
 
-/// A panic elsewhere ends the process, so that a poisoned lock is never one of broken data.
+/// Ignores poisoning: a panic terminates the process, so a poisoned lock never exposes broken data.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,7 +1,7 @@
-//! The ticket of an upload, which travels in the client's `Location` and says where the upload's session is.
+//! The upload ticket, which is part of the client's `Location` and locates the upload's session.
 //!
-//! A [`Ticket`] that came from [`Seal::open`] was sealed by a node of this cluster for this very repository,
-//! and has not expired. Whether the session still exists is known only to the nodes that it names.
+//! A [`Ticket`] returned by [`TicketSealer::open`] was sealed by a node of this cluster for this repository, and
+//! has not expired. Only the nodes that it names know whether the session still exists.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -11,9 +11,9 @@ use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 use trow_raft_types::{Algorithm, NodeId, RepoName};
 
-/// The version of the payload. A ticket of another version is refused.
+/// The payload version. A ticket of another version is rejected.
 const FORM: u8 = 1;
-/// More mirrors than any write quorum needs; a longer list is no ticket of ours.
+/// More replicas than any write quorum needs. A ticket with a longer list is invalid.
 const MIRRORS_MAX: usize = 16;
 pub(super) const MAC_LEN: usize = 32;
 
@@ -22,7 +22,7 @@ pub(super) const MAC_LEN: usize = 32;
 pub struct UploadId(pub u128);
 
 impl UploadId {
-    /// A fresh random one.
+    /// Generates a random ID.
     pub fn random() -> Self {
         UploadId(rand::random())
     }
@@ -45,46 +45,45 @@ impl std::str::FromStr for UploadId {
     }
 }
 
-/// Where an upload is and how far it was when the client was last told.
+/// An upload's location and length, as last reported to the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ticket {
-    /// Which session.
+    /// The session ID.
     pub id: UploadId,
-    /// Rises with each takeover. Mirrors refuse a home of a lower term.
+    /// The term, incremented by each takeover. Replicas reject a coordinator with a lower term.
     pub term: u64,
-    /// The node that takes the client's bytes.
+    /// The node that receives the client's data.
     pub home: NodeId,
     /// The nodes that must have written every byte before it is acknowledged.
     pub mirrors: Vec<NodeId>,
     /// Bytes acknowledged with this ticket.
     pub length: u64,
-    /// When the session ends, in seconds since 1970.
+    /// The session's expiry time, in seconds since the Unix epoch.
     pub expiry: u64,
-    /// The algorithm of the digest that will close it, when the client said so.
+    /// The algorithm of the final digest, if the client announced it.
     pub hint: Option<Algorithm>,
 }
 
-/// Not a ticket of this cluster for this repository, or one that has expired.
+/// The ticket has expired, or was not issued by this cluster for this repository.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the upload state has expired or is not valid for this repository")]
 pub struct InvalidTicket;
 
-/// Seals and opens tickets under a key that all nodes of the cluster derive alike.
+/// Seals and opens tickets with a key that all nodes of the cluster derive.
 #[derive(Clone)]
 pub struct Seal {
     keyed: Hmac<Sha256>,
 }
 
 impl Seal {
-    /// `secret` is the cluster's secret for uploads. The key is derived from it, so that it is good for
-    /// tickets alone.
+    /// Creates a sealer. The key is derived from `secret`, the cluster's upload secret, and used only for tickets.
     pub fn new(secret: &[u8]) -> Seal {
         let mut derive = keyed(secret);
         derive.update(b"trow upload ticket 1");
         Seal { keyed: keyed(&derive.finalize().into_bytes()) }
     }
 
-    /// The ticket's text, of URL-safe characters.
+    /// Seals a ticket as URL-safe text.
     pub fn seal(&self, repo: &RepoName, ticket: &Ticket) -> String {
         let mut bytes = encode(ticket);
         let mac = self.mac(repo, &bytes).finalize().into_bytes();
@@ -92,10 +91,10 @@ impl Seal {
         URL_SAFE_NO_PAD.encode(bytes)
     }
 
-    /// The ticket in `text`, if it was sealed for `repo` and is valid at `now` (seconds since 1970).
+    /// Opens the ticket in `text`, if it was sealed for `repo` and is valid at `now` (Unix time in seconds).
     ///
     /// # Errors
-    /// Anything else. The error does not say what was wrong, so that nobody can probe for it.
+    /// The ticket is invalid. The error gives no reason, so that clients cannot probe for it.
     pub fn open(&self, repo: &RepoName, text: &str, now: u64) -> Result<Ticket, InvalidTicket> {
         let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| InvalidTicket)?;
         let (payload, mac) = bytes.split_last_chunk::<MAC_LEN>().ok_or(InvalidTicket)?;
@@ -114,7 +113,7 @@ impl Seal {
     }
 }
 
-/// The clock that tickets expire by, in seconds since 1970.
+/// Returns the time that ticket expiry is based on, in seconds since the Unix epoch.
 pub fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }

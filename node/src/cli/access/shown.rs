@@ -1,4 +1,4 @@
-//! The answers of `trow access explain` and `who`, for people.
+//! Text output of `trow access explain` and `who-can`.
 
 use trow_api_admin::types::access::AccessAnswer;
 use trow_api_policy::access::explain::{Explanation, Grantee};
@@ -15,7 +15,7 @@ pub(super) fn answer(answer: &AccessAnswer) -> String {
     parts.join("\n\n")
 }
 
-/// A rule and its line.
+/// Formats a rule with its line number.
 pub(super) fn rule(rule: &str, line: Option<u64>) -> String {
     line.map_or_else(|| rule.to_owned(), |line| format!("{rule}, line {line}"))
 }

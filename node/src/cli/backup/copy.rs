@@ -1,4 +1,4 @@
-//! Copies the metadata of a cluster into a layout, and then the manifests and blobs that it names.
+//! Copies a cluster's metadata into an image layout, then the manifests and blobs that it references.
 
 use std::cell::RefCell;
 use std::collections::HashSet;
@@ -16,27 +16,28 @@ use crate::cli::transfer::report::Amount;
 use crate::cli::transfer::{concurrently, download_file, in_background, progress};
 use crate::image_layout::{Blob, Layout, LayoutWriter, PartialBlob};
 
-/// From where, and to where.
+/// The source and destination of a backup.
 pub(super) struct Copier<'a> {
     pub client: &'a Client,
     /// The path of the backup in the admin API.
     pub hold: &'a str,
     pub layout: Layout,
     pub writer: Arc<LayoutWriter>,
-    /// Whether files that are there are read. Otherwise their size is enough: each was checked when it got its name.
+    /// Whether to verify existing files. Otherwise only their size is checked, since each was verified before it
+    /// was renamed into place.
     pub verify: bool,
-    /// Gets every file that the metadata lists, also if the copy then fails.
+    /// Collects every file that the metadata lists, even if the copy then fails.
     pub listed: &'a RefCell<HashSet<Digest>>,
-    /// Gets the manifests and blobs of the latest metadata, also if the copy then fails.
+    /// Collects the manifests and blobs of the latest metadata, even if the copy then fails.
     pub needed: RefCell<Vec<Blob>>,
 }
 
-/// What is in the layout now.
+/// The result of a copy.
 pub(super) struct Copied {
     pub metadata: Blob,
     pub contents: Contents,
     pub lost: LostBlobs,
-    /// The blobs that were not there before.
+    /// The newly copied blobs.
     pub amount: Amount,
 }
 
@@ -70,7 +71,7 @@ impl Copier<'_> {
         Ok(Copied { metadata, contents, lost, amount: sizes.into_iter().flatten().collect() })
     }
 
-    /// How many more bytes of free space the files in `needed` require.
+    /// Returns the additional free space that the files in `needed` require, in bytes.
     pub(super) async fn missing_space(&self) -> u64 {
         let (writer, needed) = (self.writer.clone(), self.needed.borrow().clone());
         in_background(move || writer.missing_space(&needed)).await
@@ -83,7 +84,7 @@ impl Copier<'_> {
         self.needed.replace(contents.files().chain([metadata]).collect());
     }
 
-    /// Finds out which files the backup needs when not even its metadata fits on the disk.
+    /// Lists the files that the backup needs when even its metadata does not fit on the disk.
     async fn list_without_storing(&self) -> Result<(), Failure> {
         let (mut contents, mut reader) = (Contents::default(), Reader::default());
         let (mut hasher, mut size) = (Hasher::new(Algorithm::Sha256), 0);

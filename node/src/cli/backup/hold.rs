@@ -1,4 +1,4 @@
-//! The hold by which a backup stops garbage collection: renewing it, and releasing that of a dead backup.
+//! Renews the hold with which a backup pauses garbage collection, and releases the holds of killed backups.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::cli::client::{Client, ClientError};
 use crate::cli::common::Common;
 use crate::cli::failure::Failure;
 
-/// How often the hold on the blobs is renewed; it lasts ten minutes.
+/// The interval at which the hold is renewed. It expires after ten minutes.
 const RENEW: Duration = Duration::from_secs(30);
 
 /// `trow gc release-hold`.
@@ -68,7 +68,7 @@ impl ReleaseHold {
     }
 }
 
-/// Whether the answer to a renewal says that the hold lasts.
+/// Returns whether the response to a renewal shows that the hold is still active.
 pub(super) fn lasts(answer: Result<IgnoredAny, ClientError>) -> Result<bool, ClientError> {
     match answer {
         Err(ClientError::Refused(_)) => Ok(false),
@@ -76,7 +76,7 @@ pub(super) fn lasts(answer: Result<IgnoredAny, ClientError>) -> Result<bool, Cli
     }
 }
 
-/// Renews the hold, and returns when it has ended.
+/// Renews the hold periodically, and returns once it has ended.
 pub(super) async fn renew(client: &Client, hold: &str) {
     loop {
         sleep(RENEW).await;

@@ -1,17 +1,17 @@
-//! The address of a server to measure.
+//! The address of a server to benchmark.
 
 use std::str::FromStr;
 
 use http::{HeaderValue, Uri};
 
-/// A server with plain HTTP, as `http://host:port`.
+/// The address of a plain HTTP server, as `http://host:port`.
 #[derive(Clone, Debug)]
 pub struct Address {
     authority: String,
     host: HeaderValue,
 }
 
-/// A wrong address.
+/// An invalid address.
 #[derive(Debug, thiserror::Error)]
 #[error("expected an address such as http://127.0.0.1:5000 (plain HTTP, no path), not {0:?}")]
 pub struct AddressError(String);
@@ -34,17 +34,17 @@ impl FromStr for Address {
 }
 
 impl Address {
-    /// Host and port.
+    /// Returns the host and port.
     pub(super) fn authority(&self) -> &str {
         &self.authority
     }
 
-    /// The value of the `Host` header.
+    /// Returns the value of the `Host` header.
     pub(super) fn host(&self) -> &HeaderValue {
         &self.host
     }
 
-    /// As the user writes it.
+    /// Returns the address as a URL.
     pub(super) fn url(&self) -> String {
         format!("http://{}", self.authority)
     }

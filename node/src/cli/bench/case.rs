@@ -1,4 +1,4 @@
-//! The rows of `trow bench run`.
+//! The benchmark cases of `trow bench run`.
 
 /// A row of `trow bench run`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -42,12 +42,12 @@ pub enum Case {
 }
 
 impl Case {
-    /// Its name on the command line and in the report.
+    /// Returns the name used on the command line and in the report.
     pub(super) fn name(self) -> String {
         clap::ValueEnum::to_possible_value(&self).map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 
-    /// How many clients it has, if `--clients` does not decide that.
+    /// Returns the fixed number of clients, or `None` if `--clients` applies.
     pub(super) fn clients(self) -> Option<usize> {
         match self {
             Case::PushBigBlob | Case::PutManifestOneClient | Case::PushBlob4KiBOneClient => Some(1),
@@ -57,7 +57,7 @@ impl Case {
         }
     }
 
-    /// Whether it moves the big blob.
+    /// Returns whether the case transfers the big blob.
     pub(super) fn is_big(self) -> bool {
         matches!(self, Case::PullBigBlob | Case::PushBigBlob)
     }

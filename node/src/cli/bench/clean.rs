@@ -1,4 +1,4 @@
-//! Deletes what a run pushed, as far as the registry allows that.
+//! Deletes the data that a run pushed, if the registry allows it.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -8,12 +8,12 @@ use super::load::Load;
 use super::target::Target;
 use super::work::Work;
 
-/// The time limit for deleting.
+/// The time limit for cleanup.
 const TIME: Duration = Duration::from_secs(60);
 
-/// Deletes everything at `paths`, and returns a message about what is left, if anything.
+/// Deletes `paths`, and returns a message that describes anything left over.
 ///
-/// All manifests go first, since a registry refuses to delete a blob that a manifest refers to.
+/// Manifests are deleted first, since a registry rejects deleting a referenced blob.
 pub(super) async fn clean(target: &Target, clients: usize, paths: Vec<String>) -> Option<String> {
     let (manifests, blobs) = paths.into_iter().partition(|path: &String| path.contains("/manifests/"));
     match delete(target, clients, "manifests", manifests).await {
@@ -34,7 +34,7 @@ async fn delete(target: &Target, clients: usize, what: &str, paths: Vec<String>)
         retries: 0,
     };
     let (work, numbers) = (Arc::new(Work::Delete { paths }), Arc::new(AtomicU64::new(0)));
-    // First a single one: a registry without deletion must not get a thousand requests that it refuses.
+    // Try one first, to avoid sending thousands of requests to a registry that does not support deletion.
     let mut done = load(1, &work, &numbers, all.min(1)).run().await;
     if done.errors == 0 {
         numbers.store(1, std::sync::atomic::Ordering::Relaxed);

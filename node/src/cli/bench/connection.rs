@@ -1,8 +1,8 @@
-//! An HTTP/1.1 connection for many requests.
+//! A keep-alive HTTP/1.1 connection for benchmarks.
 //!
-//! The task that sends a request also drives the connection. So as little time as possible is spent in the client, and the
-//! server is what is measured. A reply counts only after its whole body has been read. Each piece of a body is dropped
-//! before the next one is read, so hyper reads into the same memory again and again.
+//! The task that sends a request also drives the connection, which minimizes client overhead. A response counts
+//! only once its whole body is read. Each body chunk is dropped before the next is read, so hyper reuses its
+//! buffer.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -22,15 +22,15 @@ use super::error::BenchError;
 /// The media type of the manifests, which every request accepts.
 pub(super) const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 
-/// A reply that takes longer is an error.
+/// The default request timeout.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// How long moving so many bytes may take: a second more for each MiB.
+/// Returns the timeout for transferring `bytes`: the default plus one second per MiB.
 pub(super) fn patience(bytes: u64) -> Duration {
     PATIENCE + Duration::from_secs(bytes >> 20)
 }
 
-/// Why there is no reply.
+/// The reason that a request received no response.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ConnectionError {
     #[error("connect: {0}")]
@@ -49,26 +49,26 @@ pub(super) struct Call<'a> {
     /// Path and query.
     pub(super) path: &'a str,
     pub(super) content_type: Option<&'static str>,
-    /// The body, in up to two pieces.
+    /// The body, in up to two chunks.
     pub(super) body: [Bytes; 2],
-    /// How long the whole exchange may take.
+    /// The timeout for the request and its response.
     pub(super) patience: Duration,
 }
 
 impl<'a> Call<'a> {
-    /// A request without a body.
+    /// Creates a request without a body.
     pub(super) fn new(method: Method, path: &'a str) -> Self {
         Call { method, path, content_type: None, body: Default::default(), patience: PATIENCE }
     }
 }
 
-/// The answer to a [`Call`].
+/// The response to a [`Call`].
 pub(super) struct Reply {
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
     /// The length of the body in bytes.
     pub(super) length: u64,
-    /// The body, but only from [`Connection::fetch`].
+    /// The body. Only [`Connection::fetch`] fills it.
     pub(super) body: BytesMut,
 }
 
@@ -95,26 +95,26 @@ impl Connection {
         Ok(Connection { sender, driver: Box::pin(driver), host, authorization: authorization.cloned() })
     }
 
-    /// [`Connection::open`] without a user, where an error means that nothing can be measured.
+    /// Opens an unauthenticated connection. An error aborts the benchmark.
     pub(super) async fn open_anonymous(address: &Address) -> Result<Connection, BenchError> {
         Connection::open(address, None)
             .await
             .map_err(|error| BenchError::NoServer { url: address.url(), why: error.to_string() })
     }
 
-    /// Sends a request and reads the whole reply, but keeps only the length of the body.
+    /// Sends a request and reads the response, keeping only the body's length.
     pub(super) async fn send(&mut self, call: Call<'_>) -> Result<Reply, ConnectionError> {
         self.exchange(call, &mut |_| {}).await
     }
 
-    /// Sends a request and reads the reply with its body.
+    /// Sends a request and returns the response with its body.
     pub(super) async fn fetch(&mut self, call: Call<'_>) -> Result<Reply, ConnectionError> {
         let mut body = BytesMut::new();
         let reply = self.exchange(call, &mut |piece| body.extend_from_slice(piece)).await?;
         Ok(Reply { body, ..reply })
     }
 
-    /// Sends a request and shows each piece of the reply's body to `look`.
+    /// Sends a request and passes each chunk of the response body to `look`.
     pub(super) async fn exchange(
         &mut self,
         call: Call<'_>,
@@ -157,7 +157,7 @@ impl Connection {
         }
         headers.insert(header::ACCEPT, HeaderValue::from_static(MANIFEST_TYPE));
         if is_empty_post {
-            // Usual clients say so, and hyper does not.
+            // Common clients send this header, but hyper does not.
             headers.insert(header::CONTENT_LENGTH, HeaderValue::from_static("0"));
         }
         if let Some(content_type) = call.content_type {
@@ -167,7 +167,7 @@ impl Connection {
     }
 }
 
-/// The next piece of a body.
+/// Returns the next data chunk of a body.
 async fn next(body: &mut Incoming) -> Result<Option<Bytes>, hyper::Error> {
     loop {
         let frame = std::future::poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await;

@@ -1,4 +1,4 @@
-//! One of the registries of a run, and what a round costs it.
+//! A registry under test, and the resources that it uses per round.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,45 +13,45 @@ use super::process::Usage;
 use super::target::Target;
 use super::work::Work;
 
-/// The pause between two looks at the nodes' copies. Each look costs the nodes CPU, which is being measured.
+/// The interval between replication checks. Each check costs the nodes CPU time, which is being measured.
 const POLL: Duration = Duration::from_millis(50);
 
-/// How many copies of a blob Trow keeps by default, if it has so many nodes.
+/// Trow's default replication factor.
 const COPIES: usize = 3;
 
-/// A registry that is measured.
+/// A registry under test.
 #[derive(Debug)]
 pub struct Contender {
-    /// Its name in the report.
+    /// The name in the report.
     pub name: String,
-    /// Where its clients go.
+    /// The client endpoints.
     pub target: Target,
     /// The ops listeners of its nodes, if it is Trow.
     pub ops: Vec<Address>,
-    /// The ids of its processes, if they are on this machine.
+    /// The IDs of its processes, if they run on this host.
     pub processes: Vec<u32>,
 }
 
-/// One round of one registry.
+/// The measurements of one round on one registry.
 #[derive(Debug, Default)]
 pub(super) struct Turn {
     pub(super) round: Round,
-    /// How many operations were begun.
+    /// The number of operations started.
     pub(super) begun: u64,
-    /// What its processes used until the last copy was there, and their memory then.
+    /// The CPU time of the registry's processes until replication finished, and their memory at that point.
     pub(super) usage: Option<Usage>,
     /// The CPU time of this process.
     pub(super) client_cpu_seconds: Option<f64>,
-    /// From the last reply until the last copy was there.
+    /// The time from the last response until replication finished.
     pub(super) last_copy: Option<Duration>,
     /// The counters of its nodes, before and after.
     pub(super) counters: Vec<(Counters, Counters)>,
-    /// Which figures are unknown, and why.
+    /// The results that could not be measured, with reasons.
     pub(super) unknown: Vec<String>,
 }
 
 impl Contender {
-    /// Fails if a node cannot be reached. Waits a while for nodes that still count their blobs.
+    /// Fails if a node is unreachable. Waits briefly for nodes that are still counting their blobs.
     pub(super) async fn check(&self) -> Result<(), BenchError> {
         self.target.check().await?;
         let begin = Instant::now();
@@ -63,7 +63,7 @@ impl Contender {
         Ok(())
     }
 
-    /// Runs round `number` of a row.
+    /// Runs round `number` of a case.
     pub(super) async fn turn(
         &self,
         work: &Arc<Work>,
@@ -73,7 +73,7 @@ impl Contender {
     ) -> Result<Turn, BenchError> {
         let numbers = Arc::new(AtomicU64::new(0));
         let load = Load {
-            // A single client would otherwise always meet the leader, or never.
+            // Rotate the nodes, or a single client would reach the leader either always or never.
             target: self.target.beginning_at(number),
             work: work.clone(),
             clients,
@@ -91,7 +91,7 @@ impl Contender {
         turn.begun = numbers.load(Ordering::Relaxed).min(work.limit());
         let mut complete = true;
         if work.stored_length().is_some() && self.target.nodes() > self.ops.len().max(1) {
-            // Copies are made after the reply, and cannot be seen on all nodes.
+            // Replication continues after the response, and cannot be observed on all nodes.
             complete = self.processes.is_empty();
         } else if let Some(length) = work.stored_length().filter(|_| !self.ops.is_empty()) {
             turn.last_copy = self.wait_for_copies(&before, length, turn.round.operations()).await?;
@@ -113,9 +113,9 @@ impl Contender {
         Ok(turn)
     }
 
-    /// Waits until the nodes have grown by all copies of `count` blobs of `length` bytes since `before`.
+    /// Waits until the nodes have stored all replicas of `count` blobs of `length` bytes since `before`.
     ///
-    /// Returns how long that took, or nothing if they stopped growing too early.
+    /// Returns the time taken, or `None` if replication stopped making progress.
     pub(super) async fn wait_for_copies(
         &self,
         before: &[Counters],
@@ -137,13 +137,13 @@ impl Contender {
             if now > most {
                 (most, grown_at) = (now, Instant::now());
             }
-            // Answering costs the nodes CPU, which is being measured. So the time may be too long by an eighth.
+            // Polling costs the nodes CPU time, so back off. The result may be too long by an eighth.
             tokio::time::sleep(POLL.max(begin.elapsed() / 8)).await;
         }
         Ok(None)
     }
 
-    /// What to say if [`Contender::wait_for_copies`] gives up.
+    /// Returns the message for when [`Contender::wait_for_replicas`] gives up.
     pub(super) fn copies_missing(&self) -> String {
         format!(
             "replication in {} did not finish, so the cost of pushes is unknown; pass the ops listener of every \

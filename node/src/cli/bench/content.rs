@@ -1,4 +1,4 @@
-//! The blobs and manifests that are pushed. The same numbers always give the same bytes.
+//! Deterministic blobs and manifests for benchmarks.
 
 use bytes::{Buf as _, Bytes};
 use http::{Method, StatusCode};
@@ -13,9 +13,9 @@ const OCTETS: &str = "application/octet-stream";
 #[derive(Clone, Debug)]
 pub(super) struct Blob {
     pub(super) digest: Digest,
-    /// Its first bytes, which other blobs may share.
+    /// The leading bytes, which other blobs may share.
     pub(super) head: Bytes,
-    /// The rest.
+    /// The remaining bytes.
     pub(super) tail: Bytes,
 }
 
@@ -25,7 +25,7 @@ impl Blob {
         Blob { digest: Digest::sha256(&bytes), head: bytes, tail: Bytes::new() }
     }
 
-    /// A blob of [`random_bytes`].
+    /// Creates a blob of [`random_bytes`].
     pub(super) fn random(length: usize, seed: u64) -> Blob {
         Blob::of(random_bytes(length, seed))
     }
@@ -38,7 +38,7 @@ impl Blob {
         format!("/v2/{repository}/blobs/{}", self.digest)
     }
 
-    /// Pushes it in two requests, as usual clients do.
+    /// Pushes the blob with a POST and a PUT, as common clients do.
     pub(super) async fn push(&self, connection: &mut Connection, repository: &str) -> Result<(), String> {
         let start = format!("/v2/{repository}/blobs/uploads/");
         let started =
@@ -55,7 +55,7 @@ impl Blob {
         expect_status(&done, StatusCode::CREATED)
     }
 
-    /// Pulls it, and fails unless every byte is right.
+    /// Pulls the blob and verifies its content.
     pub(super) async fn check(&self, connection: &mut Connection, repository: &str) -> Result<(), String> {
         let path = self.path(repository);
         let get = Call { patience: patience(self.length()), ..Call::new(Method::GET, &path) };
@@ -74,14 +74,14 @@ impl Blob {
     }
 }
 
-/// `length` random bytes, which do not compress. They are the same for the same seed.
+/// Returns `length` incompressible bytes, determined by `seed`.
 pub(super) fn random_bytes(length: usize, seed: u64) -> Bytes {
     let mut bytes = vec![0; length];
     rand::rngs::StdRng::seed_from_u64(seed).fill_bytes(&mut bytes);
     bytes.into()
 }
 
-/// The path that completes an upload: its `Location`, relative or not, with the digest added.
+/// Returns the path that completes an upload: its relative or absolute `Location` plus the digest.
 fn completion_path(started: &Reply, digest: &Digest) -> Option<String> {
     let location: http::Uri = started.headers.get(http::header::LOCATION)?.to_str().ok()?.parse().ok()?;
     let path = location.path_and_query()?.as_str();
@@ -89,17 +89,17 @@ fn completion_path(started: &Reply, digest: &Digest) -> Option<String> {
     Some(format!("{path}{joint}digest={digest}"))
 }
 
-/// Fails if the reply has another status.
+/// Fails unless the response has `status`.
 pub(super) fn expect_status(reply: &Reply, status: StatusCode) -> Result<(), String> {
     if reply.status == status { Ok(()) } else { Err(format!("{} instead of {status}", reply.status)) }
 }
 
-/// The config blob of all manifests.
+/// Returns the config blob that all manifests share.
 pub(super) fn config() -> Blob {
     Blob::of(&br#"{"architecture":"amd64","os":"linux","rootfs":{"type":"layers","diff_ids":[]}}"#[..])
 }
 
-/// An image manifest. `note` makes it unique.
+/// Builds an image manifest. `note` makes it unique.
 pub(super) fn manifest(config: &Blob, layer: &Blob, note: &str) -> Bytes {
     let text = format!(
         concat!(

@@ -1,28 +1,28 @@
-//! Why nothing could be measured.
+//! Errors that abort a benchmark.
 
 use std::path::{Path, PathBuf};
 
 use crate::cli::failure::Failure;
 
-/// Why nothing could be measured.
+/// An error that aborts a benchmark.
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
-    /// No server answers.
+    /// The server is unreachable.
     #[error("no response from {url}: {why}")]
     NoServer {
         /// The server's address.
         url: String,
-        /// Why.
+        /// The cause.
         why: String,
     },
-    /// A registry fails before the measurement begins.
+    /// Setup failed before the measurement started.
     #[error("{url}: {what}: {why}")]
     Prepare {
         /// The registry's address.
         url: String,
         /// The operation that failed.
         what: &'static str,
-        /// How.
+        /// The cause.
         why: String,
     },
     /// The directory of `--disk` cannot be written.
@@ -30,15 +30,15 @@ pub enum BenchError {
     Disk {
         /// The directory.
         dir: PathBuf,
-        /// Why.
+        /// The cause.
         why: std::io::Error,
     },
-    /// The manifests to read are not there.
+    /// The manifests to read do not exist.
     #[error("{url}: {why}; run `trow bench fill` with the same counts first")]
     NotFilled {
         /// The registry's address.
         url: String,
-        /// What is missing.
+        /// The missing manifest.
         why: String,
     },
 }

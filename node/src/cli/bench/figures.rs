@@ -1,4 +1,4 @@
-//! The figures of a row, and how they are computed.
+//! Computes the throughput, latency and resource statistics of a benchmark case.
 
 use serde::Serialize;
 
@@ -8,48 +8,48 @@ use super::load::Round;
 /// Bytes in a gigabyte.
 pub(super) const GB: f64 = 1e9;
 
-/// The figures of one registry.
+/// The statistics of one registry.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Figures {
-    /// Operations by second, the median of the rounds.
+    /// Operations per second, as the median of the rounds.
     pub rate: f64,
     /// The median latency in milliseconds.
     pub p50_ms: f64,
     /// The 99th percentile of the latency in milliseconds.
     pub p99_ms: f64,
-    /// How many operations succeeded.
+    /// The number of successful operations.
     pub operations: u64,
-    /// How many operations failed.
+    /// The number of failed operations.
     pub errors: u64,
-    /// The rate in gigabytes, for the big blob.
+    /// The throughput in GB/s, for the big blob.
     pub gb_per_second: Option<f64>,
-    /// The CPU time of its processes for one operation, in microseconds, until the last copy was there.
+    /// The registry's CPU time per operation, including replication, in microseconds.
     pub cpu_us_per_operation: Option<f64>,
-    /// The same in seconds for a gigabyte, for the big blob.
+    /// The registry's CPU seconds per gigabyte, for the big blob.
     pub cpu_seconds_per_gb: Option<f64>,
-    /// The resident memory of its processes in sum; the most at the end of a round.
+    /// The total resident memory of the registry's processes, as the maximum at the end of a round.
     pub memory_bytes: Option<u64>,
-    /// From the last reply of a round until the last copy was there; the median.
+    /// The median time from the last response of a round until replication finished.
     pub last_copy_seconds: Option<f64>,
-    /// The rate in gigabytes if that wait is counted too.
+    /// The throughput in GB/s, including that replication time.
     pub gb_per_second_until_last_copy: Option<f64>,
-    /// The CPU time of `trow bench` itself for one operation, in microseconds.
+    /// The CPU time of `trow bench` itself per operation, in microseconds.
     pub client_cpu_us_per_operation: Option<f64>,
 }
 
-/// The ratios of the rates in two rounds that followed each other.
+/// The throughput ratios of consecutive rounds on two registries.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Ratio {
     /// The median.
     pub median: f64,
-    /// The least.
+    /// The minimum.
     pub min: f64,
-    /// The greatest.
+    /// The maximum.
     pub max: f64,
 }
 
 impl Figures {
-    /// The figures of some rounds with the same work.
+    /// Computes throughput and latency from rounds of the same workload.
     pub(super) fn of(rounds: &[&Round]) -> Figures {
         let mut latencies: Vec<u32> =
             rounds.iter().flat_map(|round| round.latencies.iter().copied()).collect();
@@ -64,7 +64,7 @@ impl Figures {
         }
     }
 
-    /// The same with what they cost. What is unknown for one round is unknown for all.
+    /// Also computes resource usage. A value that is unknown for any round is unknown overall.
     pub(super) fn of_turns(turns: &[Turn], bytes: Option<u64>) -> Figures {
         let figures = Figures::of(&rounds(turns));
         let each =
@@ -104,17 +104,17 @@ impl Ratio {
     }
 }
 
-/// The rounds of these turns.
+/// Returns the round of each result.
 pub(super) fn rounds(turns: &[Turn]) -> Vec<&Round> {
     turns.iter().map(|turn| &turn.round).collect()
 }
 
-/// How long a gigabyte takes, if `bytes` take `us` microseconds.
+/// Converts `us` microseconds per `bytes` into seconds per gigabyte.
 pub(super) fn seconds_per_gb(us: f64, bytes: u64) -> f64 {
     us / 1e6 * GB / bytes as f64
 }
 
-/// The median; 0 of no values.
+/// Returns the median, or 0 if there are no values.
 pub(super) fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     let middle = values.len() / 2;
@@ -125,7 +125,7 @@ pub(super) fn median(mut values: Vec<f64>) -> f64 {
     }
 }
 
-/// The smallest value that at least `percent` of the sorted values do not exceed.
+/// Returns the nearest-rank percentile of the sorted values.
 fn quantile(sorted: &[u32], percent: usize) -> u32 {
     let rank = (sorted.len() * percent).div_ceil(100).saturating_sub(1);
     sorted.get(rank).copied().unwrap_or(0)

@@ -18,17 +18,17 @@ use super::report::FillReport;
 use super::target::Target;
 use super::work::Work;
 
-/// Enough tries to outlast an election, which takes some seconds.
+/// Enough retries to outlast a leader election, which takes a few seconds.
 const RETRIES: u32 = 25;
 /// The time limit of a fill.
 const TIME: Duration = Duration::from_secs(24 * 3600);
-/// How many manifests a resumed fill puts again. It must be more than the clients of the interrupted fill, since each of
-/// them may have left one out.
+/// The number of manifests that a resumed fill pushes again. It must exceed the number of clients of the
+/// interrupted fill, since each may have skipped one.
 const MARGIN: u64 = 2048;
-/// The pause between two updates of the progress bar.
+/// The progress bar's update interval.
 const SHOWN: Duration = Duration::from_millis(200);
 
-/// A fill. Many clients put the manifests in the order of their numbers.
+/// A fill, in which concurrent clients push the manifests in numerical order.
 #[derive(Debug)]
 pub struct Fill {
     /// The registry.
@@ -37,9 +37,9 @@ pub struct Fill {
     pub ops: Vec<Address>,
     /// The manifests.
     pub filled: Filled,
-    /// How many clients at once.
+    /// The number of concurrent clients.
     pub clients: usize,
-    /// Whether to leave out what an interrupted fill has put.
+    /// Whether to skip the manifests that an interrupted fill pushed.
     pub resume: bool,
 }
 
@@ -47,7 +47,7 @@ impl Fill {
     /// Fills the registry.
     ///
     /// # Errors
-    /// The fill could not begin. Operations that fail later are in the report.
+    /// Fails if setup fails. Later failures are counted in the report.
     pub async fn run(&self, bar: &ProgressBar) -> Result<FillReport, BenchError> {
         self.target.check().await?;
         let before = Counters::read(&self.ops).await?;
@@ -121,7 +121,7 @@ impl Fill {
         mounted.first_error.map_or(Ok(()), |why| Err(failed("mount a blob")(why)))
     }
 
-    /// A number below which no manifest is missing, found by binary search, minus [`MARGIN`].
+    /// Finds the first missing manifest by binary search, and returns its number minus [`MARGIN`].
     async fn first_missing(&self) -> Result<u64, BenchError> {
         let mut connection = self.target.connect_first().await?;
         let (mut there, mut missing) = (0, self.filled.manifests());

@@ -1,7 +1,8 @@
 //! The manifests of `trow bench fill`.
 //!
-//! Always holds: repository, tag and bytes of a manifest follow from its number and the flags alone. So another command or
-//! run finds the same manifests, and a larger fill with the same number of repositories adds to a smaller one.
+//! Invariant: a manifest's repository, tag and content depend only on its number and the flags. Other commands
+//! and runs therefore find the same manifests, and a larger fill with the same number of repositories extends
+//! a smaller one.
 
 use bytes::Bytes;
 use trow_raft_types::{Digest, RepoName};
@@ -20,7 +21,7 @@ pub struct Filled {
 }
 
 impl Filled {
-    /// `manifests` manifests in `repositories` repositories below `prefix`.
+    /// Describes `manifests` manifests in `repositories` repositories under `prefix`.
     pub fn new(prefix: RepoName, manifests: u64, repositories: u64) -> Filled {
         let layer = Blob::of(Bytes::from("a layer that says nothing\n".repeat(40)));
         Filled { prefix, manifests, repositories: repositories.max(1), config: config(), layer }
@@ -34,27 +35,27 @@ impl Filled {
         self.manifests
     }
 
-    /// The repositories that hold at least one manifest.
+    /// Returns the number of non-empty repositories.
     pub(super) fn repositories(&self) -> u64 {
         self.repositories.min(self.manifests)
     }
 
-    /// The config and the layer, which all manifests share.
+    /// Returns the config and the layer, which all manifests share.
     pub(super) fn blobs(&self) -> [&Blob; 2] {
         [&self.config, &self.layer]
     }
 
-    /// The repository of manifest `i`.
+    /// Returns the repository of manifest `i`.
     pub(super) fn repository(&self, i: u64) -> String {
         format!("{}/r{:05}", self.prefix, i % self.repositories)
     }
 
-    /// Its tag.
+    /// Returns the tag of manifest `i`.
     pub(super) fn tag(&self, i: u64) -> String {
         format!("t{:08}", i / self.repositories)
     }
 
-    /// Its bytes.
+    /// Returns the content of manifest `i`.
     pub(super) fn manifest(&self, i: u64) -> Bytes {
         manifest(&self.config, &self.layer, &i.to_string())
     }
@@ -67,7 +68,7 @@ impl Filled {
         format!("/v2/{}/manifests/{}", self.repository(i), Digest::sha256(&self.manifest(i)))
     }
 
-    /// How many tags the repository of manifest `i` has.
+    /// Returns the number of tags in the repository of manifest `i`.
     pub(super) fn tags_beside(&self, i: u64) -> u64 {
         let in_all = self.manifests / self.repositories;
         in_all + u64::from(i % self.repositories < self.manifests % self.repositories)

@@ -94,7 +94,7 @@ impl Manifests {
 }
 
 impl Rounds {
-    /// The plan to measure `registry` and the peers.
+    /// Builds the plan that benchmarks `registry` and its peers.
     pub(super) fn plan(self, registry: Registry) -> Result<Plan, Failure> {
         let contender = |name, target, ops| Contender { name, target, ops, processes: Vec::new() };
         let mut all = vec![contender(self.name, registry.target()?, registry.ops)];

@@ -1,7 +1,6 @@
-//! Many clients that work at the same time, each with a connection of its own.
+//! A load generator with concurrent clients, each on its own connection.
 //!
-//! Always holds: every operation has a number that no other one has. A failed operation is counted, and tried again only if
-//! the load allows it.
+//! Every operation has a unique number. A failed operation is counted, and retried only if the load allows it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,12 +12,12 @@ use super::connection::Connection;
 use super::target::Target;
 use super::work::Work;
 
-/// A client ends after this many errors.
+/// A client stops after this many errors.
 const TOO_MANY: u64 = 20;
-/// The pause before a failed operation is tried again.
+/// The delay before a retry.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Some work for many clients.
+/// A workload for concurrent clients.
 #[derive(Clone)]
 pub(super) struct Load {
     pub(super) target: Target,
@@ -26,32 +25,32 @@ pub(super) struct Load {
     pub(super) clients: usize,
     /// The number of the next operation.
     pub(super) numbers: Arc<AtomicU64>,
-    /// The work ends before the operation with this number.
+    /// The exclusive upper bound of operation numbers.
     pub(super) limit: u64,
-    /// After this time no operation begins.
+    /// No operation starts after this duration.
     pub(super) time: Duration,
-    /// How often an operation that failed is tried again.
+    /// The maximum number of retries per operation.
     pub(super) retries: u32,
 }
 
 /// The result of a load.
 #[derive(Debug, Default)]
 pub(super) struct Round {
-    /// From the beginning of the first operation to the end of the last one.
+    /// The time from the start of the first operation to the end of the last.
     pub(super) elapsed: Duration,
-    /// How long each successful operation took, in microseconds.
+    /// The latency of each successful operation, in microseconds.
     pub(super) latencies: Vec<u32>,
     pub(super) errors: u64,
     pub(super) first_error: Option<String>,
 }
 
 impl Round {
-    /// How many operations succeeded.
+    /// Returns the number of successful operations.
     pub(super) fn operations(&self) -> u64 {
         self.latencies.len() as u64
     }
 
-    /// Successful operations by second.
+    /// Returns the successful operations per second.
     pub(super) fn rate(&self) -> f64 {
         self.operations() as f64 / self.elapsed.as_secs_f64().max(f64::EPSILON)
     }
@@ -70,7 +69,7 @@ impl Round {
 }
 
 impl Load {
-    /// Runs all clients to their end.
+    /// Runs all clients to completion.
     pub(super) async fn run(self) -> Round {
         let ready = Arc::new(tokio::sync::Barrier::new(self.clients));
         let mut clients = JoinSet::new();
@@ -87,7 +86,7 @@ impl Load {
         all
     }
 
-    /// One client: connects, waits until all others have connected too, and works.
+    /// Runs one client, which starts once all clients have connected.
     async fn client(self, client: usize, ready: Arc<tokio::sync::Barrier>) -> Round {
         let mut round = Round::default();
         let mut connection = self.target.connect(client).await.map_err(|error| error.to_string());
@@ -109,7 +108,7 @@ impl Load {
                     round.latencies.push(u32::try_from(at.elapsed().as_micros()).unwrap_or(u32::MAX));
                     break;
                 };
-                // After a failure an old reply may still be on the connection.
+                // After a failure, a stale response may still be on the connection.
                 connection = self.reconnect(client).await;
                 if left == 0 {
                     round.failed(why);

@@ -1,4 +1,4 @@
-//! What limits every registry on this machine: the speed of hashing, and what durable writes take.
+//! Measures the hardware limits of this host: hashing throughput and durable write latency.
 
 use std::fs::{self, File};
 use std::hint::black_box;
@@ -13,31 +13,31 @@ use trow_raft_types::Digest;
 use super::error::BenchError;
 use super::figures::{GB, median};
 
-/// How often each limit is measured, unless that takes longer than [`TIME`].
+/// The number of samples per measurement, unless that takes longer than [`TIME`].
 const SAMPLES: usize = 200;
 const TIME: Duration = Duration::from_secs(1);
-/// So many threads make durable files at once.
+/// The number of threads that create durable files concurrently.
 pub(super) const WRITERS: usize = 8;
 
-/// The limits of the machine that `trow bench` runs on.
+/// The hardware limits of the host that runs `trow bench`.
 #[derive(Debug, Serialize)]
 pub struct Machine {
-    /// The cores that it may use.
+    /// The number of available cores.
     pub cores: Option<usize>,
-    /// How fast one core computes SHA-256, as a node does it; the best of many tries.
+    /// The best single-core SHA-256 throughput, with the implementation that nodes use.
     pub sha256_gb_per_second: f64,
     /// The directory that was written to.
     pub disk: Option<String>,
     /// The median time to append 4 KiB to a file there and sync it.
     pub durable_write_ms: Option<f64>,
-    /// The median time to make a new file of 4 KiB there as a node does for a blob: write, sync, rename, sync the directory.
+    /// The median time to create a 4 KiB file as a node stores a blob: write, sync, rename, sync the directory.
     pub durable_file_ms: Option<f64>,
-    /// How many such files eight threads make in a second. Each copy of a blob is one.
+    /// The number of such files that eight threads create per second. Each blob replica is one file.
     pub durable_files_per_second: Option<f64>,
 }
 
 impl Machine {
-    /// Measures them. Blocks.
+    /// Measures the limits. Blocks.
     pub(super) fn measure(disk: Option<&Path>) -> Result<Machine, BenchError> {
         let write = disk.map(|dir| durable_write_seconds(dir).map_err(BenchError::disk(dir))).transpose()?;
         let files =
@@ -54,9 +54,9 @@ impl Machine {
     }
 }
 
-/// Writes out what waits for the file system of `dir`. Blocks.
+/// Syncs the file system of `dir`. Blocks.
 ///
-/// Otherwise what a registry wrote without a sync would go to the disk during the round of the next one.
+/// Otherwise one registry's unsynced writes would reach the disk during the next registry's round.
 pub(super) fn flush(dir: &Path) -> Result<(), BenchError> {
     let flushed = File::open(dir).and_then(|dir| Ok(rustix::fs::syncfs(dir)?));
     flushed.map_err(BenchError::disk(dir))
@@ -68,7 +68,7 @@ fn hashed_bytes_per_second() -> f64 {
         black_box(Digest::sha256(black_box(&bytes)));
         Ok(())
     });
-    // The best, since other work on the core only ever makes it slower.
+    // Use the fastest sample, since other work on the core can only slow it down.
     bytes.len() as f64 / times.into_iter().flatten().fold(f64::INFINITY, f64::min)
 }
 
@@ -78,7 +78,7 @@ fn durable_write_seconds(dir: &Path) -> io::Result<f64> {
     Ok(median(times))
 }
 
-/// The seconds that each file takes, for each of the `writers`.
+/// Returns the seconds that each file took to create, per writer.
 fn durable_files(dir: &Path, writers: usize) -> io::Result<Vec<Vec<f64>>> {
     let staging = tempfile::tempdir_in(dir)?;
     let write = |writer: usize| {
@@ -101,7 +101,7 @@ fn durable_files(dir: &Path, writers: usize) -> io::Result<Vec<Vec<f64>>> {
     })
 }
 
-/// The seconds that each of many calls takes.
+/// Calls `step` repeatedly and returns the duration of each call in seconds.
 fn times(step: &mut dyn FnMut() -> io::Result<()>) -> io::Result<Vec<f64>> {
     let (begin, mut times) = (Instant::now(), Vec::new());
     while times.is_empty() || (times.len() < SAMPLES && begin.elapsed() < TIME) {

@@ -1,4 +1,4 @@
-//! The counters that a node's ops listener shows.
+//! Scrapes counters from a node's ops listener.
 
 use http::{Method, StatusCode};
 use serde::Serialize;
@@ -10,7 +10,7 @@ use super::error::BenchError;
 /// The counters of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Counters {
-    /// fsyncs of the log.
+    /// The number of fsyncs of the Raft log.
     pub(super) fsyncs: f64,
     /// Seconds spent applying entries.
     pub(super) apply_seconds: f64,
@@ -18,23 +18,23 @@ pub(super) struct Counters {
     pub(super) applied: f64,
     /// The bytes of the blobs on its disk.
     pub(super) blob_bytes: f64,
-    /// Whether that is only an estimate, as it is for a while after the start.
+    /// Whether `blob_bytes` is still an estimate, as it is shortly after startup.
     pub(super) counting: bool,
 }
 
-/// What the operations cost a node.
+/// The cost of the operations on one node.
 #[derive(Clone, Debug, Serialize)]
 pub struct NodeCost {
     /// The address of its ops listener.
     pub ops: String,
-    /// fsyncs of its log for each operation.
+    /// Raft log fsyncs per operation.
     pub fsyncs_per_operation: f64,
     /// Microseconds to apply an entry; null when none was applied.
     pub apply_us_per_entry: Option<f64>,
 }
 
 impl Counters {
-    /// The counters of the nodes with these ops listeners.
+    /// Scrapes the counters from these ops listeners.
     pub(super) async fn read(ops: &[Address]) -> Result<Vec<Counters>, BenchError> {
         let mut all = Vec::with_capacity(ops.len());
         for address in ops {
@@ -43,14 +43,14 @@ impl Counters {
         Ok(all)
     }
 
-    /// Adds what was counted between `before` and `after`.
+    /// Adds the difference between `before` and `after`.
     pub(super) fn add(&mut self, before: &Counters, after: &Counters) {
         self.fsyncs += after.fsyncs - before.fsyncs;
         self.apply_seconds += after.apply_seconds - before.apply_seconds;
         self.applied += after.applied - before.applied;
     }
 
-    /// The cost of each of `operations`.
+    /// Returns the average cost per operation.
     pub(super) fn cost(&self, ops: &Address, operations: u64) -> NodeCost {
         NodeCost {
             ops: ops.url(),

@@ -1,11 +1,11 @@
-//! Flags of the form `NAME=VALUE,VALUE`, which say something about one of the registries.
+//! Parsers for per-registry flags of the form `NAME=VALUE,VALUE`.
 
 use std::num::NonZeroU32;
 use std::str::FromStr;
 
 use super::address::Address;
 
-/// Some values for the registry with this name.
+/// The values for the registry with this name.
 #[derive(Clone, Debug)]
 pub struct Named<T> {
     pub(super) name: String,
@@ -13,7 +13,7 @@ pub struct Named<T> {
     pub(super) values: Vec<T>,
 }
 
-/// `NAME=URL,URL`. Without a name, the first host and port are the name.
+/// Parses `NAME=URL,URL`. The name defaults to the first host and port.
 pub(super) fn addresses(text: &str) -> Result<Named<Address>, String> {
     let (name, urls) = match text.split_once('=') {
         Some((name, urls)) if !name.contains('/') => (Some(checked(name)?), urls),
@@ -25,7 +25,7 @@ pub(super) fn addresses(text: &str) -> Result<Named<Address>, String> {
     Ok(Named { name: name.unwrap_or_default(), values })
 }
 
-/// `NAME=PID,PID`.
+/// Parses `NAME=PID,PID`.
 pub(super) fn processes(text: &str) -> Result<Named<u32>, String> {
     let wrong = || "expected a registry's name and process ids, such as trow=101,102,103".to_owned();
     let (name, ids) = text.split_once('=').ok_or_else(wrong)?;
@@ -33,7 +33,7 @@ pub(super) fn processes(text: &str) -> Result<Named<u32>, String> {
     Ok(Named { name: checked(name)?, values: values.map_err(|_| wrong())? })
 }
 
-/// A registry's name.
+/// Validates a registry name.
 pub(super) fn checked(name: &str) -> Result<String, String> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || "-_.:[]".contains(c);
     if (1..=64).contains(&name.len()) && name.chars().all(allowed) {

@@ -1,4 +1,4 @@
-//! The objects that `trow bench run` pushes before it measures, and the work of its rounds.
+//! The objects that `trow bench run` pushes during setup, and the workload of each round.
 
 use bytes::Bytes;
 use http::Method;
@@ -15,7 +15,7 @@ use super::work::{MOST_PUSHES, Work};
 const TAG: &str = "read";
 /// The length of a small blob in bytes.
 const SMALL: usize = 4 << 10;
-/// No manifest has more bytes.
+/// An upper bound on the size of a manifest in bytes.
 const MANIFEST: u64 = 512;
 /// The number of the big blob that is pulled.
 const PULLED: u64 = 0;
@@ -23,8 +23,8 @@ const PULLED: u64 = 0;
 /// The same objects for all registries, so that the comparison is fair.
 pub(super) struct Objects {
     repository: String,
-    /// Where a single client puts manifests, if that is measured. Some registries get slower as a repository grows, so
-    /// in one repository each row would depend on the other.
+    /// The repository for the single-client manifest case, if it runs. Some registries slow down as a repository
+    /// grows, so sharing one would make the cases depend on each other.
     second_repository: Option<String>,
     config: Blob,
     small: Blob,
@@ -32,14 +32,14 @@ pub(super) struct Objects {
     large: Blob,
     manifest: Bytes,
     small_series: Series,
-    /// Of tiny blobs unless a row needs it.
+    /// A series of tiny blobs, unless a case needs the big one.
     big_series: Series,
     pulls_big: bool,
-    /// No blob or tag has had this number or a higher one.
+    /// The lowest number that no blob or tag has used yet.
     unused: u64,
 }
 
-/// The most bytes that these rows push to a registry.
+/// Returns an upper bound on the bytes that these cases push to a registry.
 pub(super) fn most_bytes(cases: &[Case], rounds: u64, big: u64) -> u64 {
     let of_case = |case: &Case| match case {
         Case::PullBigBlob => big,
@@ -54,7 +54,7 @@ pub(super) fn most_bytes(cases: &[Case], rounds: u64, big: u64) -> u64 {
 }
 
 impl Objects {
-    /// What `cases` need; `big` is the length of the big blob.
+    /// Creates the objects for `cases`. `big` is the size of the big blob.
     pub(super) fn new(repository: &RepoName, cases: &[Case], big: usize) -> Objects {
         let seed: u64 = rand::random();
         let (config, small) = (content::config(), Blob::random(SMALL, seed));
@@ -74,12 +74,12 @@ impl Objects {
         }
     }
 
-    /// The big blob, if a row pulls it.
+    /// Returns the big blob, if a case pulls it.
     pub(super) fn to_pull(&self) -> Option<Blob> {
         self.pulls_big.then(|| self.big_series.blob(PULLED))
     }
 
-    /// Pushes everything but the big blob, and checks that the blobs come back unchanged. Adds the paths to `pushed`.
+    /// Pushes everything but the big blob, and verifies the blobs. Adds the paths to `pushed`.
     pub(super) async fn push(&self, target: &Target, pushed: &mut Vec<String>) -> Result<(), BenchError> {
         for blob in [&self.config, &self.small, &self.middle, &self.large] {
             self.push_blob(blob, target, pushed).await?;
@@ -107,7 +107,7 @@ impl Objects {
         push_blob(blob, &self.repository, target, pushed).await
     }
 
-    /// Fails unless every node gives the bytes that the blob's digest was computed from.
+    /// Verifies that every node serves the blob's content.
     pub(super) async fn check_blob(&self, blob: &Blob, target: &Target) -> Result<(), BenchError> {
         for node in 0..target.nodes() {
             let node = target.beginning_at(node);
@@ -117,7 +117,7 @@ impl Objects {
         Ok(())
     }
 
-    /// The work for one round of `case`. What it pushes has not been pushed before.
+    /// Returns the workload for one round of `case`. Everything that it pushes is new.
     pub(super) fn work(&mut self, case: Case) -> Work {
         let first = self.unused;
         self.unused += MOST_PUSHES;

@@ -1,6 +1,6 @@
-//! The rounds of a measurement.
+//! Schedules the rounds of a benchmark.
 //!
-//! The registries take turns, round by round, so that a machine that slows down slows all of them.
+//! Registries alternate round by round, so that a slowdown of the host affects all of them.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -18,52 +18,52 @@ use super::metrics::{Counters, NodeCost};
 use super::report::{PeerRow, Registry, Report, Row};
 use super::work::Work;
 
-/// What every measurement needs.
+/// The settings shared by all benchmarks.
 #[derive(Debug)]
 pub struct Plan {
     /// The registry.
     pub server: Contender,
     /// The registries to compare it with.
     pub peers: Vec<Contender>,
-    /// Connections at once, in the rows without a number of their own.
+    /// The number of concurrent connections, for cases without a fixed number.
     pub clients: usize,
-    /// How long each round takes.
+    /// The duration of each round.
     pub round: Duration,
-    /// Rounds of each row.
+    /// The number of rounds per case.
     pub rounds: u32,
     /// A directory on the registries' file system, which is flushed before each round that writes.
     pub disk: Option<PathBuf>,
 }
 
-/// What to measure in a row.
+/// One benchmark case.
 pub(super) struct Task<'a> {
     pub(super) case: String,
     pub(super) clients: usize,
-    /// The bytes that one operation moves, if the row is about bytes.
+    /// The bytes that one operation transfers, for throughput cases.
     pub(super) bytes: Option<u64>,
-    /// Prepares the work of a round, which is the same for all registries.
+    /// Creates the workload of a round, which is the same for all registries.
     pub(super) work: &'a mut (dyn FnMut() -> Work + Send),
 }
 
-/// What has been measured so far.
+/// The results collected so far.
 #[derive(Default)]
 pub(super) struct Results {
     rows: Vec<Row>,
     errors: u64,
     first_error: Option<String>,
-    /// Which figures are unknown, and why.
+    /// The results that could not be measured, with reasons.
     pub(super) unknown: BTreeSet<String>,
-    /// The paths of what was pushed, for each of [`Plan::contenders`].
+    /// The pushed paths, for each of [`Plan::contenders`].
     pub(super) pushed: Vec<Vec<String>>,
 }
 
 impl Plan {
-    /// The registry, then its peers.
+    /// Returns the registry, then its peers.
     pub(super) fn contenders(&self) -> impl Iterator<Item = &Contender> {
         std::iter::once(&self.server).chain(&self.peers)
     }
 
-    /// Begins a measurement of so many rows. Fails if a server cannot be reached.
+    /// Starts a benchmark of `rows` cases. Fails if a server is unreachable.
     pub(super) async fn begin(&self, rows: usize, bar: &ProgressBar) -> Result<Results, BenchError> {
         for contender in self.contenders() {
             contender.check().await?;
@@ -73,7 +73,7 @@ impl Plan {
         Ok(Results { pushed: vec![Vec::new(); contenders], ..Results::default() })
     }
 
-    /// Measures one kind of operation.
+    /// Runs all rounds of one case.
     pub(super) async fn row(
         &self,
         task: Task<'_>,
@@ -99,7 +99,7 @@ impl Plan {
         Ok(())
     }
 
-    /// Leaves the disk with nothing to do. It blocks, but no client runs meanwhile.
+    /// Flushes pending disk writes. It blocks, but no client runs meanwhile.
     pub(super) fn flush(&self) -> Result<(), BenchError> {
         self.disk.as_deref().map_or(Ok(()), machine::flush)
     }

@@ -1,19 +1,19 @@
-//! The CPU time and the memory of processes on this machine, from `/proc`.
+//! Reads the CPU time and memory of local processes from `/proc`.
 
-/// Linux gives times in hundredths of a second (`USER_HZ`), whatever its own clock does.
+/// Linux reports times in hundredths of a second (`USER_HZ`), regardless of its tick rate.
 const TICKS: f64 = 100.0;
 
-/// What some processes have used, in sum.
+/// The total resource usage of some processes.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Usage {
-    /// In user space and in the kernel, of all threads since the start.
+    /// User and system time of all threads since startup.
     pub(super) cpu_seconds: f64,
-    /// Resident now.
+    /// The current resident memory.
     pub(super) memory_bytes: u64,
 }
 
 impl Usage {
-    /// Reads it. One process that cannot be read makes the sum unknown, and the error says why.
+    /// Sums the usage of these processes. Fails if any cannot be read.
     pub(super) fn of(ids: &[u32]) -> Result<Usage, String> {
         let mut sum = Usage::default();
         for id in ids {
@@ -33,7 +33,7 @@ impl Usage {
 
 /// See proc_pid_stat(5) and proc_pid_status(5).
 fn parse(stat: &str, status: &str) -> Option<Usage> {
-    // The program's name stands in parentheses and may contain anything.
+    // The command name is in parentheses and may contain any character.
     let mut times = stat.rsplit_once(')')?.1.split_whitespace().skip(11).map(str::parse::<f64>);
     let ticks = times.next()?.ok()? + times.next()?.ok()?;
     let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;

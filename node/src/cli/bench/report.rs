@@ -1,4 +1,4 @@
-//! The reports of the commands.
+//! The reports of `trow bench`.
 
 use serde::Serialize;
 
@@ -14,65 +14,65 @@ pub struct Report {
     pub servers: Vec<String>,
     /// The address of the first registry to compare with.
     pub peer: Option<String>,
-    /// The registry, then those to compare with.
+    /// The registry, then its peers.
     pub registries: Vec<Registry>,
-    /// Connections at once, in the rows without a number of their own.
+    /// The number of concurrent connections, for cases without a fixed number.
     pub clients: usize,
     /// The length of a round in seconds.
     pub round_seconds: f64,
-    /// Rounds of each row.
+    /// The number of rounds per case.
     pub rounds: u32,
     /// The repository or the prefix that was used.
     pub repository: String,
-    /// The limits of this machine; only from `trow bench run`.
+    /// The hardware limits of this host. Only set by `trow bench run`.
     pub machine: Option<Machine>,
-    /// One for each kind of operation.
+    /// The results of each case.
     pub rows: Vec<Row>,
-    /// How many operations failed, in all rows.
+    /// The number of failed operations in all cases.
     pub errors: u64,
     /// The first error.
     pub first_error: Option<String>,
-    /// Which figures could not be measured, and why.
+    /// The results that could not be measured, with reasons.
     pub unknown: Vec<String>,
-    /// What was not deleted, and why; null if everything was.
+    /// The data that was not deleted, and why. Null if everything was.
     pub left: Option<String>,
 }
 
-/// One kind of operation.
+/// The results of one case.
 #[derive(Debug, Serialize)]
 pub struct Row {
-    /// Its name.
+    /// The name of the case.
     pub case: String,
-    /// Connections at once, one operation at a time on each.
+    /// The number of concurrent connections, each with one operation at a time.
     pub clients: usize,
-    /// The length of the big blob, in its rows.
+    /// The size of the big blob, for cases that use it.
     pub bytes: Option<u64>,
-    /// Of the registry.
+    /// The registry's statistics.
     pub server: Figures,
-    /// Of the first registry to compare with.
+    /// The first peer's statistics.
     pub peer: Option<Figures>,
-    /// The registry's rate divided by that one's.
+    /// The registry's throughput divided by the first peer's.
     pub ratio: Option<Ratio>,
-    /// Of each registry to compare with.
+    /// The results of each peer.
     pub peers: Vec<PeerRow>,
-    /// The one of them with the highest rate.
+    /// The peer with the highest throughput.
     pub best: Option<PeerRow>,
     /// The cost for each node whose ops listener was given.
     pub nodes: Vec<NodeCost>,
 }
 
-/// One kind of operation at a registry to compare with.
+/// The results of one case on a peer registry.
 #[derive(Clone, Debug, Serialize)]
 pub struct PeerRow {
     /// The peer's name.
     pub name: String,
-    /// Its figures.
+    /// The peer's statistics.
     pub figures: Figures,
-    /// The registry's rate divided by this one's.
+    /// The registry's throughput divided by the peer's.
     pub ratio: Option<Ratio>,
-    /// The same for the median latency; lower is better.
+    /// The ratio of median latencies. Lower is better.
     pub p50_ratio: Option<f64>,
-    /// The same for the CPU time of an operation; lower is better.
+    /// The ratio of CPU time per operation. Lower is better.
     pub cpu_ratio: Option<f64>,
     /// The cost for each of its nodes whose ops listener was given.
     pub nodes: Vec<NodeCost>,
@@ -85,7 +85,7 @@ pub struct Registry {
     pub name: String,
     /// Its addresses.
     pub servers: Vec<String>,
-    /// The ids of the processes whose CPU and memory are its own.
+    /// The IDs of the processes whose CPU time and memory were measured.
     pub processes: Vec<u32>,
 }
 
@@ -94,17 +94,17 @@ pub struct Registry {
 pub struct FillReport {
     /// The addresses of the registry.
     pub servers: Vec<String>,
-    /// The beginning of the repositories' names.
+    /// The prefix of the repository names.
     pub prefix: String,
-    /// How many manifests are there now.
+    /// The total number of manifests after the fill.
     pub manifests: u64,
-    /// In how many repositories.
+    /// The number of repositories.
     pub repositories: u64,
-    /// The number of the first manifest that was put; those before it were there already.
+    /// The number of the first manifest pushed. Earlier ones already existed.
     pub from: u64,
-    /// How long it took, in seconds.
+    /// The duration in seconds.
     pub seconds: f64,
-    /// Of putting the manifests.
+    /// The statistics of the manifest pushes.
     pub figures: Figures,
     /// The first error.
     pub first_error: Option<String>,
@@ -113,7 +113,7 @@ pub struct FillReport {
 }
 
 impl PeerRow {
-    /// Compares the figures and turns of the registry with those of a peer.
+    /// Compares the registry's results with a peer's.
     pub(super) fn new(
         name: String,
         (server, server_turns): (&Figures, &[Turn]),

@@ -18,38 +18,38 @@ use super::report::Report;
 use super::target::Target;
 use super::work::Work;
 
-/// `trow bench run`: pushes a few objects, and measures reading them and pushing more.
+/// `trow bench run`: pushes a few objects, then benchmarks reading them and pushing more.
 #[derive(Debug)]
 pub struct Run {
     /// The registries and the rounds.
     pub plan: Plan,
-    /// What to measure, a row each.
+    /// The cases to run.
     pub cases: Vec<Case>,
     /// The length of the big blob in bytes.
     pub big: usize,
-    /// Whether to leave what was pushed.
+    /// Whether to keep the pushed data.
     pub keep: bool,
 }
 
-/// `trow bench read`: reads at random what `trow bench fill` pushed.
+/// `trow bench read`: benchmarks random reads of the manifests from `trow bench fill`.
 #[derive(Debug)]
 pub struct Reads {
     /// The registries and the rounds.
     pub plan: Plan,
-    /// What was pushed.
+    /// The manifests to read.
     pub filled: Filled,
 }
 
 impl Run {
-    /// The most bytes that are pushed to each registry.
+    /// Returns an upper bound on the bytes pushed to each registry.
     pub fn most_bytes(&self) -> u64 {
         objects::most_bytes(&self.cases, self.plan.rounds.into(), self.big as u64)
     }
 
-    /// Measures, and deletes what was pushed, also after a failure.
+    /// Runs the benchmark, then deletes the pushed data, even after a failure.
     ///
     /// # Errors
-    /// Nothing could be measured. Operations that fail later are in the report.
+    /// Fails if the benchmark cannot run. Failed operations are counted in the report.
     pub async fn run(&self, repository: RepoName, bar: &ProgressBar) -> Result<Report, BenchError> {
         let plan = &self.plan;
         let mut results = plan.begin(self.cases.len(), bar).await?;
@@ -104,10 +104,10 @@ impl Run {
 }
 
 impl Reads {
-    /// Measures.
+    /// Runs the benchmark.
     ///
     /// # Errors
-    /// Nothing could be measured, or the first or the last manifest is not there.
+    /// Fails if the benchmark cannot run, or the first or last manifest is missing.
     pub async fn run(&self, bar: &ProgressBar) -> Result<Report, BenchError> {
         let (plan, filled) = (&self.plan, &self.filled);
         let works = [
@@ -120,7 +120,7 @@ impl Reads {
             check_filled(&contender.target, filled).await?;
         }
         for (case, work) in works {
-            // Each round reads other manifests, or later ones would find them in a cache.
+            // Each round reads different manifests, so that later rounds do not hit a cache.
             let work = &mut || work(filled.clone(), rand::random());
             let task = Task { case: case.to_owned(), clients: plan.clients, bytes: None, work };
             plan.row(task, &mut results, bar).await?;
@@ -129,7 +129,7 @@ impl Reads {
     }
 }
 
-/// Fails unless the first and the last manifest are there.
+/// Fails unless the first and last manifests exist.
 async fn check_filled(target: &Target, filled: &Filled) -> Result<(), BenchError> {
     let mut connection = target.connect_first().await?;
     for i in [0, filled.manifests().saturating_sub(1)] {

@@ -1,6 +1,6 @@
 //! Blobs that differ only in their last bytes.
 //!
-//! They share one buffer, which is hashed once. So a new blob costs the client next to nothing, whatever its size.
+//! They share one buffer, which is hashed once, so a new blob costs the client almost nothing at any size.
 
 use bytes::Bytes;
 use ring::digest::{Context, SHA256};
@@ -8,7 +8,7 @@ use trow_raft_types::{Algorithm, Digest};
 
 use super::content::{Blob, random_bytes};
 
-/// Blobs of one length: the same random bytes, then a number.
+/// Blobs of equal size: the same random prefix, followed by a number.
 pub(super) struct Series {
     head: Bytes,
     /// The state of the hash after `head`.
@@ -31,12 +31,12 @@ impl Series {
         Series { head, hashed }
     }
 
-    /// The blob with this number.
+    /// Returns the blob with this number.
     pub(super) fn blob(&self, number: u64) -> Blob {
         blob(&self.head, number, self.digest(number))
     }
 
-    /// `count` blobs, from the number `first` on.
+    /// Returns `count` blobs, starting at number `first`.
     pub(super) fn batch(&self, first: u64, count: u64) -> Batch {
         let digests = (first..first + count).map(|number| self.digest(number)).collect();
         Batch { head: self.head.clone(), first, digests }
@@ -50,17 +50,17 @@ impl Series {
 }
 
 impl Batch {
-    /// How many blobs there are.
+    /// Returns the number of blobs.
     pub(super) fn count(&self) -> u64 {
         self.digests.len() as u64
     }
 
-    /// The length of each.
+    /// Returns the size of each blob.
     pub(super) fn length(&self) -> u64 {
         (self.head.len() + size_of::<u64>()) as u64
     }
 
-    /// The blob at this place in the batch.
+    /// Returns the blob at `index`.
     pub(super) fn get(&self, index: u64) -> Option<Blob> {
         let digest = self.digests.get(usize::try_from(index).ok()?)?;
         Some(blob(&self.head, self.first + index, *digest))

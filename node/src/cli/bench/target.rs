@@ -1,4 +1,4 @@
-//! A registry to measure.
+//! The endpoints of a registry under test.
 
 use base64::Engine as _;
 use http::HeaderValue;
@@ -7,7 +7,7 @@ use super::address::Address;
 use super::connection::{Connection, ConnectionError};
 use super::error::BenchError;
 
-/// A registry of one or more nodes, and the user who calls it.
+/// The nodes of a registry, and the credentials for it.
 #[derive(Clone, Debug)]
 pub struct Target {
     addresses: Vec<Address>,
@@ -15,55 +15,55 @@ pub struct Target {
 }
 
 impl Target {
-    /// The registry behind `addresses`, of which there is at least one.
+    /// Creates a target. `addresses` must not be empty.
     pub fn new(addresses: Vec<Address>) -> Target {
         Target { addresses, authorization: None }
     }
 
-    /// Calls it as `user`.
+    /// Authenticates as `user`.
     pub fn with_user(mut self, user: &str, password: &str) -> Target {
         let basic = base64::engine::general_purpose::STANDARD.encode(format!("{user}:{password}"));
         self.authorization = HeaderValue::try_from(format!("Basic {basic}")).ok();
         self
     }
 
-    /// The addresses as the user writes them.
+    /// Returns the URL of each node.
     pub(super) fn urls(&self) -> Vec<String> {
         self.addresses.iter().map(Address::url).collect()
     }
 
-    /// The first address as the user writes it.
+    /// Returns the URL of the first node.
     pub(super) fn url(&self) -> String {
         self.addresses.first().map(Address::url).unwrap_or_default()
     }
 
-    /// How many addresses it has.
+    /// Returns the number of nodes.
     pub(super) fn nodes(&self) -> usize {
         self.addresses.len()
     }
 
-    /// The same registry with another node as the first, counted round and round.
+    /// Returns the target with its nodes rotated so that `node`, modulo their number, comes first.
     pub(super) fn beginning_at(&self, node: usize) -> Target {
         let mut target = self.clone();
         target.addresses.rotate_left(node % self.nodes().max(1));
         target
     }
 
-    /// A connection for the client with this number. The clients are spread evenly over the nodes.
+    /// Opens the connection for client number `client`. Clients are spread evenly over the nodes.
     pub(super) async fn connect(&self, client: usize) -> Result<Connection, ConnectionError> {
         let address =
             self.addresses.get(client % self.addresses.len().max(1)).ok_or(ConnectionError::Closed)?;
         Connection::open(address, self.authorization.as_ref()).await
     }
 
-    /// A connection to the first node. If it fails, nothing can be measured.
+    /// Connects to the first node. An error aborts the benchmark.
     pub(super) async fn connect_first(&self) -> Result<Connection, BenchError> {
         self.connect(0)
             .await
             .map_err(|error| BenchError::NoServer { url: self.url(), why: error.to_string() })
     }
 
-    /// Fails if one of the nodes cannot be reached.
+    /// Fails if any node is unreachable.
     pub(super) async fn check(&self) -> Result<(), BenchError> {
         for address in &self.addresses {
             Connection::open_anonymous(address).await?;

@@ -1,4 +1,4 @@
-//! The reports, for people.
+//! Text output of the benchmark reports.
 
 use trow_api_admin::text::{counted, human_bytes};
 
@@ -8,7 +8,7 @@ use super::metrics::NodeCost;
 use super::report::{FillReport, PeerRow, Report, Row};
 use crate::cli::table::Table;
 
-/// A line for each row and registry, and what is needed to read them.
+/// Formats a table with a line per case and registry, followed by a legend.
 pub(super) fn of_report(report: &Report) -> String {
     let mut table = Table::new([
         "CASE",
@@ -100,7 +100,7 @@ fn limits(machine: &Machine) -> Vec<String> {
     [hash, write].into_iter().chain(file).collect()
 }
 
-/// One line, and one more for each node.
+/// Formats a summary line, and one line per node.
 pub(super) fn of_fill(report: &FillReport) -> String {
     let node = |node: &NodeCost| {
         let apply =

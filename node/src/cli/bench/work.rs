@@ -1,7 +1,7 @@
-//! The operations that are measured.
+//! The benchmarked operations.
 //!
-//! Always holds: what an operation does follows from its number, which no other one of its round has. It succeeds only
-//! if the reply has the right status and length.
+//! An operation is determined by its number, which is unique within its round. It succeeds only if the response
+//! has the expected status and length.
 
 use http::{Method, StatusCode};
 use trow_raft_types::Digest;
@@ -11,15 +11,15 @@ use super::content::{self, Blob, expect_status};
 use super::filled::Filled;
 use super::series::Batch;
 
-/// How many tags to read at once.
+/// The page size for listing tags.
 pub(super) const PAGE: u64 = 100;
-/// A round of pushes ends after so many, which bounds the disk that a run needs.
+/// The maximum number of pushes per round, which bounds the disk space of a run.
 pub(super) const MOST_PUSHES: u64 = 50_000;
 
 /// A kind of operation.
 #[derive(Debug)]
 pub(super) enum Work {
-    /// Reads the same path every time; the reply must have `length` bytes.
+    /// Reads the same path every time, and expects `length` bytes.
     Read { method: Method, path: String, length: u64 },
     /// Puts a new manifest with a new tag; the tags are numbered from `first`.
     Put { repository: String, config: Blob, layer: Blob, first: u64 },
@@ -40,7 +40,7 @@ pub(super) enum Work {
 }
 
 impl Work {
-    /// How many operations a round may have.
+    /// Returns the maximum number of operations per round.
     pub(super) fn limit(&self) -> u64 {
         match self {
             Work::Put { .. } => MOST_PUSHES,
@@ -49,17 +49,17 @@ impl Work {
         }
     }
 
-    /// Whether a round of it pushes something.
+    /// Returns whether the workload pushes data.
     pub(super) fn writes(&self) -> bool {
         matches!(self, Work::Put { .. } | Work::Push { .. })
     }
 
-    /// The length of the blob that each operation pushes.
+    /// Returns the size of the blob that each operation pushes, if any.
     pub(super) fn stored_length(&self) -> Option<u64> {
         if let Work::Push { blobs, .. } = self { Some(blobs.length()) } else { None }
     }
 
-    /// The path by which to delete what operation `number` of a round pushed.
+    /// Returns the path that deletes the object pushed by operation `number`.
     pub(super) fn pushed_path(&self, number: u64) -> Option<String> {
         match self {
             Work::Put { repository, config, layer, first } => {
@@ -122,7 +122,7 @@ impl Work {
     }
 }
 
-/// The path of a page of tags near manifest `i`. The page is full if the repository has enough tags.
+/// Returns the path of a page of tags near manifest `i`. The page is full if the repository has enough tags.
 fn page(filled: &Filled, i: u64) -> String {
     let repository = filled.repository(i);
     let latest = filled.tags_beside(i).saturating_sub(PAGE + 1) * filled.repositories();
@@ -130,7 +130,7 @@ fn page(filled: &Filled, i: u64) -> String {
     format!("/v2/{repository}/tags/list?n={PAGE}&last={last}")
 }
 
-/// The tag that [`Work::Put`] gives to the manifest with this number.
+/// Returns the tag that [`Work::Put`] assigns to this manifest number.
 fn new_tag(number: u64) -> String {
     format!("n{number}")
 }
@@ -150,7 +150,7 @@ async fn get(
     }
 }
 
-/// A random number below `count`, the same for the same operation: SplitMix64.
+/// Returns a deterministic pseudo-random number below `count`, using SplitMix64.
 fn random(number: u64, count: u64) -> u64 {
     let mut z = number.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

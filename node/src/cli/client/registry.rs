@@ -1,7 +1,7 @@
-//! The client with which commands call `/v2`, as every other client of a registry does.
+//! The CLI's client for the distribution API (`/v2`).
 //!
-//! Always holds: credentials go only to the server that the user named, and an answer that no quorum confirmed is an
-//! error. What may pass by itself, such as an election, is [`Failure::Unanswered`] and is tried again.
+//! Credentials are sent only to the server that the user specified, and a response that no quorum confirmed is
+//! an error. Transient failures, such as a leader election, are [`Failure::Unavailable`] and are retried.
 
 mod pull;
 mod push;
@@ -18,7 +18,7 @@ use trow_raft_types::limits::MANIFEST_MAX;
 use super::{Client, STREAM_MAX, Server, messages};
 use crate::cli::failure::Failure;
 
-/// The pauses between attempts, in seconds.
+/// The delays between attempts, in seconds.
 const PAUSES: [u64; 3] = [1, 2, 4];
 
 /// The flags that say which registry to call, and as whom.
@@ -41,15 +41,15 @@ pub struct Registry {
 }
 
 impl Login {
-    /// With the admin token.
+    /// Creates a login that uses the admin token.
     pub fn as_admin(server: Server) -> Login {
         Login { server, user: None, password_file: None }
     }
 
-    /// A client of the registry, once that has answered.
+    /// Creates a client and checks that the registry responds.
     ///
     /// # Errors
-    /// A flag is unusable, or no registry answers.
+    /// Fails if a flag is invalid or the registry is unreachable.
     pub async fn connect(&self) -> Result<Registry, Failure> {
         let read = |file: &PathBuf| match std::fs::read_to_string(file) {
             Ok(password) => Ok(password.trim().to_owned()),
@@ -58,7 +58,7 @@ impl Login {
         let password = self.password_file.as_ref().map(read).transpose()?;
         let registry =
             Registry { client: self.server.client()?, user_and_password: self.user.clone().zip(password) };
-        // 401 is no refusal here: it is also the answer of a registry from which everybody may pull.
+        // 401 is not an error here, since a registry that allows anonymous pulls also returns it.
         match registry.in_time(registry.request(Method::GET, "").send()).await?.status() {
             StatusCode::NOT_FOUND => Err(registry.client.refusal(StatusCode::NOT_FOUND, b"").into()),
             _ => Ok(registry),
@@ -66,7 +66,7 @@ impl Login {
     }
 }
 
-/// Runs `attempt`, and again a few times while the server or its quorum is away.
+/// Runs `attempt`, and retries it a few times while the server or its quorum is unavailable.
 pub async fn with_retries<T>(mut attempt: impl AsyncFnMut() -> Result<T, Failure>) -> Result<T, Failure> {
     for seconds in PAUSES {
         match attempt().await {
@@ -78,7 +78,7 @@ pub async fn with_retries<T>(mut attempt: impl AsyncFnMut() -> Result<T, Failure
 }
 
 impl Registry {
-    /// A request for `path` below `/v2/`.
+    /// Builds a request for `path` under `/v2/`.
     fn request(&self, method: Method, path: &str) -> RequestBuilder {
         let url = format!("{}/v2/{path}", self.client.base.as_str().trim_end_matches('/'));
         let request = self.client.http.request(method, url).timeout(STREAM_MAX);
@@ -98,7 +98,7 @@ impl Registry {
         self.successful(self.in_time(request.send()).await?).await
     }
 
-    /// Asks for something that may not be there.
+    /// Sends a request, and returns `None` for 404.
     async fn find(&self, request: RequestBuilder) -> Result<Option<Response>, Failure> {
         match self.in_time(request.send()).await? {
             reply if reply.status() == StatusCode::NOT_FOUND => Ok(None),
@@ -122,7 +122,7 @@ impl Registry {
             401 => Failure::Denied(format!(
                 "{what}; pass this cluster's admin.token with --token-file, or use --user and --password-file"
             )),
-            // The answer to a HEAD has no body.
+            // A HEAD response has no body.
             403 if why.is_empty() => {
                 Failure::Denied(format!("{what}: permission denied; see `trow access explain`"))
             }
@@ -132,15 +132,15 @@ impl Registry {
         })
     }
 
-    /// The next bytes of an answer; none at its end.
+    /// Returns the next chunk of a response body, or `None` at its end.
     ///
     /// # Errors
-    /// The connection broke or fell silent.
+    /// Fails if the connection breaks or times out.
     pub async fn next_piece(&self, reply: &mut Response) -> Result<Option<Bytes>, Failure> {
         self.in_time(reply.chunk()).await
     }
 
-    /// The whole of a manifest, a page or an error. A page may be a little larger than the largest manifest.
+    /// Reads a whole manifest, page or error. A page may be slightly larger than the largest manifest.
     async fn body(&self, reply: &mut Response) -> Result<Bytes, Failure> {
         let mut body = BytesMut::new();
         while let Some(piece) = self.next_piece(reply).await? {
@@ -157,7 +157,7 @@ fn header<'a>(reply: &'a Response, name: &str) -> Option<&'a str> {
     reply.headers().get(name)?.to_str().ok()
 }
 
-/// What follows `/v2/` in an address that the server gave. Its host is never used.
+/// Returns the part after `/v2/` of a URL from the server. Its host is never used.
 fn below_v2(address: &str) -> Option<&str> {
     Some(address.split_once("/v2/")?.1)
 }

@@ -1,4 +1,4 @@
-//! Waiting until a cluster is in order, or until a node has left it.
+//! Waits for a cluster to become healthy or settled, or for a node to leave.
 
 use std::time::{Duration, Instant};
 
@@ -11,10 +11,10 @@ use crate::cli::failure::Failure;
 use crate::cli::spinner::spinner;
 use crate::cli::status::summary;
 
-/// The pause between two calls.
+/// The poll interval.
 const POLL: Duration = Duration::from_millis(250);
-/// If the first answer about the condition takes longer, the status is asked for as well, which waits for silent members
-/// for a second at most.
+/// If the first health response takes longer, the status is requested too. It waits at most one second for
+/// unreachable members.
 const SLOW: Duration = Duration::from_millis(500);
 
 /// What `trow cluster wait` can wait for.
@@ -35,9 +35,9 @@ impl Condition {
     }
 }
 
-/// Waits until `condition` is met. If it is not met in time, the result is the last answer and the failure to report.
+/// Waits until `condition` is met. On timeout, returns the last response and the failure to report.
 ///
-/// While no server answers, or there is no quorum, it goes on waiting. A server that refuses ends it.
+/// Keeps waiting while the server is unreachable or has no quorum. Fails if it rejects the request.
 pub(super) async fn until(
     client: &Client,
     condition: Condition,
@@ -45,7 +45,7 @@ pub(super) async fn until(
 ) -> Result<(HealthDocument, Option<Failure>), Failure> {
     let end = Instant::now() + timeout;
     let bar = spinner(format!("waiting for {}", condition.as_str()));
-    // Later calls ask only about what was there at the first one. Otherwise new pushes would keep the condition unmet.
+    // Later requests cover only the writes before the first. Otherwise new pushes would keep the condition unmet.
     let mut since: Option<u64> = None;
     let unmet = |why: &str| HealthDocument {
         condition: condition.as_str().into(),
@@ -58,7 +58,7 @@ pub(super) async fn until(
         tokio::time::sleep(SLOW).await;
         client.ask::<StatusDocument>(Method::GET, "status").await.ok()
     });
-    // None: there is no answer yet.
+    // `None` until the status request completes.
     let mut known: Option<Option<StatusDocument>> = None;
     loop {
         let left = end.saturating_duration_since(Instant::now());
@@ -79,7 +79,7 @@ pub(super) async fn until(
                 let why = format!("timed out: not {}: {}", condition.as_str(), health.why);
                 last = Some((health, Failure::Failed(why)));
             }
-            // The address may lead to several nodes, and one of an older version does not know `since`.
+            // The address may lead to several nodes, and an older version does not support `since`.
             Ok(Err(ClientError::Refused(_))) if since.take().is_some() => continue,
             Ok(Err(ClientError::Refused(why))) => return Err(Failure::Failed(why)),
             Ok(Err(ClientError::NoQuorum(why))) => {
@@ -89,7 +89,7 @@ pub(super) async fn until(
                 let why = no_server.to_string();
                 last = Some((unmet(&why), Failure::Unanswered(why)));
             }
-            // Time is up: the last answer counts.
+            // On timeout, the last response stands.
             Err(_) => {}
         }
         let why =
@@ -119,7 +119,7 @@ pub(super) async fn until_left(client: &Client, node: &str, timeout: Duration) -
     let bar = spinner(format!("{node} is draining"));
     let mut why = String::new();
     while Instant::now() < end {
-        // Only a fresh answer counts: without a quorum the server may not know the current members.
+        // Ignore a stale status: without a quorum, the server may not know the current members.
         match client.ask::<StatusDocument>(Method::GET, "status").await {
             Ok(status) if !status.stale && !status.has_member(node) => return Ok(()),
             Ok(status) => {
@@ -134,7 +134,7 @@ pub(super) async fn until_left(client: &Client, node: &str, timeout: Duration) -
     Err(Failure::Failed(format!("timed out: {node} is still draining{why}")))
 }
 
-/// What a drain is waiting for, as far as the status shows it, to be put after a message.
+/// Returns a message suffix that says what the drain is waiting for, according to the status.
 fn obstacle(status: &StatusDocument) -> String {
     let down: Vec<&str> = status
         .members

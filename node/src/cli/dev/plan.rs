@@ -10,7 +10,7 @@ use crate::cli::failure::Failure;
 use crate::cli::serve::ServeFlags;
 use crate::config::{Config, Sources};
 
-/// Long enough for a listener on loopback to answer.
+/// The connect timeout for checking a loopback port.
 const CONNECT: Duration = Duration::from_millis(500);
 
 /// All nodes.
@@ -32,13 +32,13 @@ pub(super) struct PlannedNode {
     pub(super) webhook: SocketAddr,
     pub(super) data_dir: PathBuf,
     pub(super) log: PathBuf,
-    /// Starts the node from any directory, in any environment without variables of Trow and OpenTelemetry.
+    /// The command that starts the node from any directory, if no Trow or OpenTelemetry variables are set.
     pub(super) serve_command: Vec<String>,
     flags: ServeFlags,
 }
 
 impl Plan {
-    /// `common_flags` are flags of `trow serve` for every node that are not settings.
+    /// Plans the nodes. `common_flags` are `trow serve` flags for every node that are not settings.
     pub(super) fn new(
         count: u16,
         base: u16,
@@ -81,7 +81,7 @@ impl Plan {
                 ops_listen: Some(port(node, 2)?.to_string()),
                 webhook_listen: Some(port(node, 3)?.to_string()),
                 cluster_dir: Some(cluster_dir.display().to_string()),
-                // All founders must name the same nodes, or they would not agree to bootstrap.
+                // All bootstrap members must list the same nodes, or they do not agree to bootstrap.
                 join: if founder { join[..founders].to_vec() } else { join.clone() },
                 bootstrap_expect: founder.then(|| founders.to_string()),
                 ..ServeFlags::default()
@@ -108,7 +108,7 @@ impl Plan {
         Ok(Plan { data_dir, cluster_dir, config, nodes })
     }
 
-    /// Fails if another process listens on one of the ports: another cluster there would answer for this one.
+    /// Fails if one of the ports is in use, since another cluster there would be mistaken for this one.
     pub(super) fn check_ports(&self) -> Result<(), Failure> {
         let addresses = self.nodes.iter().flat_map(|node| [node.client, node.peer, node.ops, node.webhook]);
         let taken: Vec<String> = addresses
@@ -124,7 +124,7 @@ impl Plan {
         )))
     }
 
-    /// Makes the directories, and the cluster directory the first time.
+    /// Creates the data directory and, on the first run, the cluster directory.
     pub(super) fn prepare(&self) -> Result<(), Failure> {
         std::fs::create_dir_all(&self.data_dir)
             .map_err(|error| Failure::Failed(format!("create {}: {error}", self.data_dir.display())))?;
@@ -135,8 +135,8 @@ impl Plan {
         Ok(())
     }
 
-    /// Checks the configuration here, so that the user sees an error once and not in the log of every node. Returns how
-    /// long a node may take to stop.
+    /// Validates the configuration, so that the user sees an error once instead of in every node's log. Returns
+    /// the shutdown timeout.
     pub(super) fn check_config(&self) -> Result<Duration, Failure> {
         let mut stop_within = Duration::ZERO;
         for node in &self.nodes {
@@ -152,7 +152,7 @@ impl Plan {
     }
 }
 
-/// Variables that the nodes do not inherit. Those that concern them are in their commands as flags.
+/// The variables that nodes do not inherit. Relevant ones are passed as flags instead.
 pub(super) const WITHHELD: [&str; 7] = [
     "TROW_CA_FILE",
     "TROW_CONFIG",
@@ -163,10 +163,10 @@ pub(super) const WITHHELD: [&str; 7] = [
     "TROW_TOKEN_FILE",
 ];
 
-/// What stands before the program so that the command works anywhere: the variables for settings and traces, and the
-/// directory in which the relative paths of the configuration begin.
+/// Returns the `env` prefix that makes the command work anywhere: the variables for settings and traces, and
+/// the working directory for relative paths in the configuration.
 fn environment(config: bool) -> Vec<String> {
-    // Headers for a collector may hold secrets, which must not be visible in a command.
+    // Collector headers may contain secrets, which must not appear in a command line.
     let counts = |name: &str| match name.strip_prefix("OTEL_") {
         Some(name) => !name.ends_with("HEADERS"),
         None => name.starts_with("TROW_") && !WITHHELD.contains(&name),
@@ -184,7 +184,7 @@ fn environment(config: bool) -> Vec<String> {
     prefix
 }
 
-/// A command, quoted for a shell.
+/// Quotes a command for a shell.
 pub(super) fn quoted(command: &[String]) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@".contains(c);
     let word = |word: &String| {

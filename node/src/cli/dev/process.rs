@@ -11,7 +11,7 @@ use super::plan::{PlannedNode, WITHHELD};
 use crate::cli::failure::Failure;
 use crate::cli::output::note;
 
-/// A node that has not ended so long after `server.stop_within` is killed.
+/// A node is killed if it has not exited this long after its shutdown timeout.
 const GRACE: Duration = Duration::from_secs(5);
 
 /// A started node.
@@ -62,12 +62,12 @@ impl Process {
         self.pid
     }
 
-    /// Its id, once it has answered.
+    /// Returns the node ID, or `-` until the node has responded.
     pub(super) fn node_id(&self) -> &str {
         self.node_id.as_deref().unwrap_or("-")
     }
 
-    /// For `trow dev --output json`.
+    /// Describes the node for `trow dev --output json`.
     pub(super) fn document(&self) -> serde_json::Value {
         let PlannedNode { name, client, peer, ops, webhook, data_dir, serve_command, .. } = &self.planned;
         serde_json::json!({
@@ -83,7 +83,7 @@ impl Process {
         })
     }
 
-    /// How it ended, but only in the first call after that.
+    /// Returns the exit status, only on the first call after the node exits.
     pub(super) fn newly_ended(&mut self) -> Option<ExitStatus> {
         if self.reported {
             return None;
@@ -93,7 +93,7 @@ impl Process {
         status
     }
 
-    /// Fails with the end of the log if the node has ended.
+    /// Fails with the tail of the log if the node has exited.
     pub(super) fn check_running(&mut self) -> Result<(), Failure> {
         let Some(status) = self.newly_ended() else { return Ok(()) };
         let log = self.end_of_log();
@@ -101,7 +101,7 @@ impl Process {
         Err(if status.code() == Some(2) { Failure::Usage(why) } else { Failure::Failed(why) })
     }
 
-    /// The last lines that it logged in this run.
+    /// Returns the last lines that the node logged in this run.
     fn end_of_log(&self) -> String {
         use std::io::{Read as _, Seek as _, SeekFrom};
         let mut text = Vec::new();
@@ -118,8 +118,10 @@ impl Process {
         }
     }
 
+    /// Queries the node's readiness.
+    ///
     /// # Errors
-    /// Why it is not ready.
+    /// Returns the reason that it is not ready.
     pub(super) async fn check_ready(&mut self, http: &reqwest::Client) -> Result<(), String> {
         let reply = http.get(format!("http://{}/readyz", self.planned.ops)).send().await;
         let answer: serde_json::Value = match reply {
@@ -148,7 +150,7 @@ impl Process {
     }
 }
 
-/// Stops all nodes at the same time and waits for them. Each should end within `stop_within`.
+/// Stops all nodes concurrently and waits for them. Each should exit within `stop_within`.
 pub(super) async fn stop(mut nodes: Vec<Process>, stop_within: Duration) {
     for node in &mut nodes {
         if node.newly_ended().is_none() {

@@ -1,4 +1,4 @@
-//! How a wrong policy is reported: as text on standard error, and with `--output json` also as JSON on standard output.
+//! Reports policy errors as text on standard error, and with `--output json` also on standard output.
 
 use std::path::Path;
 
@@ -15,7 +15,7 @@ struct ErrorList<'a> {
     errors: Vec<ErrorDocument<'a>>,
 }
 
-/// An error with its place in the policy, or without a place if it is about something else.
+/// An error, with its location if it concerns the policy text.
 #[derive(Default, Serialize)]
 struct ErrorDocument<'a> {
     field: Option<&'a str>,
@@ -31,24 +31,24 @@ impl<'a> ErrorDocument<'a> {
     }
 }
 
-/// The server refused the policy: exit code 1.
+/// Reports a policy that the server rejected, with exit code 1.
 pub(in crate::cli) fn refused(path: &Path, errors: &[Invalid], output: Output) -> Failure {
     Failure::Failed(text(path, errors)).after(print(output, errors))
 }
 
-/// The file holds no valid policy: exit code 2.
+/// Reports an invalid policy file, with exit code 2.
 pub(in crate::cli) fn invalid(path: &Path, errors: &[Invalid], output: Output) -> Failure {
     Failure::Usage(text(path, errors)).after(print(output, errors))
 }
 
-/// Setting the policy failed for another reason than its text.
+/// Reports a failure that is unrelated to the policy text.
 pub(in crate::cli) fn other(error: ClientError, output: Output) -> Failure {
     let why = error.to_string();
     Failure::from(error)
         .after(print_errors(output, vec![ErrorDocument { why: &why, ..ErrorDocument::default() }]))
 }
 
-/// A line for each error.
+/// Formats one line per error.
 fn text(path: &Path, errors: &[Invalid]) -> String {
     let lines: Vec<String> = errors.iter().map(|error| format!("{}: {error}", file::name(path))).collect();
     lines.join("\n")

@@ -1,4 +1,4 @@
-//! Reads the file that a command names.
+//! Reads a policy from a file or standard input.
 
 use std::io::Read as _;
 use std::path::Path;
@@ -7,15 +7,15 @@ use trow_api_policy::image_policy::LENGTH_MAX;
 
 use crate::cli::failure::Failure;
 
-/// The beginning of the comment line that `trow policy get` prints before the policy.
+/// The prefix of the comment line that `trow policy get` prints before the policy.
 pub(in crate::cli) const REVISION: &str = "# revision: ";
-/// The greatest length of that line.
+/// The maximum length of that line.
 const REVISION_LINE_MAX: usize = 256;
 
-/// The text of a file, without the revision line that `trow policy get` adds.
+/// Reads a policy, without the revision line that `trow policy get` adds.
 pub(in crate::cli) fn read(path: &Path) -> Result<String, Failure> {
     let mut bytes = Vec::new();
-    // One byte more than allowed, so that a policy that is too long is still too long for the parser.
+    // Read one byte more than allowed, so that the parser still rejects an oversized policy.
     let limit = (LENGTH_MAX + REVISION_LINE_MAX) as u64 + 1;
     let read = match path.to_str() {
         Some("-") => std::io::stdin().take(limit).read_to_end(&mut bytes),
@@ -32,7 +32,7 @@ pub(in crate::cli) fn read(path: &Path) -> Result<String, Failure> {
     }
 }
 
-/// The name of a file in messages.
+/// Returns the name of a file for messages.
 pub(in crate::cli) fn name(path: &Path) -> String {
     if path == Path::new("-") { "standard input".to_owned() } else { path.display().to_string() }
 }

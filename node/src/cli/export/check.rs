@@ -1,4 +1,4 @@
-//! Refuses an export that could never be finished, before it marks a layout as unfinished.
+//! Rejects an export that cannot complete, before the layout is marked as unfinished.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,7 +11,7 @@ use crate::cli::transfer::contents::{Contents, Repositories};
 use crate::cli::transfer::{concurrently, progress, refuse};
 use crate::image_layout::{Blob, BlobList};
 
-/// Makes sure that there is something to export, and that the registry has every blob that must be copied to `dir`.
+/// Checks that there is something to export, and that the registry has every blob that `dir` needs.
 pub async fn can_be_finished(
     registry: &Registry,
     found: &Repositories,

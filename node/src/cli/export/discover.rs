@@ -1,8 +1,8 @@
-//! Finds everything that belongs to the selected names: what indexes list, and what is attached to any of it, in
-//! every repository that the login may pull from. An attachment beside another copy of an image is included only if its
+//! Finds everything that belongs to the selected images: child manifests, and attachments in every repository
+//! that the login may pull from. An attachment next to another copy of an image is included only if its
 //! repository is selected too.
 //!
-//! Each tag is read once, so one that moves meanwhile is exported as it was then. What is not there is passed over.
+//! Each tag is read once, so a tag that moves is exported as first seen. Missing manifests are skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use crate::cli::transfer::contents::{Contents, Repositories};
 use crate::cli::transfer::{concurrently, progress};
 use crate::image_layout::Manifest;
 
-/// The contents of each selected repository, and of those that store attachments of the selected images.
+/// Returns the contents of the selected repositories, and of those that store attachments of selected images.
 pub async fn repositories(registry: &Registry, selection: &Selection) -> Result<Repositories, Failure> {
     let mut wanted: BTreeMap<RepoName, BTreeSet<Reference>> = BTreeMap::new();
     match selection {
@@ -74,12 +74,12 @@ pub async fn repositories(registry: &Registry, selection: &Selection) -> Result<
 struct Discovery {
     contents: Contents,
     requested: BTreeSet<Reference>,
-    /// The tags that are exported only together with the manifest that they name.
+    /// Attachment tags, which are exported only together with their subject.
     attachment_tags: BTreeMap<Subject, Vec<Tag>>,
 }
 
 impl Discovery {
-    /// Adds `selected` with all that belongs to it in this repository. Returns the manifests that were read.
+    /// Adds `selected` and everything related to it in this repository. Returns the manifests that were read.
     async fn follow(
         &mut self,
         registry: &Registry,
@@ -99,7 +99,7 @@ impl Discovery {
             for (reference, (manifest, order, related)) in answers.await?.into_iter().flatten() {
                 let digest = manifest.file.digest;
                 if let Reference::Tag(tag) = &reference {
-                    // An image's own digest is an ordinary tag, which is exported only if it is selected.
+                    // A tag named after the image's own digest is an ordinary tag, and is exported only if selected.
                     if !selected.contains(&reference) && Subject::of_tag(tag, &digest).is_none() {
                         continue;
                     }
@@ -123,7 +123,7 @@ impl Discovery {
     }
 }
 
-/// A manifest, with its order, and its children and referrers.
+/// Fetches a manifest with its push order, children and referrers.
 async fn manifest_and_related(
     registry: &Registry,
     repo: &RepoName,

@@ -1,4 +1,4 @@
-//! Brings one file from the registry into the layout, unless it is there.
+//! Downloads a file from the registry into the layout, unless it already exists.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::cli::failure::Failure;
 use crate::cli::transfer::download_file;
 use crate::image_layout::{Blob, LayoutWriter, PartialBlob};
 
-/// From where, and to where.
+/// The source and destination of downloads.
 pub struct Download<'a> {
     /// The source.
     pub registry: &'a Registry,
@@ -18,7 +18,7 @@ pub struct Download<'a> {
 }
 
 impl Download<'_> {
-    /// Copies a blob, and returns how many bytes that took. None if the layout had it.
+    /// Copies a blob and returns the bytes transferred, or `None` if the layout already had it.
     pub async fn blob(
         &self,
         repo: &RepoName,
@@ -43,7 +43,7 @@ impl Download<'_> {
         Ok(copied)
     }
 
-    /// Copies a manifest. It is asked for again, since the bytes of all manifests might not fit into memory.
+    /// Copies a manifest. It is fetched again, since all manifests together might not fit in memory.
     pub async fn manifest(&self, repo: &RepoName, file: Blob) -> Result<(), Failure> {
         let deleted = || Failure::Failed(format!("{repo}@{} was deleted during the export", file.digest));
         let fetch_rest = async |partial: &mut PartialBlob| {

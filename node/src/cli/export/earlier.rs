@@ -12,7 +12,7 @@ use crate::cli::transfer::concurrently;
 use crate::cli::transfer::contents::Repositories;
 use crate::image_layout::{Entry, Layout, Name};
 
-/// The `earlier` entries that the export of `found` neither replaces nor finds deleted.
+/// Returns the `earlier` entries that this export neither replaces nor finds deleted.
 pub async fn still_valid(
     registry: &Registry,
     files: &Layout,
@@ -24,7 +24,7 @@ pub async fn still_valid(
         .iter()
         .flat_map(|(repo, contents)| contents.manifests.keys().map(move |digest| (repo, Subject::of(digest))))
         .collect();
-    // The export has looked for all attachments beside an exported manifest.
+    // The export has searched for all attachments in the same repository as an exported manifest.
     let is_superseded = |(name, entry): &(Name, Entry)| {
         let repo = name.repo.as_ref().filter(|repo| found.contains_key(*repo));
         is_replaced(name, entry, selection, found)
@@ -34,7 +34,7 @@ pub async fn still_valid(
                     .is_some_and(|subject| exported.contains(&(repo, subject)))
             })
     };
-    // One in another repository may have been missed only because this login cannot pull from there.
+    // An attachment in another repository may have been missed only because this login cannot pull from there.
     let mut detached = files.detached_attachments(earlier);
     let missed = found.values().flat_map(|contents| contents.manifests.keys()).flat_map(|subject| {
         detached.remove(&Subject::of(subject)).into_iter().flatten().map(|at| (at, *subject))
@@ -61,8 +61,8 @@ pub async fn still_valid(
     Ok(valid.map(|(_, one)| updated(one)).collect())
 }
 
-/// Whether the entry's repository still has it, and no copy of its `subject`. Earlier versions also exported the
-/// attachments of other copies.
+/// Returns whether the entry's repository still contains it, and no copy of its `subject`. Earlier versions
+/// also exported the attachments of other copies.
 async fn is_still_detached(
     registry: &Registry,
     (name, entry): &(Name, Entry),
@@ -75,8 +75,8 @@ async fn is_still_detached(
         && registry.resolve(repo, &Reference::Digest(subject)).await?.is_none())
 }
 
-/// Whether this export takes the place of an earlier entry. A whole repository replaces all of its tags, so that
-/// deleted ones do not travel.
+/// Returns whether this export replaces an earlier entry. Exporting a whole repository replaces all its tags,
+/// so that deleted tags are dropped.
 fn is_replaced(name: &Name, entry: &Entry, selection: &Selection, found: &Repositories) -> bool {
     let Some((repo, contents)) = name.repo.as_ref().and_then(|repo| found.get_key_value(repo)) else {
         return false;

@@ -1,4 +1,4 @@
-//! `trow export --list`: the blobs that nobody needs to carry here.
+//! `trow export --list`: lists this registry's blobs, so that an export from another can exclude them.
 
 use std::fmt;
 use std::path::Path;
@@ -12,7 +12,7 @@ use crate::cli::transfer::report::Amount;
 use crate::cli::transfer::{concurrently, progress};
 use crate::image_layout::BlobList;
 
-/// What is on the list.
+/// The totals of the list.
 #[derive(Serialize)]
 pub struct Summary {
     listed: Amount,
@@ -28,7 +28,7 @@ impl fmt::Display for Summary {
     }
 }
 
-/// Writes the list. Each blob is asked for, so that one that was lost is carried again.
+/// Writes the list. Each blob is checked, so that a lost blob is transferred again.
 pub async fn write(registry: &Registry, found: &Repositories, file: &Path) -> Result<Summary, Failure> {
     let (mut list, mut listed) = (BlobList::default(), Amount::default());
     for (repo, contents) in found {

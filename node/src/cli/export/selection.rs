@@ -1,4 +1,4 @@
-//! What the user wants exported, and whether all of it was found.
+//! The images selected for export, and the check that all of them were found.
 
 use std::str::FromStr;
 
@@ -12,7 +12,7 @@ use crate::cli::transfer::contents::Repositories;
 pub struct Selector {
     /// The repository.
     pub repo: RepoName,
-    /// None for all tags.
+    /// The tag or digest. `None` selects all tags.
     pub reference: Option<Reference>,
 }
 
@@ -35,16 +35,16 @@ impl FromStr for Selector {
     }
 }
 
-/// Everything that is to be exported.
+/// The images to export.
 pub enum Selection {
     /// All tags of all repositories.
     All,
-    /// What these name.
+    /// The images that these selectors match.
     Named(Vec<Selector>),
 }
 
 impl Selection {
-    /// Whether `repo`, or anything in it, is selected.
+    /// Returns whether `repo`, or anything in it, is selected.
     pub fn names(&self, repo: &RepoName) -> bool {
         match self {
             Selection::All => true,
@@ -52,7 +52,7 @@ impl Selection {
         }
     }
 
-    /// Whether all tags of `repo` are wanted.
+    /// Returns whether all tags of `repo` are selected.
     pub fn has_whole(&self, repo: &RepoName) -> bool {
         match self {
             Selection::All => true,
@@ -62,7 +62,8 @@ impl Selection {
         }
     }
 
-    /// Refuses names that lead nowhere, and indexes that lack a manifest. `found` has a key for each named repository.
+    /// Rejects selectors that match nothing, and indexes with a missing child. `found` must have a key for each
+    /// selected repository.
     pub fn check_complete(&self, found: &Repositories) -> Result<(), Failure> {
         let mut problems = match self {
             Selection::All => Vec::new(),

@@ -1,4 +1,4 @@
-//! Fills the layout: manifests, the blobs that the other side lacks, and at last the index.
+//! Writes the layout: the manifests, the blobs that the destination lacks, and finally the index.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,7 +18,7 @@ use crate::cli::transfer::report::Amount;
 use crate::cli::transfer::{concurrently, progress};
 use crate::image_layout::{BlobList, Entry, Layout, LayoutWriter};
 
-/// What this run did.
+/// The totals of this run.
 #[derive(Serialize)]
 pub struct Summary {
     copied: Amount,
@@ -31,7 +31,7 @@ impl fmt::Display for Summary {
     }
 }
 
-/// Writes what was `found`, and finishes the layout.
+/// Writes the contents in `found`, and finishes the layout.
 pub async fn layout(
     registry: &Registry,
     writer: LayoutWriter,
@@ -45,7 +45,7 @@ pub async fn layout(
         manifests.extend(contents.manifests.values().map(|manifest| (manifest.file, repo)));
         blobs.extend(contents.blobs.iter().map(|blob| (*blob, repo)));
     }
-    // A file that is there travels anyway, so it has to be checked.
+    // An existing file is transferred with the layout anyway, so it must be verified.
     let (left_out, blobs): (BTreeMap<_, _>, _) = blobs
         .into_iter()
         .partition(|(blob, _)| without.0.contains_key(&blob.digest) && !writer.has_file(*blob));
@@ -70,7 +70,7 @@ pub async fn layout(
     })
 }
 
-/// An entry for each tag, and for each manifest to which neither a tag nor an index leads.
+/// Returns an index entry for each tag, and for each manifest that no tag or index references.
 fn entries(repo: &RepoName, contents: &Contents) -> Vec<Entry> {
     let mut reached = contents.children();
     reached.extend(contents.tags.values());

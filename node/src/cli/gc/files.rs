@@ -17,7 +17,7 @@ const POLL: Duration = Duration::from_millis(500);
 
 const OLD_SERVER: &str = "the server runs an older version, which does not report the files on the nodes";
 
-/// Has all nodes delete their unknown files, and adds them to `deleted`. Returns the last reports.
+/// Deletes the unknown files on all nodes, and adds them to `deleted`. Returns the latest reports.
 pub(super) fn delete_unknown(
     common: &Common,
     deleted: &mut DeletedFiles,
@@ -37,8 +37,8 @@ pub(super) fn delete_unknown(
     }
 }
 
-/// Waits a while for the reachable nodes to delete the files of collected blobs, and returns their latest reports.
-/// `is_outdated` says that blobs were collected after the reports in `nodes`.
+/// Waits briefly for the reachable nodes to delete the files of collected blobs. Returns their latest reports.
+/// `is_outdated` means that blobs were collected after the reports in `nodes`.
 pub(super) fn wait_for_deletion(
     common: &Common,
     mut nodes: Vec<MemberFiles>,
@@ -50,14 +50,14 @@ pub(super) fn wait_for_deletion(
         std::thread::sleep(POLL);
         match common.ask(Method::GET, "gc/files") {
             Ok(latest) => nodes = latest,
-            // The collection is committed, so this is no failure of the command. But nothing is known about the files.
+            // The collection is committed, so the command has not failed. Only the state of the files is unknown.
             Err(_) => nodes.iter_mut().for_each(|node| node.files = None),
         }
     }
     nodes
 }
 
-/// Whether every node has confirmed that it has no file of a collected blob.
+/// Returns whether every node has confirmed that it has no file of a collected blob.
 pub(super) fn are_deleted(nodes: &[MemberFiles]) -> bool {
     let is_done = |files: &FilesReport| files.complete && files.pending.files == 0 && !files.keeps_collected;
     !nodes.is_empty() && nodes.iter().all(|node| node.files.as_ref().is_some_and(is_done))
@@ -70,12 +70,12 @@ pub(super) fn total(nodes: &[MemberFiles], count: impl Fn(&FilesReport) -> FileC
     total
 }
 
-/// For example `3 unknown files (1.2 MiB)`.
+/// Formats a count, such as `3 unknown files (1.2 MiB)`.
 pub(super) fn describe(count: FileCount, kind: &str) -> String {
     format!("{} ({})", counted(count.files, &format!("{kind} file")), human_bytes(count.bytes))
 }
 
-/// The lines that say what `--now` deleted.
+/// Formats the files that `--now` deleted.
 pub(super) fn deleted(DeletedFiles { unknown, quarantined, uploads }: DeletedFiles) -> Vec<String> {
     let mut lines = vec![format!("deleted {}", describe(unknown, "unknown"))];
     lines
@@ -84,7 +84,7 @@ pub(super) fn deleted(DeletedFiles { unknown, quarantined, uploads }: DeletedFil
     lines
 }
 
-/// The section of `trow gc status`.
+/// Formats the files section of `trow gc status`.
 pub(super) fn status(nodes: &[MemberFiles]) -> String {
     if nodes.is_empty() {
         return OLD_SERVER.to_owned();
@@ -108,7 +108,7 @@ pub(super) fn status(nodes: &[MemberFiles]) -> String {
     lines.join("\n")
 }
 
-/// One line for everything that is not finished or not known.
+/// Returns one line for each unfinished or unknown item.
 pub(super) fn remaining(nodes: &[MemberFiles]) -> Vec<String> {
     let mut lines = Vec::from_iter(nodes.is_empty().then(|| OLD_SERVER.to_owned()));
     for MemberFiles { name, files, too_old, .. } in nodes {

@@ -12,7 +12,7 @@ use crate::cli::transfer::contents::Repositories;
 use crate::cli::transfer::{concurrently, in_background, progress, refuse};
 use crate::image_layout::{Blob, Layout, LayoutError};
 
-/// Removes the repositories that `--only` does not name and that the login may not push to.
+/// Removes the repositories that `--only` does not select and that the login may not push to.
 pub async fn skip_denied_attachments(
     registry: &Registry,
     naming: &Naming,
@@ -33,8 +33,8 @@ pub async fn skip_denied_attachments(
     Ok(())
 }
 
-/// Checks that every blob is intact in the layout, or already in the registry.
-/// It goes on after a wrong one, so that one more trip across the gap is enough.
+/// Checks that every blob is intact in the layout, or already in the registry. Reports all bad blobs, so that
+/// one more transfer across the air gap is enough.
 pub async fn blobs(registry: &Registry, layout: &Layout, plan: &Repositories) -> Result<(), Failure> {
     let left_out = layout.left_out()?.0;
     let mut needed: BTreeMap<Blob, Vec<&RepoName>> = BTreeMap::new();
@@ -53,7 +53,7 @@ pub async fn blobs(registry: &Registry, layout: &Layout, plan: &Repositories) ->
         };
         bar.dec_length(blob.size);
         let listed_in = left_out.get(&blob.digest);
-        // What is only cached is not mounted, and asking for it would ask another registry.
+        // Cached blobs cannot be mounted, and checking for one would query the upstream registry.
         for repo in listed_in.into_iter().chain(repos).filter(|repo| !repo.is_cached()) {
             if registry.has_blob(repo, blob).await? {
                 return Ok(None);

@@ -29,13 +29,13 @@ pub struct Naming {
 }
 
 impl Naming {
-    /// Whether a repository of the plan is in it only because it stores attachments of a selected one.
+    /// Returns whether `repo` is in the plan only because it stores attachments of a selected repository.
     pub fn is_implied(&self, repo: &RepoName) -> bool {
         self.into.is_none() && !self.only.is_empty() && !self.only.contains(repo)
     }
 }
 
-/// What is to be pushed.
+/// Reads the layout and returns the contents to push.
 pub fn read(layout: &Layout, naming: &Naming) -> Result<Repositories, Failure> {
     let (mut plan, mut unplaced, mut unselected) = (Repositories::new(), Vec::new(), Vec::new());
     for (Name { repo, tag }, entry) in layout.entries()? {
@@ -86,7 +86,7 @@ pub fn read(layout: &Layout, naming: &Naming) -> Result<Repositories, Failure> {
     }
 }
 
-/// Adds an entry with all that it lists.
+/// Adds an entry and its child manifests.
 fn add(layout: &Layout, contents: &mut Contents, tag: Option<Tag>, entry: &Entry) -> Result<(), Failure> {
     let digest = entry.file().digest;
     if let Some(order) = entry.order() {
@@ -105,7 +105,7 @@ fn add(layout: &Layout, contents: &mut Contents, tag: Option<Tag>, entry: &Entry
     }
     let mut unread = vec![(entry.file(), Some(entry.media_type.as_str()))];
     while let Some((file, media_type)) = unread.pop() {
-        // With another size it is read again, and refused.
+        // A manifest listed with a different size is read again, and rejected.
         if contents.manifests.get(&file.digest).is_none_or(|known| known.file != file) {
             let manifest = layout.manifest(file, media_type)?;
             unread.extend(manifest.children.iter().map(|child| (*child, None)));
@@ -141,7 +141,7 @@ fn add_detached_attachments(
     Ok(())
 }
 
-/// Foreign layers are pushed if the layout's writer had them. [`add`] has removed those that their repository lacked.
+/// Adds the foreign layers that the exporter had. [`add`] has removed those that their repository lacked.
 fn add_foreign_layers(layout: &Layout, plan: &mut Repositories) -> Result<(), Failure> {
     let left_out = layout.left_out()?.0;
     let is_carried = |digest: &Digest| layout.path(digest).exists() || left_out.contains_key(digest);
@@ -152,7 +152,8 @@ fn add_foreign_layers(layout: &Layout, plan: &mut Repositories) -> Result<(), Fa
     Ok(())
 }
 
-/// oras lists referrers and the children of indexes without a name. They go where their subject or index goes.
+/// Assigns unnamed entries to the repository of their subject or index. oras lists referrers and child
+/// manifests without a name.
 fn place_by_relation(
     layout: &Layout,
     plan: &mut Repositories,
@@ -178,7 +179,7 @@ fn place_by_relation(
     Ok(())
 }
 
-/// The layout's only repository with images. The attachments that were stored in other repositories join it.
+/// Returns the layout's only repository with images, merged with the attachments from other repositories.
 fn only_repository(plan: Repositories) -> Result<Contents, Failure> {
     let names = plan.keys().map(RepoName::as_str).collect::<Vec<_>>().join(", ");
     let (with_images, others): (Vec<_>, _) =
@@ -212,7 +213,7 @@ fn only_repository(plan: Repositories) -> Result<Contents, Failure> {
     Ok(all)
 }
 
-/// Gives `tag`, instead of its own, to the one manifest that is neither part of another nor attached to one.
+/// Replaces the tags of the only top-level image with `tag`.
 fn tag_only_image(contents: &mut Contents, tag: &Tag) -> Result<(), Failure> {
     let images = contents.images();
     let [image] = images[..] else {

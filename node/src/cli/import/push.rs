@@ -1,4 +1,4 @@
-//! Pushes what the registry lacks: the blobs and manifests of each repository, and then the tags of all.
+//! Pushes the missing blobs and manifests of each repository, then the tags of all repositories.
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ use crate::cli::transfer::report::Amount;
 use crate::cli::transfer::{concurrently, progress};
 use crate::image_layout::{Layout, Manifest};
 
-/// What this run did.
+/// The totals of this run.
 #[derive(Default, Serialize)]
 pub struct Summary {
     copied: Amount,
@@ -41,7 +41,7 @@ impl fmt::Display for Summary {
     }
 }
 
-/// Pushes a plan that was checked.
+/// Pushes a checked plan.
 pub async fn everything(
     registry: &Registry,
     layout: &Layout,
@@ -54,7 +54,7 @@ pub async fn everything(
         summary.copied.extend(push.blobs().await?);
         push.manifests().await?;
     }
-    // Signatures first, or a policy that requires them would deny an image whose tag has just come.
+    // Tag signatures first, or a policy that requires them would deny a newly tagged image.
     for attachments in [true, false] {
         for push in pushes.clone() {
             summary.tags_set.extend(push.tags(attachments).await?);
@@ -64,8 +64,8 @@ pub async fn everything(
     Ok(summary)
 }
 
-/// The order shared by everything whose order is unknown. It depends only on the content, so a resumed import ties with
-/// its first run.
+/// Returns the push order shared by all content whose order is unknown. It depends only on the content, so a
+/// resumed import ties with its first run.
 fn batch(contents: &Contents) -> SourceOrder {
     let tags = contents.tags.iter().map(|(tag, digest)| format!("{tag}@{digest}\n"));
     let names: String = tags.chain(contents.manifests.keys().map(Digest::to_string)).collect();
@@ -82,7 +82,7 @@ struct Push<'a> {
 }
 
 impl Push<'_> {
-    /// Returns the sizes of those that had to be sent.
+    /// Pushes the missing blobs, and returns the sizes of those that were uploaded.
     async fn blobs(&self) -> Result<Vec<u64>, Failure> {
         let bar = progress::of_bytes(&format!("blobs of {}", self.repo), &self.contents.blobs);
         let sizes = concurrently(self.contents.blobs.iter().copied(), async |blob| {
@@ -111,14 +111,14 @@ impl Push<'_> {
         Ok(())
     }
 
-    /// Sets the tags of attachments, or all others.
+    /// Sets either the attachment tags or all other tags.
     async fn tags(&self, attachments: bool) -> Result<Vec<TagChange>, Failure> {
         let is_due = |(tag, digest): &(&Tag, &Digest)| Subject::of_tag(tag, digest).is_some() == attachments;
         let mut due: Vec<_> = self.contents.tags.iter().filter(is_due).collect();
         due.sort_by_cached_key(|(tag, _)| self.order(&Reference::Tag((*tag).clone())));
         let bar = progress::of_count(&format!("tags of {}", self.repo), due.len());
         let (mut due, mut changes) = (bar.wrap_iter(due.into_iter()), Vec::new());
-        // A registry below feature level 10 ignores the stated order. It gets the tags one by one, oldest first.
+        // A registry below feature level 10 ignores the push order, so send it the tags one by one, oldest first.
         for (tag, digest) in due.by_ref() {
             let Some((change, keeps_order)) = self.tag(tag, *digest).await? else { continue };
             changes.push(change);

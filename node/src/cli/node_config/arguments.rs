@@ -6,10 +6,10 @@ use std::str::FromStr;
 use reqwest::Url;
 use trow_api_spec::Host;
 
-/// A node of Trow, as the runtime reaches it.
+/// The address of a Trow node, as seen by the runtime.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Mirror {
-    /// `host:port`, or `host` alone with the scheme's own port.
+    /// `host:port`, or just `host` for the scheme's default port.
     pub(super) address: String,
     pub(super) tls: bool,
 }
@@ -29,7 +29,8 @@ impl FromStr for Mirror {
     }
 }
 
-/// Reads `http://fd00::1:30500` as an IPv6 address and a port. Kubernetes fills in a machine's address without brackets.
+/// Parses `http://fd00::1:30500` as an IPv6 address and port. Kubernetes substitutes a node's address
+/// without brackets.
 fn with_brackets(text: &str) -> Option<Url> {
     let (scheme, address) = text.split_once("://")?;
     let (host, port) = address.rsplit_once(':')?;
@@ -45,13 +46,13 @@ impl fmt::Display for Mirror {
 /// A registry to pull through the mirrors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Upstream {
-    /// This one.
+    /// A specific registry.
     Named {
         host: Host,
-        /// It speaks plain HTTP.
+        /// Whether the registry uses plain HTTP.
         plain: bool,
     },
-    /// All that are not named.
+    /// All registries that are not listed explicitly.
     Default,
 }
 

@@ -1,4 +1,4 @@
-//! The files that are made for a machine.
+//! The generated configuration files.
 
 use std::path::PathBuf;
 
@@ -6,19 +6,19 @@ use trow_api_spec::Host;
 
 use super::arguments::{Mirror, Upstream};
 
-/// The beginning of every file that can have comments. By it the command recognizes its own files.
+/// The prefix of every file that supports comments, by which the command recognizes its own files.
 pub(super) const MARK: &str = "# Made by `trow node-config`";
-/// What follows it in a file that a DaemonSet looks after, before the DaemonSet's name and a comma.
+/// The text between [`MARK`] and the DaemonSet's name in a file that a DaemonSet manages.
 const FOR: &str = " for DaemonSet ";
 
-/// What goes into the files.
+/// The inputs to the generated files.
 #[derive(Debug)]
 pub(super) struct Settings {
     pub(super) mirrors: Vec<Mirror>,
     pub(super) upstreams: Vec<Upstream>,
-    /// The names of the mirrors themselves: nobody else has the images below them.
+    /// The host names of Trow itself, whose images have no upstream registry.
     pub(super) own: Vec<Host>,
-    /// PEM.
+    /// The CA certificate in PEM format.
     pub(super) ca: Option<String>,
     /// The value of the `Authorization` header.
     pub(super) authorization: Option<String>,
@@ -26,21 +26,21 @@ pub(super) struct Settings {
     pub(super) heading: String,
 }
 
-/// A file for the machine.
+/// A generated file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ConfigFile {
     /// Relative to the runtime's directory.
     pub(super) path: PathBuf,
     pub(super) content: String,
-    /// It holds credentials, so only its owner may read it.
+    /// Whether the file contains credentials, so that only its owner may read it.
     pub(super) secret: bool,
     pub(super) existing: Existing,
 }
 
-/// What to do with a file that is there already, without `--force`.
+/// How to handle an existing file without `--force`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Existing {
-    /// Overwrite it only if it begins with [`MARK`], and no other DaemonSet looks after it.
+    /// Overwrite it only if it starts with [`MARK`] and no other DaemonSet manages it.
     ReplaceOwn,
     /// Overwrite it: no other program uses this name.
     Replace,
@@ -54,7 +54,7 @@ impl ConfigFile {
     }
 }
 
-/// The first line of a file. `keeper` is the DaemonSet that looks after it, if there is one.
+/// Returns the first line of a file. `keeper` is the DaemonSet that manages it, if any.
 pub(super) fn heading(keeper: Option<&str>) -> String {
     match keeper {
         None => format!("{MARK}, which overwrites this file on its next run.\n"),
@@ -62,7 +62,7 @@ pub(super) fn heading(keeper: Option<&str>) -> String {
     }
 }
 
-/// The DaemonSet that looks after a file with this content.
+/// Returns the DaemonSet that manages a file with this content.
 pub(super) fn keeper(content: &str) -> Option<&str> {
     let rest = content.strip_prefix(MARK)?.strip_prefix(FOR)?;
     rest.split_once(',').map(|(name, _)| name)

@@ -1,6 +1,6 @@
-//! containerd: a directory with a `hosts.toml` for each upstream.
+//! containerd: a directory with a `hosts.toml` for each upstream registry.
 //!
-//! Always holds: containerd falls back to the upstream itself when no mirror has the image. Nothing is pushed to a mirror.
+//! containerd falls back to the upstream registry if no mirror has the image. Nothing is pushed to a mirror.
 
 use std::fmt::Write as _;
 
@@ -9,7 +9,8 @@ use super::config_file::{ConfigFile, Existing, Settings};
 
 pub(super) const DIRECTORY: &str = "/etc/containerd/certs.d";
 
-/// These name no path: `--write` can be any directory, and in a Pod it differs from the path on the host.
+/// The manual steps. They name no path, because `--write` can be any directory, and in a Pod it differs from
+/// the host path.
 pub(super) const TO_DO: [&str; 4] = [
     "containerd reads these files on every pull, so no restart is needed",
     "config_path in containerd's config.toml must list only the host's directory for these files: with containerd 2's \
@@ -22,13 +23,13 @@ pub(super) const TO_DO: [&str; 4] = [
 
 /// The file that containerd reads in the directory of each registry.
 pub(super) const HOSTS: &str = "hosts.toml";
-/// The copy of the CA, beside the `hosts.toml` that names it.
+/// The CA file, next to the `hosts.toml` that references it.
 pub(super) const CA: &str = "trow-ca.crt";
-/// After this time containerd gives up on a node whose machine does not answer, and tries the next one. Each request of a
-/// pull waits for so long, so it is short where the registry itself has the image, too. Versions before 2.1 do not know the
-/// key and wait for 30 s.
+/// The time after which containerd gives up on an unreachable mirror and tries the next. Every request of a
+/// pull waits this long, so it is short when the upstream registry is a fallback. Versions before 2.1 ignore
+/// the key and wait 30 s.
 const DIAL: &str = "200ms";
-/// The same for images that are in Trow alone.
+/// The dial timeout for images that exist only in Trow.
 const DIAL_OWN: &str = "1s";
 
 pub(super) fn files(settings: &Settings) -> Vec<ConfigFile> {
@@ -37,7 +38,7 @@ pub(super) fn files(settings: &Settings) -> Vec<ConfigFile> {
     upstreams.chain(own).flat_map(|(dir, text)| in_directory(&dir, text, settings)).collect()
 }
 
-/// The directory of an upstream, and its `hosts.toml`.
+/// Returns the directory name and `hosts.toml` of an upstream registry.
 fn upstream_hosts(upstream: &Upstream, settings: &Settings) -> (String, String) {
     let (dir, server) = match upstream {
         Upstream::Default => ("_default".to_owned(), None),
@@ -64,8 +65,8 @@ fn upstream_hosts(upstream: &Upstream, settings: &Settings) -> (String, String) 
     (dir, text)
 }
 
-/// The `hosts.toml` for images that are in Trow alone. Without a server of its own containerd would look for one by the name of
-/// the image, and report that it does not find it.
+/// Returns the `hosts.toml` for images that exist only in Trow. Without a `server`, containerd would try to
+/// resolve the image's host name and report that failure.
 fn own_hosts(settings: &Settings) -> String {
     let mut text = format!("{}# These images exist only in Trow.\n", settings.heading);
     if let Some(mirror) = settings.mirrors.first() {
@@ -90,7 +91,7 @@ fn in_directory(dir: &str, text: String, settings: &Settings) -> Vec<ConfigFile>
     };
     let ca = settings.ca.as_ref().filter(|_| settings.mirrors.iter().any(|mirror| mirror.tls));
     let ca = ca.map(|pem| ConfigFile::new(format!("{dir}/{CA}"), pem.clone(), Existing::Replace));
-    // The CA first, since hosts.toml names it.
+    // Write the CA first, since hosts.toml references it.
     ca.into_iter().chain([hosts]).collect()
 }
 
@@ -109,7 +110,7 @@ fn host(text: &mut String, mirror: &Mirror, settings: &Settings, dial: &str) {
     }
 }
 
-/// As a TOML string.
+/// Quotes `text` as a TOML string.
 fn quoted(text: &str) -> String {
     toml::Value::String(text.to_owned()).to_string()
 }

@@ -1,7 +1,7 @@
-//! CRI-O, podman and skopeo: one file that is read beside `registries.conf`.
+//! CRI-O, podman and skopeo: one drop-in file for `registries.conf`.
 //!
-//! The registry itself stays the last resort. These programs do not tell a mirror which registry they mean, so the
-//! mirror's path names it.
+//! The upstream registry remains the last fallback. These programs do not tell a mirror which registry a
+//! request is for, so the mirror's path identifies it.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -57,7 +57,7 @@ pub(super) fn files(settings: &Settings) -> Result<Vec<ConfigFile>, String> {
     Ok(cas(settings).chain([conf]).collect())
 }
 
-/// Images that are in Trow alone: the last mirror stands in the place of the registry, after the others.
+/// Adds a host whose images exist only in Trow. The last mirror acts as the registry, after the others.
 fn own(text: &mut String, host: &Host, mirrors: &[Mirror]) {
     let Some((last, others)) = mirrors.split_last() else { return };
     let insecure = |mirror: &Mirror| if mirror.tls { "" } else { "insecure = true\n" };
@@ -73,7 +73,7 @@ fn own(text: &mut String, host: &Host, mirrors: &[Mirror]) {
     }
 }
 
-/// A copy of the CA for each mirror with TLS. Docker looks for it in the same places.
+/// Returns a CA file for each TLS mirror. Docker uses the same locations.
 pub(super) fn cas(settings: &Settings) -> impl Iterator<Item = ConfigFile> {
     let ca_of = |address: &str, pem: &String| {
         ConfigFile::new(

@@ -1,6 +1,6 @@
-//! Docker: two keys of `daemon.json`, and the mirrors' CA where each version looks for it.
+//! Docker: two keys in `daemon.json`, and the mirrors' CA in the locations that each version uses.
 //!
-//! Docker has mirrors only for docker.io. The other keys of the file are kept.
+//! Docker supports mirrors only for docker.io. The other keys in the file are kept.
 
 use serde_json::{Value, json};
 
@@ -8,7 +8,7 @@ use super::config_file::{ConfigFile, Existing, Settings};
 use super::containers::cas;
 
 pub(super) const DIRECTORY: &str = "/etc/docker";
-/// It may hold settings that have nothing to do with Trow.
+/// Docker's configuration file, which may contain unrelated settings.
 pub(super) const FILE: &str = "daemon.json";
 /// Where Docker 28 and newer look for the CA of every mirror of docker.io when they build images or use containerd's
 /// image store. In other cases, and in older versions, Docker looks under the mirror's own name.
@@ -33,7 +33,7 @@ pub(super) fn files(settings: &Settings) -> Result<Vec<ConfigFile>, String> {
     if !settings.upstreams.iter().all(|upstream| upstream.is_docker()) {
         return Err("--upstream: Docker supports mirrors only for docker.io".to_owned());
     }
-    // With its classic image stores Docker does not send the registry's name otherwise.
+    // With its classic image stores, Docker does not otherwise send the registry's name.
     let mirrors: Vec<String> =
         settings.mirrors.iter().map(|mirror| format!("{mirror}/f/docker.io")).collect();
     let plain = settings.mirrors.iter().filter(|mirror| !mirror.tls);
@@ -48,11 +48,10 @@ pub(super) fn files(settings: &Settings) -> Result<Vec<ConfigFile>, String> {
     Ok(cas.into_iter().chain(of_all).chain([settings]).collect())
 }
 
-/// Adds `ours` to the settings of an existing file: our mirrors replace the old ones, the insecure registries are those
-/// of both.
+/// Merges `ours` into an existing file. Mirrors are replaced, and insecure registries are combined.
 ///
 /// # Errors
-/// One of them is no JSON object.
+/// Fails if either is not a JSON object.
 pub(super) fn merged(there: &str, ours: &str) -> Result<String, String> {
     let read = |text: &str| match serde_json::from_str(text) {
         Ok(Value::Object(object)) => Ok(object),

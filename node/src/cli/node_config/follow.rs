@@ -1,7 +1,7 @@
-//! `--follow`: the program of a DaemonSet that looks after the files of its machine.
+//! `--follow`: runs in a DaemonSet and keeps the files on its Kubernetes node up to date.
 //!
-//! Always holds: files that somebody else made stay as they are. Its own stay when the program only restarts, and go
-//! when its DaemonSet is gone.
+//! Unmanaged files are never changed. Managed files are kept across a restart, and removed when the DaemonSet
+//! is deleted.
 
 mod containerd_config;
 mod own_files;
@@ -19,21 +19,21 @@ use super::write::{self, Foreign};
 use crate::cli::failure::Failure;
 use crate::kubernetes::OwnDaemonSet;
 
-/// How often it looks whether the files are still as they should be.
+/// The interval at which the files are reconciled.
 const LOOK: Duration = Duration::from_secs(60);
 
-/// What is looked after.
+/// The files to keep up to date.
 pub(super) struct Follow {
     /// The runtime's directory.
     pub(super) dir: PathBuf,
     pub(super) files: Vec<ConfigFile>,
     /// containerd's `config.toml`, which is only read.
     pub(super) containerd_config: Option<PathBuf>,
-    /// Without it the files stay at the end.
+    /// The DaemonSet that runs this command. If `None`, the files are kept on exit.
     pub(super) daemonset: Option<OwnDaemonSet>,
 }
 
-/// What was logged already, and is not repeated each minute.
+/// The warnings already logged, so that they are not repeated every minute.
 #[derive(Default)]
 struct Said {
     foreign: BTreeSet<PathBuf>,
@@ -41,7 +41,7 @@ struct Said {
 }
 
 impl Follow {
-    /// Looks after the files until SIGTERM or SIGINT.
+    /// Reconciles the files until SIGTERM or SIGINT.
     pub(super) async fn run(self) -> Result<(), Failure> {
         let catch = |kind| signal(kind).map_err(|error| Failure::Failed(format!("catch signals: {error}")));
         let (mut term, mut int) = (catch(SignalKind::terminate())?, catch(SignalKind::interrupt())?);
@@ -58,7 +58,7 @@ impl Follow {
         let mut end = std::pin::pin!(end);
         let mut said = Said::default();
         self.remove_former();
-        // What is wrong at the start is mostly the command, and somebody should see it.
+        // A failure at startup usually means wrong arguments, so exit to make it visible.
         self.look(&mut said).map_err(Failure::Failed)?;
         loop {
             tokio::select! {
@@ -73,7 +73,7 @@ impl Follow {
         Ok(())
     }
 
-    /// Writes what is missing or was changed, and names what somebody else made.
+    /// Writes missing or modified files, and warns about unmanaged ones.
     fn look(&self, said: &mut Said) -> Result<(), String> {
         let written = write::all(&self.dir, self.files.clone(), Foreign::Keep)?;
         for file in written.files.iter().filter(|file| file.changed) {
@@ -91,7 +91,7 @@ impl Follow {
         Ok(())
     }
 
-    /// Takes away what the same DaemonSet wrote with other settings.
+    /// Removes the files that this DaemonSet wrote with earlier settings.
     fn remove_former(&self) {
         let Some(daemonset) = &self.daemonset else { return };
         let kept = self.files.iter().map(|file| self.dir.join(&file.path)).collect();

@@ -1,7 +1,7 @@
-//! Writes the files to where the runtime looks for them, and takes them away again.
+//! Writes the generated files to the runtime's directory.
 //!
-//! Always holds: without `--force` no file that somebody else made is changed, and if there is one nothing is written at
-//! all, or nothing beside it with `--keep-foreign`. Every file is replaced as a whole.
+//! Without `--force`, no unmanaged file is changed. If one exists, nothing is written, or with
+//! `--keep-unmanaged` nothing in its directory. Every file is replaced atomically.
 
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind, Write as _};
@@ -13,7 +13,7 @@ use tempfile::NamedTempFile;
 use super::config_file::{ConfigFile, Existing, MARK, keeper};
 use super::docker;
 
-/// What to do about files that somebody else made.
+/// How to handle files that this command did not create.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Foreign {
     /// Write nothing at all.
@@ -23,15 +23,15 @@ pub(super) enum Foreign {
     Overwrite,
 }
 
-/// The machine's files after [`all`].
+/// The result of [`all`].
 #[derive(Debug, Default)]
 pub(super) struct Written {
     pub(super) files: Vec<WrittenFile>,
-    /// Files that somebody else made and that were left alone.
+    /// The unmanaged files that were skipped.
     pub(super) foreign: Vec<PathBuf>,
 }
 
-/// One of them.
+/// A managed file after the write.
 #[derive(Debug)]
 pub(super) struct WrittenFile {
     pub(super) path: PathBuf,
@@ -40,10 +40,10 @@ pub(super) struct WrittenFile {
     pub(super) changed: bool,
 }
 
-/// Writes `files` below `dir`, except those that are there already with the right content.
+/// Writes `files` under `dir`, except those that are already up to date.
 ///
 /// # Errors
-/// Some files were made by somebody else and count, or the disk fails.
+/// Fails on an I/O error, or if there are unmanaged files and `foreign` is [`Unmanaged::Fail`].
 pub(super) fn all(dir: &Path, files: Vec<ConfigFile>, foreign: Foreign) -> Result<Written, String> {
     let (mut planned, mut others) = (Vec::new(), Vec::new());
     for file in files {
@@ -52,7 +52,7 @@ pub(super) fn all(dir: &Path, files: Vec<ConfigFile>, foreign: Foreign) -> Resul
         let there = match fs::read_to_string(&path) {
             Ok(text) => Some(text),
             Err(error) if error.kind() == ErrorKind::NotFound => None,
-            // It is not text, so somebody else made it.
+            // A file that is not text is unmanaged.
             Err(error) if error.kind() == ErrorKind::InvalidData && foreign == Foreign::Overwrite => None,
             Err(error) if error.kind() == ErrorKind::InvalidData && foreign == Foreign::Keep => {
                 others.push(path);
@@ -84,7 +84,7 @@ pub(super) fn all(dir: &Path, files: Vec<ConfigFile>, foreign: Foreign) -> Resul
             others.join(", ")
         ));
     }
-    // A CA beside somebody else's file would be for nothing.
+    // A CA next to an unmanaged file would be unused.
     planned.retain(|(file, _)| others.iter().all(|other| other.parent() != file.path.parent()));
     for (file, secret) in planned.iter().filter(|(file, _)| file.changed) {
         put(file, *secret).map_err(|error| format!("{}: {error}", file.path.display()))?;
@@ -103,7 +103,7 @@ fn may_replace(there: &str, file: &ConfigFile) -> bool {
     }
 }
 
-/// Whether other users can read a file that holds a secret.
+/// Returns whether other users can read a file that contains a secret.
 fn is_exposed(path: &Path, file: &ConfigFile) -> bool {
     file.secret && fs::metadata(path).is_ok_and(|found| found.permissions().mode() & 0o077 != 0)
 }

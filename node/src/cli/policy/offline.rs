@@ -1,4 +1,4 @@
-//! `trow policy test --file`: decisions without a server.
+//! `trow policy test --file`: evaluates a policy without a server.
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -54,7 +54,7 @@ impl FromStr for Assumption {
 }
 
 impl OfflineFlags {
-    /// What `policy` decides about the images. Without labels the namespace counts as one that has none.
+    /// Evaluates `policy` for the images. Without `labels`, the namespace is assumed to have none.
     pub(super) fn decide(
         &self,
         policy: Rules,

@@ -1,4 +1,4 @@
-//! What `trow scrub` prints at its end.
+//! The final report of `trow scrub`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -12,7 +12,7 @@ use crate::cli::table::Table;
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
     members: Vec<MemberReport>,
-    /// What a person has to look at, each with what to do.
+    /// The problems that need an operator, each with its remedy.
     pub problems: Vec<String>,
 }
 
@@ -20,14 +20,14 @@ pub(super) struct Report {
 pub(super) struct MemberReport {
     pub id: String,
     pub name: String,
-    /// Whether it runs a version that has no scrub.
+    /// Whether the member runs a version without scrub support.
     pub too_old: bool,
-    /// As far as it came; none if it began none.
+    /// The member's last reported progress. `None` if it did not start a pass.
     pub pass: Option<Pass>,
 }
 
 impl Report {
-    /// `lost` is how many blobs the cluster has lost in all.
+    /// Builds the report. `lost` is the total number of lost blobs in the cluster.
     pub(super) fn of(members: Vec<MemberReport>, lost: u64) -> Report {
         let mut problems: Vec<String> = members.iter().flat_map(problems).collect();
         let damage = members.iter().flat_map(|member| &member.pass).flat_map(|pass| &pass.damage);

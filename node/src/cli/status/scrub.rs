@@ -1,9 +1,9 @@
-//! What the status says about the scrub: nothing while all is well.
+//! The scrub warnings in `trow cluster status`.
 
 use trow_api_admin::text::human_duration;
 use trow_api_admin::types::status::{MemberDocument, StatusDocument};
 
-/// A line for each member whose rate does not let it keep the interval.
+/// Returns a line for each member whose `scrub.rate` is too low for `scrub.interval`.
 pub(super) fn too_slow(status: &StatusDocument) -> String {
     let line = |member: &MemberDocument| {
         let (name, takes) = (&member.name, human_duration(member.scrub.as_ref()?.too_slow_ms?));

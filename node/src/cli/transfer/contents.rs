@@ -1,4 +1,4 @@
-//! What is carried of a repository: names, digests and sizes, but no bytes.
+//! The names, digests and sizes of the content to transfer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,32 +7,32 @@ use trow_raft_types::{Digest, Reference, RepoName, SourceOrder, Tag};
 
 use crate::image_layout::{Blob, Manifest};
 
-/// Everything that is carried.
+/// The contents of all transferred repositories.
 pub type Repositories = BTreeMap<RepoName, Contents>;
 
 /// A repository, or a part of it.
 #[derive(Debug, Default)]
 pub struct Contents {
-    /// Each leads to one of `manifests`.
+    /// The tags, each of which points to one of `manifests`.
     pub tags: BTreeMap<Tag, Digest>,
     /// Images, indexes and referrers.
     pub manifests: BTreeMap<Digest, Manifest>,
-    /// Their configurations and layers.
+    /// The configs and layers of those manifests.
     pub blobs: BTreeSet<Blob>,
-    /// The place of tags and manifests in the order of pushes at their source, where that is known.
+    /// The push order of tags and manifests at the source, where known.
     pub order: BTreeMap<Reference, SourceOrder>,
     /// The attachments whose subject is not in this repository at the source.
     pub detached: BTreeSet<Reference>,
 }
 
 impl Contents {
-    /// Adds a manifest and the blobs that it cannot do without.
+    /// Adds a manifest and its required blobs.
     pub fn add(&mut self, manifest: Manifest) {
         self.blobs.extend(&manifest.blobs);
         self.manifests.insert(manifest.file.digest, manifest);
     }
 
-    /// Whether it has this tag or manifest.
+    /// Returns whether the contents include this tag or manifest.
     pub fn has(&self, reference: &Reference) -> bool {
         match reference {
             Reference::Tag(tag) => self.tags.contains_key(tag),
@@ -40,7 +40,7 @@ impl Contents {
         }
     }
 
-    /// The manifest `root`, and all that it lists at any depth.
+    /// Returns `root` and all its descendant manifests.
     pub fn parts(&self, root: Digest) -> BTreeSet<Digest> {
         let (mut unvisited, mut parts) = (vec![root], BTreeSet::new());
         while let Some(digest) = unvisited.pop() {
@@ -51,12 +51,12 @@ impl Contents {
         parts
     }
 
-    /// The manifests that an index lists.
+    /// Returns the manifests that any index references.
     pub fn children(&self) -> BTreeSet<Digest> {
         self.manifests.values().flat_map(|index| &index.children).map(|child| child.digest).collect()
     }
 
-    /// The manifests that are neither part of another one nor attached to one.
+    /// Returns the top-level manifests, which are neither children nor attachments.
     pub fn images(&self) -> Vec<Digest> {
         let mut parts = self.children();
         parts.extend(
@@ -72,11 +72,11 @@ impl Contents {
         images.map(|(digest, _)| *digest).collect()
     }
 
-    /// The manifests in groups, such that an index comes in a later group than all that it lists.
+    /// Groups the manifests so that each index is in a later group than its children.
     pub fn children_first(&self) -> Vec<Vec<&Manifest>> {
         let mut waiting: BTreeSet<Digest> = self.manifests.keys().copied().collect();
         let mut groups = Vec::new();
-        // Checked digests cannot form a circle, so no group is empty.
+        // Verified digests cannot form a cycle, so no group is empty.
         while !waiting.is_empty() {
             let is_ready =
                 |index: &&Manifest| index.children.iter().all(|child| !waiting.contains(&child.digest));

@@ -1,4 +1,4 @@
-//! Progress bars. They show only on a terminal, and vanish when they are dropped.
+//! Progress bars. They appear only on a terminal, and disappear when dropped.
 
 use std::time::Duration;
 
@@ -6,18 +6,18 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::image_layout::Blob;
 
-/// A bar for the bytes of these blobs.
+/// Creates a bar for the total size of these blobs.
 pub fn of_bytes<'a>(doing: &str, blobs: impl IntoIterator<Item = &'a Blob>) -> ProgressBar {
     let total = blobs.into_iter().map(|blob| blob.size).fold(0, u64::saturating_add);
     bar(doing, total, "{msg} {wide_bar} {binary_bytes} of {binary_total_bytes}, {binary_bytes_per_sec}")
 }
 
-/// A bar for a number of things.
+/// Creates a bar for a number of items.
 pub fn of_count(doing: &str, total: usize) -> ProgressBar {
     bar(doing, total as u64, "{msg} {wide_bar} {pos} of {len}")
 }
 
-/// Takes how far one of several files has come, and moves their common bar. Bytes that are repeated count once.
+/// Returns a callback that adds one file's position to a shared bar. Retransmitted bytes count once.
 pub fn of_one_file(bar: &ProgressBar) -> impl FnMut(u64) {
     let mut shown = 0;
     move |position| {

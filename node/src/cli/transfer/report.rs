@@ -1,4 +1,4 @@
-//! What an export or an import prints at its end.
+//! The final report of an export or import.
 
 use std::fmt;
 

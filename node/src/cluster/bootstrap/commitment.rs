@@ -1,6 +1,6 @@
-//! What this node has promised to other nodes, in the file `bound.json`.
+//! This node's bootstrap commitment, persisted in `bound.json`.
 //!
-//! Always holds: a promise is durable before another node hears of it, and the founders in it never change.
+//! Invariants: a commitment is durable before another node learns of it, and its initial members never change.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -13,12 +13,12 @@ use super::decide::NodeSet;
 
 const FILE: &str = "bound.json";
 
-/// What this node is committed to, from before its state can say so.
+/// The cluster that this node is committed to before its metadata records the membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Commitment {
-    /// The node that gave the promise. One that was given under another key does not count.
+    /// The node that made the commitment. A commitment made under another key is ignored.
     pub node: NodeId,
-    /// The founders of the cluster, as they presented themselves; empty if this node agreed to found none.
+    /// The initial members as they advertised themselves. Empty if this node has not agreed to a bootstrap.
     #[serde(default)]
     pub set: Vec<Member>,
     /// The cluster that admitted this node.
@@ -29,40 +29,40 @@ pub struct Commitment {
 /// A cluster that admitted this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Joined {
-    /// Which.
+    /// The cluster ID.
     pub cluster: ClusterId,
     /// Its members at that time.
     pub members: Vec<Member>,
 }
 
-/// A promise cannot be read or written.
+/// An error reading or writing the commitment.
 #[derive(Debug, thiserror::Error)]
 pub enum CommitmentError {
-    /// The file system said no.
+    /// A file system operation failed.
     #[error("{doing} {}", path.display())]
     Io {
-        /// What was being done.
+        /// The operation.
         doing: &'static str,
-        /// To which file.
+        /// The file.
         path: PathBuf,
-        /// Why it failed.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The file is corrupt. It cannot be ignored, since other nodes count on what it said.
+    /// The file is corrupt. It cannot be ignored, because other nodes rely on the commitment.
     #[error("{} is corrupt ({why}); restore it from a copy; otherwise keep the data directory and see docs/operations/lost-quorum.md#a-node-cannot-start", path.display())]
     Damaged {
-        /// Which file.
+        /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The parse error.
         why: String,
     },
 }
 
 impl Commitment {
-    /// Reads what `node` has promised.
+    /// Loads the commitment of `node`.
     ///
     /// # Errors
-    /// The file is there and cannot be read.
+    /// The file exists but cannot be read.
     pub fn load(data_dir: &Path, node: NodeId) -> Result<Commitment, CommitmentError> {
         let path = data_dir.join(FILE);
         let text = match fs::read(&path) {
@@ -77,24 +77,24 @@ impl Commitment {
         Ok(if found.node == node { found } else { Commitment { node, ..Commitment::default() } })
     }
 
-    /// Writes it to `data_dir`, durably.
+    /// Durably writes the commitment to `data_dir`.
     ///
     /// # Errors
-    /// It may or may not be on disk, so no other node may hear of it.
+    /// The commitment may not be durable, so it must not be sent to other nodes.
     pub fn save(&self, data_dir: &Path) -> Result<(), CommitmentError> {
         let write = || atomic_file::write(data_dir, FILE, &serde_json::to_vec_pretty(self)?);
         write().map_err(|source| CommitmentError::Io { doing: "write", path: data_dir.join(FILE), source })
     }
 
-    /// Removes it from `data_dir`, durably.
+    /// Durably removes the commitment from `data_dir`.
     ///
     /// # Errors
-    /// It may still be there.
+    /// The file may still exist.
     pub fn remove(data_dir: &Path) -> io::Result<()> {
         atomic_file::remove(data_dir, FILE)
     }
 
-    /// The founders' ids, if this node agreed to be one of them.
+    /// Returns the IDs of the initial members, if this node has committed to being one.
     pub fn founders(&self) -> Option<NodeSet> {
         (!self.set.is_empty()).then(|| self.set.iter().map(|member| member.id).collect())
     }

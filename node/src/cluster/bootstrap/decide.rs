@@ -1,16 +1,16 @@
-//! Decides the next step of a node that is not a member of a cluster yet. It has no side effects.
+//! Decides the next step of a node that is not a cluster member yet, without side effects.
 //!
-//! The founders of a cluster each write the same first log entry, which lists them all. So no node may ever take part in
-//! two different sets of founders. Always holds:
+//! The initial members each write the same first log entry, which lists them all. A node must therefore never
+//! belong to two different initial sets. Invariants:
 //!
-//! - a node starts consensus with a set of founders only when all of them have committed to that set on their disks;
-//! - a committed node agrees to no other set, starts consensus with no other, and joins no cluster of others;
-//! - a node without a commitment that sees a cluster joins it.
+//! - A node initializes Raft with a set only after every node in it has durably committed to that set.
+//! - A committed node agrees to no other set, initializes no other set, and joins no other set's cluster.
+//! - An uncommitted node joins any cluster that it finds.
 //!
-//! Two different sets can then start only if they share no node, that is, if every disk of the one set is lost.
+//! Two different sets can then start only if they are disjoint, that is, if one set has lost all its disks.
 //!
-//! A node commits only when all founders propose the same set, so that no set is half committed while the nodes still find
-//! each other. A committed node waits for the others for ever, because it cannot know whether they have started already.
+//! A node commits only when all initial members propose the same set, so that no set is partly committed
+//! during discovery. A committed node waits for the others indefinitely, because they may have started already.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -19,86 +19,86 @@ use trow_raft_types::{ClusterId, NodeId, Planted, Variant};
 
 use crate::cluster::peers::HelloAnswer;
 
-/// Nodes by id.
+/// A set of node IDs.
 pub type NodeSet = BTreeSet<NodeId>;
 
-/// What a node knows about itself.
+/// This node's input to the decision.
 #[derive(Clone, Debug)]
 pub struct OwnState {
-    /// Its id.
+    /// The node's ID.
     pub id: NodeId,
-    /// How many nodes found the cluster, this one included. `None` means that it only joins one.
+    /// The number of initial members, including this node. `None` if it may only join a cluster.
     pub expect: Option<usize>,
-    /// It has a log, so it is or was a member.
+    /// Whether the node has a log, which means that it is or was a member.
     pub ever_member: bool,
-    /// The founders that it has committed to on its disk.
+    /// The initial members that the node has durably committed to.
     pub committed: Option<NodeSet>,
-    /// The wrong rule in force, in a test build.
+    /// The deliberate protocol violation that is enabled in a test build.
     pub planted: Planted,
 }
 
-/// What to do next.
+/// The next bootstrap step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
     /// Stop: this node was removed from the cluster that `by` belongs to.
     Removed {
-        /// The member that says so.
+        /// The member that reported the removal.
         by: NodeId,
     },
-    /// Nothing: this node is a member already.
+    /// Do nothing: this node is already a member.
     Member {
-        /// Of which cluster.
+        /// The cluster ID.
         cluster: ClusterId,
-        /// The member that says so.
+        /// The member that reported the membership.
         by: NodeId,
     },
-    /// Ask `through` to be made a member.
+    /// Send a join request to `through`.
     Join {
-        /// Of which cluster.
+        /// The cluster to join.
         cluster: ClusterId,
-        /// The member to ask.
+        /// The member to send the request to.
         through: NodeId,
     },
-    /// Write down that this node commits to these founders, and only then tell the others.
+    /// Persist a commitment to these initial members, and only then publish it.
     Commit(NodeSet),
-    /// All founders have committed: start consensus with them.
+    /// Initialize Raft with these initial members, which have all committed.
     Initialize(NodeSet),
-    /// Present the proposal, if there is one, and ask again.
+    /// Publish the proposal, if any, and run another round.
     Wait {
-        /// The founders that this node would agree to.
+        /// The initial members that this node proposes.
         proposal: Option<NodeSet>,
-        /// What it waits for.
+        /// The reason for waiting.
         why: WaitReason,
     },
 }
 
-/// What a node waits for.
+/// The reason why a node cannot bootstrap or join yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WaitReason {
-    /// It only joins, and no peer has a cluster.
+    /// This node may only join, and no peer belongs to a cluster.
     NoCluster,
-    /// Too few nodes without a cluster answered.
+    /// Too few nodes without a cluster responded.
     TooFew {
-        /// How many did, this node included.
+        /// The number of nodes found, including this one.
         found: usize,
-        /// How many are needed.
+        /// The number of nodes required.
         expect: usize,
     },
-    /// Enough answered, but these do not propose the same founders yet.
+    /// Enough nodes responded, but these do not propose the same initial members yet.
     Agreement(NodeSet),
-    /// This node has committed, and these do not answer that they have.
+    /// This node has committed, but these nodes have not reported the same commitment.
     Commitment(NodeSet),
-    /// A cluster is being founded without this node, or is starting. This node joins it then.
+    /// A cluster is bootstrapping without this node, or is starting. This node will join it afterwards.
     OthersFirst,
     /// This node has a log, and no peer knows a cluster id.
     Consensus,
-    /// This node has committed to other founders than those of the cluster that answers.
+    /// This node has committed to different initial members than those of the cluster that responded.
     Elsewhere(ClusterId),
     /// The peers belong to different clusters.
     TwoClusters(ClusterId, ClusterId),
 }
 
-/// Decides by the answers of one round, at most one of each other node.
+/// Decides the next step from one round of responses, at most one per peer.
 pub fn decide(own: &OwnState, answers: &[HelloAnswer]) -> Decision {
     if let Some(decision) = by_existing_cluster(own, answers) {
         return decision;
@@ -117,7 +117,7 @@ pub fn decide(own: &OwnState, answers: &[HelloAnswer]) -> Decision {
     }
 }
 
-/// A cluster that answers is always preferred to founding one.
+/// Returns the decision if a peer belongs to a cluster. An existing cluster always takes precedence.
 fn by_existing_cluster(own: &OwnState, answers: &[HelloAnswer]) -> Option<Decision> {
     let members = || answers.iter().filter_map(|answer| Some((answer.cluster?, answer)));
     let (cluster, first) = members().next()?;
@@ -127,7 +127,7 @@ fn by_existing_cluster(own: &OwnState, answers: &[HelloAnswer]) -> Option<Decisi
     if let Some((_, answer)) = members().find(|(_, answer)| answer.removed) {
         return Some(Decision::Removed { by: answer.node.id });
     }
-    // The founders are voters from the first log entry on, also while the rows of the members are still being written.
+    // The initial members are voters from the first log entry, even before their member rows are written.
     let counts_me = |answer: &HelloAnswer| {
         let same_founders = own.committed.is_some() && answer.bootstrap.committed == own.committed;
         same_founders || answer.members.iter().any(|member| member.id == own.id)
@@ -136,7 +136,7 @@ fn by_existing_cluster(own: &OwnState, answers: &[HelloAnswer]) -> Option<Decisi
         return Some(Decision::Member { cluster, by: answer.node.id });
     }
     if own.committed.is_some() {
-        // The other founders may have started because this node agreed, so it cannot go elsewhere.
+        // The other initial members may have started on this node's commitment, so it cannot join another cluster.
         return Some(wait(own.committed.clone(), WaitReason::Elsewhere(cluster)));
     }
     Some(Decision::Join { cluster, through: first.node.id })
@@ -169,7 +169,7 @@ fn uncommitted(own: &OwnState, expect: usize, answers: &[HelloAnswer]) -> Decisi
             if found.len() < expect {
                 return wait(None, WaitReason::TooFew { found: found.len(), expect });
             }
-            // All nodes that see the same others choose the same founders: those with the lowest ids.
+            // Nodes that see the same peers choose the same initial members: the nodes with the lowest IDs.
             found.into_iter().take(expect).collect()
         }
     };

@@ -1,8 +1,8 @@
-//! The note on disk that this node joined its cluster and has not had its share of the blobs since.
+//! The marker file of a node that has joined a cluster but not yet received its share of the blobs.
 //!
-//! It is written before the node asks to join, so that no crash can make the node look complete, and removed once the node
-//! has its share. A node without the note founded its cluster, or joined with a version that wrote none, and counts as
-//! complete. `run/initial_sync.rs` decides when the note goes.
+//! The marker is written before the join request, so that no crash can make the node appear complete. It is
+//! removed after the initial sync (`run/initial_sync.rs`). A node without the marker counts as complete: it
+//! bootstrapped its cluster, or joined with a version that wrote no marker.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use trow_raft_types::NodeId;
 
 const FILE: &str = "newcomer";
 
-/// Whether this node is a newcomer, one that joined lately. Cheap to clone.
+/// Tracks whether this node has joined and is still waiting for its initial sync. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Newcomer(Arc<Inner>);
 
@@ -22,18 +22,18 @@ pub struct Newcomer(Arc<Inner>);
 struct Inner {
     data_dir: PathBuf,
     node: NodeId,
-    /// What a newcomer waits for; `None` if this node is none.
+    /// The reason why the initial sync is pending, or `None` if the marker is not set.
     waits: watch::Sender<Option<String>>,
 }
 
 impl Newcomer {
-    /// Reads the note about `node`.
+    /// Loads the marker of `node`.
     ///
     /// # Errors
-    /// The note is there and cannot be read.
+    /// The marker exists but cannot be read.
     pub fn load(data_dir: &Path, node: NodeId) -> io::Result<Newcomer> {
         let is_one = match fs::read(data_dir.join(FILE)) {
-            // A note with another node's id does not count. A damaged one does.
+            // A marker with another node's ID is ignored. A corrupt marker counts as set.
             Ok(text) => {
                 str::from_utf8(&text).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(node) == node
             }
@@ -44,10 +44,10 @@ impl Newcomer {
         Ok(Newcomer(Arc::new(Inner { data_dir: data_dir.to_owned(), node, waits })))
     }
 
-    /// Notes that this node is a newcomer from now on. Blocks until that is durable.
+    /// Sets the marker. Blocks until it is durable.
     ///
     /// # Errors
-    /// It may or may not be on disk, so the node must not ask to join.
+    /// The marker may not be durable, so the node must not request to join.
     pub fn begin(&self) -> io::Result<()> {
         if self.waits().is_some() {
             return Ok(());
@@ -57,12 +57,12 @@ impl Newcomer {
         Ok(())
     }
 
-    /// What this node waits for; `None` once it has its share of the blobs.
+    /// Returns the reason why the initial sync is pending, or `None` once this node has its share of the blobs.
     pub fn waits(&self) -> Option<String> {
         self.0.waits.borrow().clone()
     }
 
-    /// Sets what a newcomer waits for. Does nothing if this node is none.
+    /// Updates the wait reason. Does nothing if the marker is not set.
     pub fn set_waits(&self, what: String) {
         self.0.waits.send_if_modified(|now| match now {
             Some(now) if *now != what => {
@@ -73,24 +73,24 @@ impl Newcomer {
         });
     }
 
-    /// Notes that this node has its share and is no newcomer any more. Blocks until that is durable.
+    /// Clears the marker after the initial sync. Blocks until the removal is durable.
     ///
     /// # Errors
-    /// The note may still be there, so the node stays a newcomer.
+    /// The file may still exist, so the marker remains set.
     pub fn end(&self) -> io::Result<()> {
         atomic_file::remove(&self.0.data_dir, FILE)?;
         self.0.waits.send_replace(None);
         Ok(())
     }
 
-    /// Returns once this node is a newcomer.
+    /// Waits until the marker is set.
     pub async fn is_one(&self) {
-        // This fails only when the sender is gone, which lives as long as `self`.
+        // This fails only if the sender is dropped, and `self` owns the sender.
         let _ = self.0.waits.subscribe().wait_for(Option::is_some).await;
     }
 }
 
-/// Deletes the note. Blocks until that is durable.
+/// Deletes the marker file. Blocks until the removal is durable.
 pub(super) fn forget(data_dir: &Path) -> io::Result<()> {
     atomic_file::remove(data_dir, FILE)
 }

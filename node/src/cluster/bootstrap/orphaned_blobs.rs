@@ -1,10 +1,11 @@
-//! Blobs in a data directory without metadata. A new cluster would not know them, and would delete them as garbage.
+//! Detects blobs in a data directory without metadata. A new cluster would delete them as garbage.
 
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-/// Whether the data directory has a blob file, in the store or in quarantine. A directory that cannot be read may have one.
+/// Returns whether the data directory has a blob file, in the store or in quarantine. An unreadable directory
+/// is assumed to have one.
 pub fn has_blobs(data_dir: &Path) -> bool {
     ["blobs", "quarantine"].iter().any(|name| has_file(&data_dir.join(name)).unwrap_or(true))
 }
@@ -24,7 +25,7 @@ fn has_file(dir: &Path) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Why this node bootstraps no cluster, and what to do.
+/// Returns the message that explains why this node does not bootstrap, and how to proceed.
 pub(super) fn advice(data_dir: &Path) -> String {
     format!(
         "the data directory {} has blobs but no metadata, so this node does not bootstrap a new cluster, which would delete \

@@ -1,30 +1,30 @@
-//! Who may found the cluster, where more than settings decides it.
+//! External authorization of a bootstrap, for environments where the settings alone do not decide it.
 
 use async_trait::async_trait;
 
 use super::decide::NodeSet;
 
-/// These nodes may not found the cluster.
+/// The reason why a set of nodes may not bootstrap the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Denied {
-    /// It is not known yet whether they may. This says what is waited for.
+    /// The decision is not available yet. Contains the reason for waiting.
     ForNow(String),
-    /// They may not until somebody acts. This says why, and what to do.
+    /// The bootstrap is denied until an operator intervenes. Contains the reason and the remedy.
     ForGood(String),
 }
 
-/// Decides which nodes may found the cluster, and remembers that they did. Nodes that join are none of its business.
+/// Decides which nodes may bootstrap the cluster, and records that they did. It has no effect on joins.
 #[async_trait]
 pub trait Overseer: Send + Sync {
-    /// With how many nodes this one founds the cluster, itself included. It is asked again and again, and answers at once.
+    /// Returns the number of initial members, including this node. Called in every round, so it must not block.
     ///
     /// # Errors
-    /// It only joins one. This says what it waits for.
+    /// This node may only join a cluster. The error is the reason for waiting.
     fn expect(&self) -> Result<usize, String>;
 
-    /// Whether these nodes may agree to found the cluster. They cannot take that back.
+    /// Checks whether these nodes may commit to a bootstrap. The commitment is irrevocable.
     async fn may_found(&self, founders: &NodeSet) -> Result<(), Denied>;
 
-    /// Records durably that these nodes found the cluster, before any of them starts consensus. From then on no others can.
+    /// Durably records the initial members before any of them initializes Raft. No other set can bootstrap later.
     async fn record(&self, founders: &NodeSet) -> Result<(), Denied>;
 }

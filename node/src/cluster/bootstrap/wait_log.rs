@@ -1,27 +1,27 @@
-//! Logs why a node is not a member yet, without filling the log.
+//! Rate-limited logging of the reason why a node is not a member yet.
 
 use std::time::{Duration, Instant};
 
 use crate::cluster::peers::discovery::HelloFailure;
 
-/// How often the same reason is logged again.
+/// The interval at which an unchanged reason is logged again.
 const REPEAT: Duration = Duration::from_secs(10);
 
-/// What was logged last, and when.
+/// The last reason logged, and its time.
 #[derive(Default)]
 pub(super) struct WaitLog {
     last: Option<(String, Instant)>,
 }
 
 impl WaitLog {
-    /// Logs a reason that is likely to pass by itself.
+    /// Logs a reason that is likely to be transient.
     pub(super) fn waiting(&mut self, why: &str, failures: &[HelloFailure]) {
-        // A wrong cluster directory does not become right by waiting.
+        // Waiting does not fix a wrong cluster directory.
         let needs_help = failures.iter().any(|failure| failure.other_directory);
         self.log(why, failures, needs_help);
     }
 
-    /// Logs a reason that somebody has to remove.
+    /// Logs a reason that requires an operator.
     pub(super) fn needs_help(&mut self, why: &str, failures: &[HelloFailure]) {
         self.log(why, failures, true);
     }

@@ -1,4 +1,4 @@
-//! The files of a cluster directory as text, wherever they are kept.
+//! The contents of a cluster directory's files, independent of where they are stored.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ pub(super) const ADMIN_TOKEN: &str = "admin.token";
 /// The shortest join secret or admin token that is accepted, in bytes.
 pub(super) const SECRET_MIN: usize = 16;
 
-/// The files of a cluster directory, by name. Whoever has them can join the cluster and administer it.
+/// The files of a cluster directory, by name. They are sufficient to join and administer the cluster.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ClusterFiles(BTreeMap<&'static str, String>);
 
@@ -26,13 +26,13 @@ impl ClusterFiles {
     /// The names of all files.
     pub const NAMES: [&str; 4] = [CA_CERT, CA_KEY, JOIN_SECRET, ADMIN_TOKEN];
 
-    /// The names of those that stay the same as long as the cluster lives.
+    /// The names of the files that never change during the cluster's lifetime.
     pub const KEYS: [&str; 3] = [CA_CERT, CA_KEY, JOIN_SECRET];
 
-    /// Makes those of a new cluster.
+    /// Generates the files of a new cluster.
     ///
     /// # Errors
-    /// There is no randomness to make keys of.
+    /// No source of randomness is available.
     pub fn generate() -> Result<ClusterFiles, ClusterDirError> {
         let invalid = |error: rcgen::Error| ClusterDirError::Invalid {
             path: PathBuf::from(CA_CERT),
@@ -43,7 +43,7 @@ impl ClusterFiles {
         params.distinguished_name.push(DnType::CommonName, "Trow cluster");
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        // Another CA means new certificates for the whole cluster, so this one is valid for longer than any cluster lasts.
+        // Replacing the CA means reissuing every certificate, so it is valid for longer than any cluster lasts.
         params.not_before = rcgen::date_time_ymd(2020, 1, 1);
         params.not_after = rcgen::date_time_ymd(2120, 1, 1);
         let cert = params.self_signed(&key).map_err(invalid)?;
@@ -55,19 +55,19 @@ impl ClusterFiles {
         ])))
     }
 
-    /// Takes the files from `text`, which gives the content for a name.
+    /// Builds the files by calling `text` with each file name.
     ///
     /// # Errors
-    /// Those of `text`.
+    /// Any error that `text` returns.
     pub fn from_text<E>(mut text: impl FnMut(&'static str) -> Result<String, E>) -> Result<ClusterFiles, E> {
         let files = Self::NAMES.into_iter().map(|name| Ok((name, text(name)?)));
         files.collect::<Result<_, E>>().map(ClusterFiles)
     }
 
-    /// Reads those in the directory `path`.
+    /// Reads the files from the directory `path`.
     ///
     /// # Errors
-    /// One is missing, unreadable or no text.
+    /// A file is missing, unreadable or not valid UTF-8.
     pub fn read(path: &Path) -> Result<ClusterFiles, ClusterDirError> {
         ClusterFiles::from_text(|name| {
             let path = path.join(name);
@@ -80,21 +80,21 @@ impl ClusterFiles {
         })
     }
 
-    /// The administrator's token in `other`, if that is all that differs.
+    /// Returns the admin token of `other`, if it is the only difference.
     pub fn new_token<'o>(&self, other: &'o ClusterFiles) -> Option<&'o str> {
         let are_equal = Self::KEYS.into_iter().all(|name| self.0[name] == other.0[name]);
         (are_equal && self != other).then(|| other.0[ADMIN_TOKEN].as_str())
     }
 
-    /// The files with their names.
+    /// Iterates over the file names and contents.
     pub fn iter(&self) -> impl Iterator<Item = (&'static str, &str)> {
         self.0.iter().map(|(name, text)| (*name, text.as_str()))
     }
 
-    /// Checks them. `path` is where they are from, for errors.
+    /// Parses and validates the files. `path` is used only in errors.
     ///
     /// # Errors
-    /// One is not what it should be.
+    /// A file is invalid.
     pub fn check(&self, path: &Path) -> Result<ClusterDir, ClusterDirError> {
         let invalid = |name: &str, why: String| ClusterDirError::Invalid { path: path.join(name), why };
         let ca_cert = CertificateDer::from_pem_slice(self.0[CA_CERT].as_bytes())

@@ -1,4 +1,4 @@
-//! The control service between nodes: hello, join and status. Both the answering and the asking side.
+//! Client and server of the peer control service: hello, join and status.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub(super) fn service(peers: Peers) -> ControlServer<ControlService> {
     ControlServer::new(ControlService { peers })
 }
 
-/// Answers other nodes.
+/// The server side of the control service.
 pub(super) struct ControlService {
     peers: Peers,
 }
@@ -38,7 +38,7 @@ impl ControlService {
             .ok_or_else(|| Status::unavailable("this node is starting or shutting down"))
     }
 
-    /// The node that asks, as it presents itself. Its id must be the one that its key has proven.
+    /// Returns the calling node as it advertises itself. Its ID must match the authenticated ID.
     fn sender<T>(&self, request: &Request<T>, node: Option<pb::Node>) -> Result<Member, Status> {
         let Some(PeerId(proven)) = request.extensions().get::<PeerId>().copied() else {
             return Err(Status::unauthenticated("the connection has no authenticated node ID"));
@@ -101,7 +101,7 @@ impl Control for ControlService {
         if table.is_removed(node.id) || (hooks.membership)(node.id).removed {
             return Ok(Response::new(wire::status_to(PeerStatus::default(), true)));
         }
-        // Also of a member that the state here does not know yet, so that a recovery finds it.
+        // Record the address even if the local metadata does not list the node yet, so that a recovery finds it.
         table.set_address(&node, &node.peer);
         if !table.is_member(node.id) {
             return Err(Status::permission_denied("only members can request the status"));
@@ -111,15 +111,15 @@ impl Control for ControlService {
     }
 }
 
-/// Why a question was not answered.
+/// The reason why a control request failed.
 type Unanswered = String;
 
-/// Says hello as `me` over `channel` to the node `to`, which the connection has proven.
+/// Sends a hello request as `me` over `channel` to the authenticated node `to`.
 pub(super) async fn hello(me: &Member, channel: Channel, to: NodeId) -> Result<HelloAnswer, Unanswered> {
     Ok(exchange_origins(me, channel, to, None).await?.0)
 }
 
-/// As [`hello`]. With `origin`, the other node also returns its own, unless it runs an earlier version.
+/// Like [`hello`]. If `origin` is given, the peer also returns its own, unless it runs an earlier version.
 pub(super) async fn exchange_origins(
     me: &Member,
     channel: Channel,
@@ -148,7 +148,7 @@ pub(super) async fn join(me: &Member, channel: Channel) -> Result<ClusterId, Una
     }
 }
 
-/// Asks the node behind `channel` for its status. `Ok(None)` means that it says that `me` was removed.
+/// Requests the status of the node behind `channel`. Returns `Ok(None)` if it reports that `me` was removed.
 pub(super) async fn status(
     me: &Member,
     channel: Channel,

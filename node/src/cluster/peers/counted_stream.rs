@@ -13,7 +13,7 @@ use super::traffic::{Direction, Kind, Traffic};
 /// The socket under TLS.
 pub(super) type Socket = BufReader<TcpStream>;
 
-/// Prepares a connection for TLS, which would read a large blob in system calls of 4 KiB.
+/// Prepares a connection for TLS. Without a buffer, TLS would read a large blob in 4 KiB system calls.
 pub(super) fn socket(tcp: TcpStream) -> Socket {
     let _ = tcp.set_nodelay(true);
     BufReader::with_capacity(128 << 10, tcp)

@@ -1,4 +1,4 @@
-//! Opens connections to peers: to a node, wherever it is now, or to an address, to learn which node is there.
+//! Opens connections to peers, either by node ID or by address to discover which node is there.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -23,30 +23,30 @@ use super::tls;
 use super::traffic::Kind;
 use crate::cluster::identity::dns_name;
 
-/// TCP, TLS and the greeting take at most this long together, for one address.
+/// The combined timeout for TCP, TLS and the peer handshake with one address.
 const DIAL: Duration = Duration::from_secs(2);
-/// An open gRPC connection is pinged this often, and given up if no answer comes within the second time.
+/// The keep-alive interval and timeout of a gRPC connection.
 const PING: Duration = Duration::from_secs(2);
 const PONG: Duration = Duration::from_secs(3);
-/// Flow control windows, in bytes. A whole batch of log entries fits in.
+/// Flow control windows, in bytes. They fit a whole batch of log entries.
 pub(super) const STREAM_WINDOW: u32 = 4 << 20;
 pub(super) const CONNECTION_WINDOW: u32 = 8 << 20;
 
-/// A peer was not reached.
+/// An error reaching a peer.
 #[derive(Debug, thiserror::Error)]
 pub enum DialError {
-    /// Its address is not known.
+    /// The peer's address is unknown.
     #[error("the address of {0} is unknown")]
     NoAddress(NodeId),
-    /// This process is ending.
+    /// This node is shutting down.
     #[error("this node is shutting down")]
     Closing,
-    /// No connection.
+    /// The TCP connection failed.
     #[error("connect to {address}: {source}")]
     Connect {
-        /// Where.
+        /// The dialled address.
         address: String,
-        /// Why not.
+        /// The underlying error.
         source: std::io::Error,
     },
     /// Its certificate is signed by another CA, so it belongs to another cluster.
@@ -55,47 +55,47 @@ pub enum DialError {
          that cluster's directory to this node, or correct the address"
     )]
     OtherDirectory {
-        /// Where.
+        /// The dialled address.
         address: String,
     },
-    /// TLS failed: it is another node, or a certificate has expired.
+    /// TLS failed, because a different node responded or a certificate has expired.
     #[error("TLS with {address}: {source}")]
     Tls {
-        /// Where.
+        /// The dialled address.
         address: String,
-        /// Why.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// The greeting failed.
+    /// The peer handshake failed.
     #[error("handshake with {address}: {source}")]
     Greeting {
-        /// Where.
+        /// The dialled address.
         address: String,
-        /// Why.
+        /// The underlying error.
         source: GreetingError,
     },
-    /// No answer in time.
+    /// The connection attempt timed out.
     #[error("{0} is unreachable")]
     Slow(String),
-    /// Connected, but the request got no reply.
+    /// The request received no response.
     #[error("request to {node}: {why}")]
     Request {
         /// The peer.
         node: NodeId,
-        /// Why not.
+        /// The cause.
         why: String,
     },
 }
 
 pub(super) type PeerStream = CountedStream<TlsStream<Socket>>;
 
-/// An open connection, and the node that it has proven to lead to.
+/// An open connection and the authenticated ID of its peer.
 pub(super) struct PeerConnection {
     pub(super) node: NodeId,
     pub(super) stream: PeerStream,
 }
 
-/// Connects to `node` at the first of its addresses where it is found.
+/// Connects to `node`, trying each of its addresses in order.
 pub(super) async fn node(local: &LocalNode, node: NodeId, kind: Kind) -> Result<PeerConnection, DialError> {
     let mut last = DialError::NoAddress(node);
     for address in local.table.addresses(node) {
@@ -108,7 +108,7 @@ pub(super) async fn node(local: &LocalNode, node: NodeId, kind: Kind) -> Result<
     Err(last)
 }
 
-/// Connects to `address`. With `node`, only that node is accepted there.
+/// Connects to `address`. If `node` is given, any other node is rejected.
 pub(super) async fn address_as(
     local: &LocalNode,
     address: &str,
@@ -175,7 +175,7 @@ async fn open(
     })
 }
 
-/// The addresses that `join` stands for. A name may resolve to several.
+/// Resolves the join addresses. A name may resolve to several addresses.
 pub(super) async fn resolve(join: &[String]) -> Vec<SocketAddr> {
     let mut found = Vec::new();
     for entry in join {
@@ -192,12 +192,12 @@ pub(super) async fn resolve(join: &[String]) -> Vec<SocketAddr> {
     found
 }
 
-/// A gRPC channel to `node` that connects when it is used, and again after each loss.
+/// Returns a gRPC channel to `node` that connects lazily and reconnects automatically.
 pub(super) fn channel(local: &Arc<LocalNode>, node: NodeId, kind: Kind) -> Channel {
     endpoint(node).connect_with_connector_lazy(Dialer { local: Arc::clone(local), kind })
 }
 
-/// A gRPC channel over a connection that is open already. It does not reconnect.
+/// Returns a gRPC channel over an established connection. The channel does not reconnect.
 pub(super) async fn channel_over(connection: PeerConnection) -> Result<Channel, DialError> {
     let node = connection.node;
     let mut stream = Some(TokioIo::new(connection.stream));

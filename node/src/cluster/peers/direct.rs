@@ -1,11 +1,11 @@
-//! Direct connections: the calls of consensus that clients wait for, without gRPC.
+//! Direct connections, which carry latency-critical Raft calls without gRPC.
 //!
-//! A direct connection begins as one for consensus. In the place of HTTP/2's preface the dialler then says [`PREFACE`], and
-//! the listener says it back. An earlier version does not, and gets all calls over gRPC. After that one call is made at
-//! a time: a `DirectCall` goes one way and a `DirectReply` the other, each after its length in four bytes.
+//! A direct connection starts as a Raft connection. The dialler then sends [`PREFACE`] instead of the HTTP/2
+//! preface, and the listener echoes it. An earlier version does not, and receives all calls over gRPC. Calls
+//! are then made one at a time: a `DirectCall` followed by a `DirectReply`, each with a 4-byte length prefix.
 //!
-//! The task that calls writes and reads the socket itself, and so does the one that answers. Over gRPC a call passes
-//! through half a dozen tasks. `pool` has the calling side, `answer` the other.
+//! The calling and the serving task use the socket themselves, whereas a gRPC call passes through half a dozen
+//! tasks. `pool` is the client side and `server` the server side.
 
 mod answer;
 mod pool;
@@ -20,7 +20,7 @@ use trow_raft_types::limits::RPC_MAX;
 pub(super) use answer::{is_direct, serve};
 pub(super) use pool::Pools;
 
-/// HTTP/2's preface begins with another letter.
+/// The preface of a direct connection. Its first byte differs from that of the HTTP/2 preface.
 pub(super) const PREFACE: &[u8; 8] = b"direct/1";
 
 async fn say(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {

@@ -14,15 +14,15 @@ use super::hello::HelloAnswer;
 use super::traffic::Kind;
 use super::{Peers, control};
 
-/// A hello takes at most this long, connecting included.
+/// The timeout of a hello request, including the connection attempt.
 const HELLO: Duration = Duration::from_secs(4);
 
-/// Why an address gave no answer.
+/// The reason why a hello request to an address failed.
 #[derive(Clone, Debug)]
 pub struct HelloFailure {
     /// The reason, with the address.
     pub why: String,
-    /// The node there has another cluster directory.
+    /// Whether the node at the address has a different cluster directory.
     pub other_directory: bool,
 }
 
@@ -32,8 +32,8 @@ impl From<String> for HelloFailure {
     }
 }
 
-/// Says hello at every join address at once. Returns the answers, one for each other node, and why the remaining addresses
-/// gave none.
+/// Sends a hello request to all join addresses concurrently. Returns one response per peer, and the failures
+/// of the remaining addresses.
 pub async fn hello_all(peers: &Peers) -> (Vec<HelloAnswer>, Vec<HelloFailure>) {
     let addresses = dial::resolve(&peers.0.join).await;
     let results = join_all(addresses.into_iter().map(|address| async move {
@@ -57,7 +57,7 @@ pub async fn hello_all(peers: &Peers) -> (Vec<HelloAnswer>, Vec<HelloFailure>) {
     (answers, failures)
 }
 
-/// The answer of the node at `address`; `None` if that is this node.
+/// Sends a hello request to `address`. Returns `None` if the address is this node's.
 async fn hello_at(peers: &Peers, address: &str) -> Result<Option<HelloAnswer>, HelloFailure> {
     let local = &peers.0.local;
     let connection = dial::address_as(local, address, None, Kind::Control).await;
@@ -75,8 +75,8 @@ async fn hello_at(peers: &Peers, address: &str) -> Result<Option<HelloAnswer>, H
     Ok(Some(answer))
 }
 
-/// Finds the other nodes of this cluster that are running: at the join addresses, among the members, the `named` nodes and
-/// those that have connected, and transitively among the members that these name.
+/// Finds the other running nodes of this cluster. Tries the join addresses, the members, the `named` nodes and
+/// the nodes that have connected, and then, transitively, the members that they report.
 pub async fn reachable(peers: &Peers, named: &[Member]) -> Vec<HelloAnswer> {
     let table = &peers.0.local.table;
     let mut next: BTreeSet<String> =
@@ -87,7 +87,7 @@ pub async fn reachable(peers: &Peers, named: &[Member]) -> Vec<HelloAnswer> {
     while !next.is_empty() {
         let results = join_all(next.iter().map(|address| timeout(HELLO, hello_at(peers, address)))).await;
         tried.append(&mut next);
-        // A node of another cluster fails the handshake. One without a cluster may be a member that has no state yet.
+        // A node of another cluster fails the handshake. A node without a cluster may be a member without metadata.
         let answers = results.into_iter().filter_map(|result| result.ok()?.ok()?);
         found.extend(answers.map(|answer| (answer.node.id, answer)));
         let members = found.values().flat_map(|answer| &answer.members);
@@ -100,7 +100,8 @@ pub async fn reachable(peers: &Peers, named: &[Member]) -> Vec<HelloAnswer> {
     found.into_values().collect()
 }
 
-/// Looks for the members before the metadata is open: where the state on disk had them, and at the join addresses.
+/// Returns a callback that discovers members before the metadata store is open, at their persisted addresses
+/// and at the join addresses.
 pub fn find(peers: &Peers) -> DiscoverPeers {
     let peers = peers.clone();
     Arc::new(move |known| {

@@ -1,4 +1,4 @@
-//! Greetings and control messages for [`crate::fuzzing`].
+//! Fuzz targets for handshakes and control messages, used by [`crate::fuzzing`].
 
 use std::sync::OnceLock;
 
@@ -22,7 +22,7 @@ fn session() -> Session<'static> {
     Session { cluster_dir, dialler: DIALLER, listener: NodeId(2), exported: [7; 32] }
 }
 
-/// The dialler's line. `PROOF` in it stands for a correct proof.
+/// Fuzzes the dialler's handshake line. `PROOF` in the input is replaced with a valid proof.
 pub(crate) fn greeting(bytes: &[u8]) -> bool {
     let Ok(line) = std::str::from_utf8(bytes) else { return false };
     let session = session();
@@ -37,7 +37,7 @@ pub(crate) fn greeting(bytes: &[u8]) -> bool {
             assert!(cluster.is_none_or(|cluster| cluster == OURS));
             let named = cluster.map_or_else(|| "-".to_owned(), |cluster| cluster.to_string());
             assert_eq!(line, format!("trow/1 {} {named} PROOF", kind.as_str()));
-            // The proof is worth nothing to a node with another id.
+            // The proof is invalid for a listener with another ID.
             let elsewhere = Session { listener: NodeId(3), ..session };
             assert!(matches!(elsewhere.judge(&proven, None), Err(GreetingError::Secret)));
             true
@@ -50,7 +50,7 @@ pub(crate) fn greeting(bytes: &[u8]) -> bool {
     }
 }
 
-/// A control message: what is read from it survives being written and read again.
+/// Checks that a decoded control message survives a round trip.
 pub(crate) fn control(bytes: &[u8]) -> bool {
     let mut read = false;
     if let Ok(node) = pb::Node::decode(bytes) {

@@ -1,12 +1,13 @@
-//! Decides who may ask what on an established peer connection.
+//! Authorizes requests on an established peer connection.
 //!
-//! The connection has proven the node id and the join secret, and that the cluster ids do not differ. What remains is
-//! membership, which is checked at each request because it changes. A removed node is refused. So is a node that does not
-//! name this cluster, unless it is a member by the state here or, before there is a state, one of the founders.
+//! The handshake has verified the node ID and the join secret, and that the cluster IDs do not conflict.
+//! Membership can change, so it is checked on every request. A removed node is denied. So is a node that did
+//! not send this cluster's ID, unless it is a member in the local metadata or, before there is any, an initial
+//! member.
 //!
-//! A node that names this cluster is let in even if the state here does not know it yet: this node may be the one that is
-//! behind, and it could never catch up if it refused a leader that it does not know. Control requests are checked by the
-//! control service.
+//! A node that sent this cluster's ID is allowed even if the local metadata does not list it yet. This node may
+//! be behind, and could never catch up if it denied an unknown leader. The control service authorizes its own
+//! requests.
 
 use trow_raft_types::NodeId;
 
@@ -15,7 +16,7 @@ use super::local::LocalNode;
 
 const CONTROL: &str = "/trow.control.v1.Control/";
 
-/// Why a request is refused.
+/// The reason why a request is denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Denied {
     #[error("it was removed from the cluster and must rejoin with a new ID")]
@@ -24,7 +25,7 @@ pub(super) enum Denied {
     Stranger,
 }
 
-/// Checks whether a request of `from` for `path` may pass.
+/// Checks whether `from` may request `path`.
 pub(super) fn admit(local: &LocalNode, from: NodeId, greeting: Greeting, path: &str) -> Result<(), Denied> {
     if path.starts_with(CONTROL) {
         return Ok(());

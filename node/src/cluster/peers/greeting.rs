@@ -1,15 +1,15 @@
-//! The greeting: the first line in each direction on a peer connection, after TLS and before HTTP.
+//! The peer handshake: one line in each direction, after TLS and before HTTP.
 //!
 //! ```text
 //! dialler:  trow/1 <raft|control|blob> <cluster id or -> <proof>\n
 //! listener: ok <cluster id or -> <proof>\n      or      no <why>\n      or      no replaced <cluster id> <member|lost> <proof>\n
 //! ```
 //!
-//! Both sides prove that they know the join secret, and compare cluster ids, so that requests need not repeat either. A
-//! proof is an HMAC over both node ids, the cluster id, which side speaks, and key material that is exported from this TLS
-//! session. So it cannot be used on another connection. Membership is checked later, in `gate.rs`.
+//! Both sides prove that they know the join secret and compare cluster IDs, so requests need not repeat either.
+//! A proof is an HMAC over both node IDs, the cluster ID, the sending side and key material exported from the
+//! TLS session, so it cannot be replayed on another connection. `authorization.rs` checks membership later.
 //!
-//! The last answer is for a node of a cluster that the listener's has replaced, by a recovery or a restore.
+//! The last response is sent to a node whose cluster the listener's has replaced by a recovery or restore.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -22,20 +22,20 @@ use super::traffic::Kind;
 use crate::cluster::directory::ClusterDir;
 use crate::cluster::replacement::{Replacement, Role};
 
-/// The longest line, in bytes.
+/// The maximum line length, in bytes.
 const LINE_MAX: usize = 256;
-/// The longest that a greeting may take.
+/// The timeout for reading a handshake line.
 const LIMIT: Duration = Duration::from_secs(5);
 /// Label of the exported key material (RFC 8446, section 7.5).
 pub(super) const EXPORTER: &[u8] = b"EXPORTER-trow-peer-greeting";
 
-/// The greeting failed.
+/// An error in the peer handshake.
 #[derive(Debug, thiserror::Error)]
 pub enum GreetingError {
     /// The connection broke.
     #[error("handshake interrupted: {0}")]
     Io(#[from] std::io::Error),
-    /// It took too long.
+    /// The handshake timed out.
     #[error("handshake timed out")]
     Slow,
     /// The other side speaks another protocol.
@@ -47,22 +47,22 @@ pub enum GreetingError {
     /// The other side belongs to another cluster.
     #[error("the other node belongs to cluster {theirs}, this one to {ours}")]
     OtherCluster {
-        /// Its cluster.
+        /// The other side's cluster.
         theirs: ClusterId,
-        /// This node's.
+        /// This node's cluster.
         ours: ClusterId,
     },
     /// The dialler's cluster was replaced by the listener's.
     #[error("its cluster was replaced by the cluster {}", .0.cluster)]
     Replaced(Replacement),
-    /// The other side refused, and said why.
+    /// The other side rejected the handshake with this reason.
     #[error("rejected: {0}")]
     Refused(String),
 }
 
-/// A connection, with all that a proof on it covers.
+/// The connection parameters that a proof covers.
 pub(super) struct Session<'a> {
-    /// The join secret is in it.
+    /// The source of the join secret.
     pub(super) cluster_dir: &'a ClusterDir,
     pub(super) dialler: NodeId,
     pub(super) listener: NodeId,
@@ -70,17 +70,17 @@ pub(super) struct Session<'a> {
     pub(super) exported: [u8; 32],
 }
 
-/// What the dialling side says.
+/// The dialler's handshake message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Greeting {
-    /// What the connection is for.
+    /// The purpose of the connection.
     pub(super) kind: Kind,
-    /// The cluster that it belongs to, if it knows one.
+    /// The dialler's cluster, if known.
     pub(super) cluster: Option<ClusterId>,
 }
 
 impl Session<'_> {
-    /// The proof of the side `speaker`, which is "dialler" or "listener".
+    /// Computes the proof of `speaker`, which is "dialler" or "listener".
     pub(super) fn proof(&self, speaker: &str, cluster: &str) -> String {
         let (dialler, listener) = (self.dialler.0.to_be_bytes(), self.listener.0.to_be_bytes());
         let parts = [b"greeting".as_slice(), speaker.as_bytes(), cluster.as_bytes(), &dialler, &listener];
@@ -92,7 +92,7 @@ impl Session<'_> {
         if right.as_bytes().ct_eq(proof.as_bytes()).into() { Ok(()) } else { Err(GreetingError::Secret) }
     }
 
-    /// Greets as the dialling side, and returns the listener's cluster.
+    /// Performs the handshake as the dialler, and returns the listener's cluster.
     pub(super) async fn dial<S>(
         &self,
         stream: &mut S,
@@ -118,7 +118,7 @@ impl Session<'_> {
         same(parse(cluster)?, ours.cluster)
     }
 
-    /// Reads what has replaced the cluster `old`.
+    /// Parses and verifies the notice that the cluster `old` was replaced.
     fn read_replacement(&self, text: &str, old: &str) -> Result<Replacement, GreetingError> {
         let (said, proof) = text.rsplit_once(' ').ok_or(GreetingError::Garbled)?;
         self.check("replaced", &format!("{old} {said}"), proof)?;
@@ -130,8 +130,8 @@ impl Session<'_> {
         Ok(Replacement { cluster: parse(cluster)?.ok_or(GreetingError::Garbled)?, role })
     }
 
-    /// Answers as the listener, and returns the greeting. A refusal is sent before it is returned. `role_after` says what the
-    /// dialler is in this cluster, if this has replaced the given one.
+    /// Performs the handshake as the listener, and returns the dialler's message. A rejection is sent to the peer
+    /// before it is returned. `role_after` returns the dialler's role if this cluster replaced the given one.
     pub(super) async fn listen<S>(
         &self,
         stream: &mut S,
@@ -157,7 +157,7 @@ impl Session<'_> {
         result
     }
 
-    /// Reads and checks the dialler's line.
+    /// Parses and verifies the dialler's line.
     pub(super) fn judge(&self, line: &str, ours: Option<ClusterId>) -> Result<Greeting, GreetingError> {
         let words: Vec<&str> = line.split(' ').collect();
         let ["trow/1", kind, cluster, proof] = words[..] else { return Err(GreetingError::Garbled) };
@@ -168,7 +168,7 @@ impl Session<'_> {
     }
 }
 
-/// Two nodes may talk unless they know of different clusters.
+/// Returns `theirs`, unless both cluster IDs are known and differ.
 fn same(theirs: Option<ClusterId>, ours: Option<ClusterId>) -> Result<Option<ClusterId>, GreetingError> {
     match (theirs, ours) {
         (Some(theirs), Some(ours)) if theirs != ours => Err(GreetingError::OtherCluster { theirs, ours }),

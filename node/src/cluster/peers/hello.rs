@@ -1,33 +1,33 @@
-//! What nodes tell each other before and outside consensus.
+//! The messages that nodes exchange before and outside Raft.
 
 use std::collections::BTreeSet;
 
 use trow_raft_types::{ClusterId, Member, NodeId};
 
-/// How far a node is with founding a cluster; part of every answer to a hello.
+/// A node's bootstrap progress, included in every hello response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BootstrapState {
-    /// How many nodes found the cluster, itself included; `None` if it only joins one.
+    /// The number of initial members, including the node. `None` if it may only join a cluster.
     pub expect: Option<usize>,
-    /// It was a member, or is becoming one.
+    /// Whether the node was a member or is becoming one.
     pub ever_member: bool,
-    /// The founders that it would agree to. It may still change its mind.
+    /// The initial members that the node proposes. The proposal may still change.
     pub proposal: Option<BTreeSet<NodeId>>,
-    /// The founders that it has committed to, on its disk.
+    /// The initial members that the node has durably committed to.
     pub committed: Option<BTreeSet<NodeId>>,
 }
 
-/// The answer to a hello. `node.id` is proven by the node's key; the rest is what the node says.
+/// The response to a hello request. Only `node.id` is authenticated; the rest is self-reported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HelloAnswer {
-    /// The node that answers.
+    /// The responding node.
     pub node: Member,
-    /// How far it is with founding a cluster.
+    /// Its bootstrap progress.
     pub bootstrap: BootstrapState,
     /// The cluster that it belongs to.
     pub cluster: Option<ClusterId>,
-    /// The node that asks was removed from that cluster.
+    /// Whether the requesting node was removed from that cluster.
     pub removed: bool,
-    /// That cluster's members, as it knows them.
+    /// That cluster's members, as known to the responding node.
     pub members: Vec<Member>,
 }

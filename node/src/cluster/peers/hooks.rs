@@ -1,4 +1,4 @@
-//! What this node answers its peers' questions with.
+//! Callbacks that provide the responses to control requests.
 
 use std::sync::Arc;
 
@@ -11,10 +11,10 @@ use super::status::StatusFn;
 use crate::cluster::origin::Origin;
 use crate::cluster::replacement::Role;
 
-/// What the state of this node says, for an answer to one peer.
+/// The membership according to the local metadata, for a response to one peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Membership {
-    /// The peer that asks was removed.
+    /// Whether the requesting peer was removed.
     pub(super) removed: bool,
     /// The members.
     pub(super) members: Vec<Member>,
@@ -24,27 +24,27 @@ type MembershipFn = Arc<dyn Fn(NodeId) -> Membership + Send + Sync>;
 type OriginFn = Arc<dyn Fn(NodeId) -> Option<Origin> + Send + Sync>;
 type JoinFn = Arc<dyn Fn(Member) -> BoxFuture<'static, Result<ClusterId, String>> + Send + Sync>;
 
-/// A function for each kind of question.
+/// One callback for each kind of request.
 #[derive(Clone)]
 pub(super) struct Hooks {
-    /// Who is a member, for the peer that asks.
+    /// Returns the membership for the requesting peer.
     pub(super) membership: MembershipFn,
-    /// Where this cluster comes from, as the given peer is told. `None` without a readable state.
+    /// Returns this cluster's origin as reported to the given peer, or `None` without readable metadata.
     pub(super) origin: OriginFn,
-    /// Makes a node a member.
+    /// Adds a node to the cluster.
     pub(super) join: JoinFn,
-    /// This node's status.
+    /// Returns this node's status.
     pub(super) status: StatusFn,
 }
 
 impl Hooks {
-    /// Answers from `metadata`.
+    /// Creates hooks backed by `metadata`.
     pub(super) fn of(metadata: Metadata, status: StatusFn) -> Hooks {
         let (state, origin, join) = (metadata.clone(), metadata.clone(), metadata);
         Hooks {
             membership: Arc::new(move |peer| {
                 let view = state.local();
-                // A state that cannot be read ends the process elsewhere; until then it knows nobody.
+                // Unreadable metadata terminates the process elsewhere. Until then, report no members.
                 Membership {
                     removed: view.removed(peer).unwrap_or(false),
                     members: view.members().unwrap_or_default(),
@@ -65,12 +65,12 @@ fn origin_for(metadata: &Metadata, peer: NodeId) -> Result<Option<Origin>, State
     let Some(cluster) = view.cluster()? else { return Ok(None) };
     let declared_lost = view.declared_lost()?;
     let role = match view.member(peer)? {
-        // One that has voted here must not begin again with an empty log under the same id.
+        // A node that has voted in this cluster must not restart with an empty log under the same ID.
         Some(_) if metadata.voters().contains(&peer) => Some(Role::Lost),
         Some(_) => Some(Role::Member),
         // A restore replaces only a cluster without images.
         None if declared_lost.is_empty() && view.restored()?.is_some() => Some(Role::Lost),
-        // A node that nobody declared lost or removed may have changes that the recovery did not know of.
+        // A node that was neither declared lost nor removed may have changes that the recovery did not include.
         None => view.removed(peer)?.then_some(Role::Lost),
     };
     Ok(Some(Origin {

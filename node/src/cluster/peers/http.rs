@@ -30,7 +30,7 @@ pub(super) fn client(local: &Arc<LocalNode>) -> Client {
         .build(Dialer { local: Arc::clone(local), kind: Kind::Blob })
 }
 
-/// HTTP/1.1 to one peer.
+/// An HTTP/1.1 client for one peer.
 #[derive(Clone)]
 pub struct PeerHttp {
     node: NodeId,
@@ -42,10 +42,10 @@ impl PeerHttp {
         PeerHttp { node, client }
     }
 
-    /// Sends `request`, whose URI has only a path and a query. Waits without limit for the head of the reply.
+    /// Sends `request`, whose URI has only a path and a query. Waits for the response headers without a timeout.
     ///
     /// # Errors
-    /// The peer was not reached, or did not reply.
+    /// The peer is unreachable or did not respond.
     pub async fn call(&self, mut request: Request<Body>) -> Result<Response<Body>, DialError> {
         let mut parts = request.uri().clone().into_parts();
         parts.scheme = Some(Scheme::HTTP);

@@ -1,7 +1,7 @@
-//! The peer port: accepts connections, checks who is there, and serves what each connection is for.
+//! The peer listener, which accepts, authenticates and serves peer connections.
 //!
-//! Always holds: nothing is served before TLS and the greeting are done, both within a limited time; and every request has
-//! the proven [`PeerId`] in its extensions, whatever it says about its sender.
+//! Invariants: nothing is served until TLS and the peer handshake have completed, each within a timeout. Every
+//! request carries the authenticated [`PeerId`] in its extensions, whichever sender it claims.
 
 use std::convert::Infallible;
 use std::io::ErrorKind;
@@ -41,24 +41,24 @@ use super::refusals::Refusals;
 use super::traffic::Kind;
 use super::{Peers, control, direct, gate, request_context, tls};
 
-/// TLS takes at most this long.
+/// The timeout of the TLS handshake.
 const HANDSHAKE: Duration = Duration::from_secs(5);
-/// The most connections at once that have not proven who they are. Others wait in the kernel's queue.
+/// The maximum number of concurrent unauthenticated connections. Others wait in the kernel's accept queue.
 const UNPROVEN_MAX: usize = 256;
-/// How long open connections may go on after the listener has closed. An upload may go through one.
+/// How long open connections may continue after the listener has closed. They may be carrying an upload.
 const DRAIN: Duration = Duration::from_secs(8);
 
-/// What is served on the peer port beside the control service.
+/// The services on the peer port in addition to the control service.
 pub struct PeerRoutes {
-    /// Consensus, as tonic routes.
+    /// The Raft service, as tonic routes.
     pub raft: tonic::service::Routes,
-    /// Consensus on direct connections. Without it the port answers as an earlier version does.
+    /// The Raft service for direct connections. Without it, the port behaves like an earlier version.
     pub direct: Option<Service>,
     /// Blobs and uploads, over HTTP/1.1.
     pub blobs: Router,
 }
 
-/// Why a connection was refused.
+/// The reason why a connection was rejected.
 #[derive(Debug, thiserror::Error)]
 enum Refused {
     #[error("connection closed")]
@@ -73,13 +73,13 @@ enum Refused {
     Greeting(#[from] GreetingError),
 }
 
-/// What answers consensus and control.
+/// The Raft and control services.
 struct Services {
     grpc: Router,
     direct: Option<Service>,
 }
 
-/// Serves peers on `listener` until `closing`. Requests that are under way then may finish, within a limited time.
+/// Serves peers on `listener` until `closing` is cancelled, then drains in-flight requests with a timeout.
 pub async fn serve(listener: TcpListener, peers: Peers, routes: PeerRoutes, closing: CancellationToken) {
     let grpc = routes.raft.add_service(control::service(peers.clone())).prepare().into_axum_router();
     let (services, blobs) = (Arc::new(Services { grpc, direct: routes.direct }), routes.blobs);
@@ -103,7 +103,7 @@ pub async fn serve(listener: TcpListener, peers: Peers, routes: PeerRoutes, clos
                     let caller = Caller { local, node, greeting, from, refusals };
                     caller.serve(stream, &services, blobs, closing).await;
                 }
-                // Something has only looked whether the port is open, or a node has stopped meanwhile.
+                // Either a port check, or a node that has stopped in the meantime.
                 Err(Refused::Gone) => tracing::debug!(%from, "peer connection closed before the handshake"),
                 Err(error @ Refused::Greeting(GreetingError::Replaced(_))) => {
                     if refusals.is_new(from.ip(), &error.to_string()) {
@@ -151,7 +151,7 @@ async fn accept(
     }
 }
 
-/// Does TLS and the greeting, which prove the node id of the other side.
+/// Performs the TLS and peer handshakes, which authenticate the peer's node ID.
 async fn prove(
     local: &LocalNode,
     hooks: Option<Arc<Hooks>>,
@@ -180,7 +180,7 @@ async fn prove(
     Ok((stream, node, greeting))
 }
 
-/// The node on the other side of a proven connection.
+/// The peer of an authenticated connection.
 #[derive(Clone)]
 struct Caller {
     local: Arc<LocalNode>,
@@ -274,12 +274,12 @@ impl Caller {
         traced(span, raft.handle_direct(PeerId(self.node), call)).await
     }
 
-    /// Checks that the caller may ask for `path` now. The error is what it is told.
+    /// Checks that the caller may request `path`. The error is the message to return to it.
     fn admit(&self, path: &str) -> Result<(), String> {
         gate::admit(&self.local, self.node, self.greeting, path).map_err(|denied| {
             let why = format!("{} rejected {}: {denied}", self.local.me.id, self.node);
             if self.refusals.is_new(self.from.ip(), &why) {
-                // A node that joins may ask before this one knows of it, and one that left may come back.
+                // A joining node may send requests before this node knows it, and a node that left may return.
                 tracing::info!(node = %self.node, from = %self.from, cause = %denied, "rejected request from a node that has not joined yet");
             }
             why
@@ -287,7 +287,7 @@ impl Caller {
     }
 }
 
-/// Waits for `answer`, in the span of the client's request that it is for, if there is one.
+/// Awaits `answer` in the span of the originating client request, if there is one.
 async fn traced<T>(span: Option<Span>, answer: impl Future<Output = T>) -> T {
     let Some(span) = span else { return answer.await };
     let started = Instant::now();

@@ -16,23 +16,23 @@ use crate::cluster::directory::ClusterDir;
 use crate::cluster::origin::Origin;
 use crate::cluster::replacement::Replacement;
 
-/// What it takes to open a peer connection, and to accept one.
+/// The state needed to open and accept peer connections.
 pub(super) struct LocalNode {
-    /// This node as it presents itself.
+    /// This node as advertised to peers.
     pub(super) me: Member,
-    /// The join secret is in it, which both ends must prove to know.
+    /// The source of the join secret, which both ends must prove that they know.
     pub(super) cluster_dir: Arc<ClusterDir>,
     pub(super) tls: Tls,
-    /// The cluster that this node belongs to, as far as it knows.
+    /// This node's cluster, if known.
     pub(super) cluster: ArcSwap<Option<ClusterId>>,
-    /// The cluster that has replaced that one.
+    /// The cluster that has replaced this node's cluster.
     pub(super) replaced: watch::Sender<Option<Replacement>>,
     /// Nodes of other clusters that have the same origin.
     pub(super) sightings: Sightings,
     /// The other nodes.
     pub(super) table: Table,
     pub(super) traffic: Traffic,
-    /// Cancelled when this node ends. No connection is opened after that.
+    /// Cancelled on shutdown. No connection is opened afterwards.
     pub(super) closing: CancellationToken,
 }
 
@@ -41,13 +41,13 @@ impl LocalNode {
         **self.cluster.load()
     }
 
-    /// Where this node's cluster comes from, as `peer` is told; `None` while this node has no cluster.
+    /// Returns the cluster's origin as reported to `peer`, or `None` while this node has no cluster.
     pub(super) fn origin_for(&self, hooks: &Hooks, peer: NodeId) -> Option<Origin> {
         let origin = (hooks.origin)(peer).unwrap_or(Origin { cluster: self.cluster()?, ..Origin::default() });
         Some(Origin { read_only: self.sightings.is_read_only(), ..origin })
     }
 
-    /// Notes what has replaced this node's cluster. The first word counts.
+    /// Records the replacement of this node's cluster. Only the first call has an effect.
     pub(super) fn learn(&self, replacement: Replacement) {
         self.replaced.send_if_modified(|known| known.is_none() && known.replace(replacement).is_none());
     }

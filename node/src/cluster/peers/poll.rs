@@ -1,5 +1,5 @@
-//! Keeps the table of peers up to date: follows the members in the state, asks each one how it is, and looks for those that
-//! moved.
+//! Keeps the peer table up to date: follows the membership in the metadata, polls each member's status, and
+//! rediscovers members whose address has changed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,22 +16,23 @@ use super::status::{PeerStatus, StatusFn};
 use super::traffic::Kind;
 use super::{Peers, control, discovery};
 
-/// How often each member is asked how it is, and how long it may take.
+/// The interval and timeout of status polls.
 const POLL: Duration = Duration::from_millis(500);
 const ANSWER: Duration = Duration::from_secs(1);
-/// The shortest pause between two looks at the members in the state.
+/// The minimum interval between two reads of the membership.
 const FOLLOW: Duration = Duration::from_millis(50);
-/// A member that is silent for this long is looked for at the join addresses, this often.
+/// The time without contact after which a member is searched for at the join addresses, and the interval
+/// between searches.
 const MISSING: Duration = Duration::from_secs(2);
 
-/// Starts to answer the peers' questions from `metadata` and `status`, and to ask the members theirs. To be called once.
+/// Starts serving control requests from `metadata` and `status`, and polling the members. Call it only once.
 pub fn start(peers: &Peers, metadata: &Metadata, status: StatusFn) {
     peers.0.hooks.store(Some(Arc::new(Hooks::of(metadata.clone(), status))));
     tokio::spawn(follow_state(peers.clone(), metadata.clone()));
     tokio::spawn(poll(peers.clone()));
 }
 
-/// Keeps the cluster id and the members as the state has them.
+/// Keeps the cluster ID and the members in sync with the metadata.
 async fn follow_state(peers: Peers, metadata: Metadata) {
     let inner = &peers.0;
     let mut applied = metadata.applied();
@@ -55,7 +56,7 @@ async fn follow_state(peers: Peers, metadata: Metadata) {
     }
 }
 
-/// Asks each member how it is, for as long as the process lives.
+/// Polls each member's status until shutdown.
 async fn poll(peers: Peers) {
     let mut tick = interval(POLL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -89,7 +90,7 @@ async fn poll(peers: Peers) {
     }
 }
 
-/// Logs once for each member that it fell silent, and once that it is back.
+/// Logs once when a member becomes unreachable, and once when it is reachable again.
 fn log_silence(peers: &Peers, silent: &mut BTreeSet<NodeId>) {
     for member in peers.0.local.table.members() {
         let Some(silence) = member.silence else { continue };
@@ -134,9 +135,9 @@ async fn ask(peers: &Peers, node: NodeId, audit: bool, limit: Duration) -> Optio
     }
 }
 
-/// Asks every other member for its status at once, with the audit if `audit` is set; `None` for those that do not answer
-/// within `limit`. A member that is slow with the audit is given without it: a node of an earlier version may take long,
-/// so each is also asked for the status alone.
+/// Requests the status of all other members concurrently, with the audit if `audit` is set. Returns `None` for
+/// members that do not respond within `limit`. An earlier version may be slow to compute the audit, so each
+/// member is also asked for its plain status as a fallback.
 pub async fn status_all(peers: &Peers, audit: bool, limit: Duration) -> Vec<(NodeId, Option<PeerStatus>)> {
     let answers = peers.0.local.table.members().into_iter().map(|member| async move {
         let full = async { if audit { ask(peers, member.id, true, limit).await } else { None } };

@@ -1,6 +1,7 @@
-//! Looks for other clusters of the same origin: at the join addresses, and where former and unreachable members were.
+//! Probes for other clusters of the same origin, at the join addresses and at the addresses of former and
+//! unreachable members.
 //!
-//! Both ends of a probe learn how their clusters are related, so it is enough that one of them knows the other's address.
+//! Both ends of a probe learn how their clusters are related, so only one needs to know the other's address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,10 +16,9 @@ use super::{Peers, control, dial};
 use crate::cluster::origin::{Origin, Relation};
 use crate::cluster::replacement::{Replacement, Role};
 
-/// The pause between two rounds while a member is unreachable or another cluster is in sight, and otherwise.
+/// The interval between rounds while a member is unreachable or another cluster was seen, and otherwise.
 const SOON: Duration = Duration::from_secs(2);
 const IDLE: Duration = Duration::from_secs(10);
-/// One probe takes at most this long.
 const LIMIT: Duration = Duration::from_secs(4);
 /// A member that responded within this time is known to be in this cluster.
 const HEARD: Duration = Duration::from_secs(2);
@@ -61,7 +61,7 @@ pub async fn run(peers: Peers, former: Vec<Member>) {
     }
 }
 
-/// Exchanges origins with the node at `address`. Returns its id and, if it is of a second cluster, that cluster's members.
+/// Exchanges origins with the node at `address`. Returns its ID and, for a rival cluster, its members.
 async fn probe(peers: &Peers, address: &str) -> Option<(NodeId, Vec<Member>)> {
     let (local, hooks) = (&peers.0.local, peers.0.hooks.load_full()?);
     let connection = dial::any_cluster(local, address).await.ok()?;
@@ -80,7 +80,7 @@ async fn probe(peers: &Peers, address: &str) -> Option<(NodeId, Vec<Member>)> {
                 if matches!(ours.relation(&theirs), Relation::Rival { .. }) { members } else { Vec::new() },
             ));
         }
-        // An earlier version changes over only when it connects to this cluster itself.
+        // An earlier version switches clusters only when it dials this cluster itself.
         (None, Some(cluster)) if ours.replaced.contains(&cluster) && ours.role.is_none() => {
             local.sightings.add(&node, cluster, Relation::Predecessor);
         }

@@ -1,21 +1,21 @@
-//! Keeps a peer that is refused again and again from filling the log.
+//! Rate-limits the log lines about peers that are rejected repeatedly.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The same refusal of the same address is logged this often.
+/// The minimum interval between log lines for the same address and reason.
 const REPEAT: Duration = Duration::from_secs(10);
-/// How many refusals are remembered. When there are more, all are forgotten.
+/// The maximum number of tracked rejections. If none has expired when it is reached, all are cleared.
 const REMEMBERED: usize = 256;
 
-/// What was logged lately, and when.
+/// The time at which each recent rejection was last logged.
 #[derive(Debug, Default)]
 pub(super) struct Refusals(Mutex<HashMap<(IpAddr, String), Instant>>);
 
 impl Refusals {
-    /// Whether this refusal is to be logged now.
+    /// Returns whether this rejection should be logged now, and records it if so.
     pub(super) fn is_new(&self, from: IpAddr, why: &str) -> bool {
         let now = Instant::now();
         let mut logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);

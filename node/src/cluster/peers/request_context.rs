@@ -1,7 +1,7 @@
-//! Passes a client's request id on to the peers that work for the request, so that their log lines have it too.
+//! Propagates a client's request ID to the peers that serve the request, so that their logs include it.
 //!
-//! It travels as a header of blob requests, and as metadata of the same name of gRPC calls. Calls that serve no request
-//! (heartbeats, polls) have none, and open no span.
+//! The ID is a header in blob requests, and metadata of the same name in gRPC calls. Calls that serve no client
+//! request, such as heartbeats and polls, have no ID and open no span.
 
 use http::HeaderMap;
 use tonic::metadata::{MetadataMap, MetadataValue};
@@ -15,7 +15,7 @@ use crate::traces;
 /// [`request_id::HEADER`] as a key of gRPC metadata.
 const KEY: &str = "x-request-id";
 
-/// Adds the id and the trace of the request that this task works for, if there is one.
+/// Adds the ID and trace context of the current request, if there is one.
 pub fn annotate(metadata: &mut MetadataMap) {
     let Some(id) = request_id::current() else { return };
     traces::name_in_call(metadata);
@@ -24,7 +24,7 @@ pub fn annotate(metadata: &mut MetadataMap) {
     }
 }
 
-/// The span for a peer's call, if it works for a client's request.
+/// Returns the span for a peer's call, if the call serves a client request.
 pub(super) fn span(headers: &HeaderMap, peer: NodeId, kind: Kind, path: &str) -> Option<Span> {
     headers.contains_key(request_id::HEADER).then(|| {
         let id = RequestId::accept(headers);

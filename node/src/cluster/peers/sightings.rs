@@ -8,21 +8,21 @@ use trow_raft_types::{ClusterId, Member, NodeId};
 
 use crate::cluster::origin::Relation;
 
-/// How long a node of a second cluster counts after it became unreachable.
+/// How long the sighting of a rival or successor node lasts after the node becomes unreachable.
 const RUNNING: Duration = Duration::from_secs(30);
-/// The same for a node that a recovery did not know. It exits when it is found, and may have the only copy of changes.
+/// The same for a node unknown to a recovery. It exits when found, and may have the only copy of some changes.
 const STOPPED: Duration = Duration::from_secs(3600);
-/// More nodes than this are not remembered.
+/// The maximum number of tracked nodes.
 const SIGHTINGS_MAX: usize = 256;
 
-/// One such node.
+/// A node seen in another cluster of the same origin.
 #[derive(Clone, Debug)]
 pub struct Sighting {
-    /// As it presents itself.
+    /// The node as it advertises itself.
     pub node: Member,
     /// Its cluster.
     pub cluster: ClusterId,
-    /// What that cluster is to this node's.
+    /// The relation of that cluster to this node's.
     pub relation: Relation,
     /// When it was last seen.
     pub at: Instant,
@@ -32,7 +32,7 @@ pub struct Sighting {
 pub(super) struct Sightings(Mutex<BTreeMap<NodeId, Sighting>>);
 
 impl Sightings {
-    /// The sightings that have not expired.
+    /// Locks the map and drops the expired sightings.
     fn current(&self) -> MutexGuard<'_, BTreeMap<NodeId, Sighting>> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|_, seen| {
@@ -48,7 +48,7 @@ impl Sightings {
         }
     }
 
-    /// Notes that `node` is in no conflicting cluster. It may be one that was, under a new id.
+    /// Records that `node` is in no conflicting cluster. It may have been in one under a previous ID.
     pub(super) fn resolve(&self, node: &Member) {
         self.current().retain(|id, seen| {
             let has_rejoined = seen.relation == Relation::Predecessor && seen.node.name == node.name;
@@ -60,7 +60,7 @@ impl Sightings {
         self.current().values().cloned().collect()
     }
 
-    /// Whether a second cluster has precedence over this node's.
+    /// Returns whether a rival cluster has precedence over this node's.
     pub(super) fn is_read_only(&self) -> bool {
         self.current().values().any(|seen| seen.relation == Relation::Rival { has_precedence: true })
     }

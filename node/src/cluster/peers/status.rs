@@ -1,4 +1,4 @@
-//! The status of a node, as it answers a peer that asks for it.
+//! The status that a node reports to its peers.
 
 use std::sync::Arc;
 
@@ -13,9 +13,9 @@ pub struct PeerStatus {
     pub name: String,
     /// Its failure domain.
     pub zone: String,
-    /// Where clients reach it, `host:port`.
+    /// Its client address, as `host:port`.
     pub client: String,
-    /// Where peers reach it, `host:port`.
+    /// Its peer address, as `host:port`.
     pub peer: String,
     /// The log index that it has applied.
     pub applied: u64,
@@ -31,16 +31,16 @@ pub struct PeerStatus {
     pub state_hash_at: u64,
     /// The highest feature level that it supports.
     pub max_level: u32,
-    /// The version of its program; empty from a node of an earlier version.
+    /// Its Trow version. Empty if the node runs an earlier version.
     pub version: String,
     /// Its disk.
     pub disk: PeerDisk,
     /// Its uploads; `None` from a node of an earlier version.
     pub uploads: Option<PeerUploads>,
-    /// Which copies its store lacks, and which it should not have; `None` from a node of an earlier version.
+    /// Its missing and surplus replicas; `None` from a node of an earlier version.
     pub counts: Option<PeerCounts>,
-    /// What its cache has, and for nodes of an earlier version the same as `counts`. Only if it was asked for, and only once
-    /// everything is counted.
+    /// Its cache statistics and, for nodes of an earlier version, the data of `counts`. Present only on request,
+    /// and only once all partitions are counted.
     pub audit: Option<PeerAudit>,
     /// Its scrub; `None` from a node of an earlier version.
     pub scrub: Option<PeerScrub>,
@@ -48,42 +48,42 @@ pub struct PeerStatus {
     pub health: Option<PeerHealth>,
 }
 
-/// What a node reports about its own health.
+/// A node's self-reported health.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerHealth {
-    /// Why it is not ready, as its `/readyz` says; `None` if it is ready.
+    /// The reason why the node is not ready, as reported by `/readyz`. `None` if it is ready.
     pub not_ready: Option<String>,
-    /// What needs an operator's attention.
+    /// Problems that need an operator's attention.
     pub problems: Vec<NodeProblem>,
 }
 
-/// A node's store compared with what the state says it should hold.
+/// The differences between a node's store and the replicas that the metadata assigns to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PeerCounts {
-    /// Everything up to this log index is counted.
+    /// The log index up to which all changes are counted.
     pub index: u64,
-    /// Partitions that are not counted yet. The other numbers are without them.
+    /// The number of partitions not counted yet. The other fields exclude them.
     pub uncounted: u64,
-    /// Durable blobs that it should hold and does not.
+    /// The number of durable blobs that the node should store but does not.
     pub missing: u64,
-    /// Their bytes.
+    /// The total size of the missing blobs, in bytes.
     pub missing_bytes: u64,
-    /// Copies of durable blobs that it holds and should not.
+    /// The number of surplus replicas of durable blobs.
     pub strays: u64,
     /// The log index at which the oldest of these differences arose, or an earlier one.
     pub oldest: Option<u64>,
-    /// In how many milliseconds nothing will be missing, if that can be estimated.
+    /// The estimated time until no blob is missing, in milliseconds, if known.
     pub done_in_ms: Option<u64>,
 }
 
 /// A node's disk; sizes are in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PeerDisk {
-    /// Of the file system.
+    /// The size of the file system.
     pub total: u64,
-    /// Available on it.
+    /// The available space.
     pub free: u64,
-    /// Taken by blobs.
+    /// The space used by blobs.
     pub blobs: u64,
     /// `None` if the file system has no limit, and from a node of an earlier version.
     pub inodes: Option<PeerInodes>,
@@ -91,7 +91,7 @@ pub struct PeerDisk {
     pub speed: Option<PeerSpeed>,
 }
 
-/// A node's uploads, those that it mirrors included.
+/// A node's uploads, including those for which it is an upload replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PeerUploads {
     /// Open sessions.
@@ -100,24 +100,24 @@ pub struct PeerUploads {
     pub bytes: u64,
 }
 
-/// The cache, and the counts in the form that nodes of an earlier version know.
+/// Cache statistics, and the replica counts in the form that earlier versions use.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerAudit {
-    /// Durable blobs that it should hold and does not.
+    /// The number of durable blobs that the node should store but does not.
     pub missing: u64,
-    /// Copies of durable blobs that it holds and should not.
+    /// The number of surplus replicas of durable blobs.
     pub strays: u64,
-    /// Blobs that it holds.
+    /// The number of stored blobs.
     pub count: u64,
-    /// Bytes of the blobs that it holds.
+    /// The total size of the stored blobs, in bytes.
     pub bytes: u64,
-    /// Copies that only the cache knows.
+    /// The number of blobs stored only as cache entries.
     pub cached: u64,
-    /// A sample of them for counting distinct blobs: the lowest numbers of their digests, in order. See
-    /// `server/admin/distinct.rs`.
+    /// A sample of the cached blobs for estimating the distinct count: the lowest numbers derived from their
+    /// digests, in order. See `server/admin/distinct.rs`.
     pub cached_least: Vec<u64>,
 }
 
-/// Gives this node's status, with the audit if the argument is true. The audit covers everything that was applied, and that
-/// happened to files, before the call.
+/// Returns this node's status, with the audit if the argument is true. The audit reflects all entries applied
+/// and all file changes made before the call.
 pub type StatusFn = Arc<dyn Fn(bool) -> BoxFuture<'static, PeerStatus> + Send + Sync>;

@@ -1,6 +1,6 @@
-//! The other nodes: their addresses, their last status, and when each was last heard.
+//! The peer table: each node's addresses, last status and last contact.
 //!
-//! Each entry is about a node id that was proven, that the state has, or that another node named.
+//! Every node ID in it was authenticated, is in the metadata, or was reported by another node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -13,12 +13,12 @@ use super::status::PeerStatus;
 /// Above this many entries only members are added.
 const STRANGERS_MAX: usize = 256;
 
-/// A member, and how long it has been silent.
+/// A member and the time since the last contact with it.
 #[derive(Clone, Debug)]
 pub(super) struct KnownMember {
     pub(super) name: String,
     pub(super) id: NodeId,
-    /// `None` if it was never heard in this process.
+    /// `None` if this process has had no contact with it.
     pub(super) silence: Option<Duration>,
 }
 
@@ -27,18 +27,18 @@ struct Entry {
     member: bool,
     removed: bool,
     name: String,
-    /// Its address in the state; empty if the state does not have it.
+    /// The address in the metadata, or empty if there is none.
     recorded_address: String,
-    /// The address that it gave itself, or where it was found. Newer than `recorded_address`.
+    /// The address that the node advertised or was discovered at. Newer than `recorded_address`.
     found_address: Option<String>,
     last_heard: Option<Instant>,
-    /// Its last status, unless a question to it has failed since.
+    /// The last status, unless a status request has failed since.
     status: Option<PeerStatus>,
 }
 
 pub(super) struct Table {
     me: NodeId,
-    /// Addresses that the configuration fixes, by node name.
+    /// Address overrides from the configuration, by node name.
     dial: BTreeMap<String, String>,
     entries: Mutex<BTreeMap<NodeId, Entry>>,
 }
@@ -53,9 +53,9 @@ impl Table {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets the members as the state has them; `removed` tells whether a node was removed. A voter is a member even if the
-    /// state has no row for it, since a new cluster votes before its members are written down. A node that was expected to be
-    /// a member stays one until it is removed.
+    /// Sets the members from the metadata. `removed` returns whether a node was removed. A voter is a member even
+    /// without a member row, because a new cluster votes before its members are committed. An expected member
+    /// remains a member until it is removed.
     pub(super) fn set_members(
         &self,
         members: &[Member],
@@ -79,7 +79,7 @@ impl Table {
         }
     }
 
-    /// Takes these nodes for members, as other nodes say, until the state says who is one.
+    /// Treats these nodes as members, as reported by peers, until the metadata provides the membership.
     pub(super) fn expect_members(&self, members: &[Member]) {
         let mut entries = self.lock();
         for member in members.iter().filter(|member| member.id != self.me) {
@@ -92,7 +92,7 @@ impl Table {
         }
     }
 
-    /// Notes that `node` has said, or was found, to be at `address`.
+    /// Records the address that `node` advertised or was discovered at.
     pub(super) fn set_address(&self, node: &Member, address: &str) {
         let mut entries = self.lock();
         if node.id == self.me || (!entries.contains_key(&node.id) && entries.len() >= STRANGERS_MAX) {
@@ -105,21 +105,21 @@ impl Table {
         }
     }
 
-    /// Notes that the node was heard just now.
+    /// Records a contact with the node.
     pub(super) fn heard(&self, id: NodeId) {
         if let Some(entry) = self.lock().get_mut(&id) {
             entry.last_heard = Some(Instant::now());
         }
     }
 
-    /// Notes the node's answer; `None` if the question failed, as when nothing listens there.
+    /// Records the node's status. `None` means that the request failed, for example with a refused connection.
     pub(super) fn set_status(&self, id: NodeId, status: Option<PeerStatus>) {
         if let Some(entry) = self.lock().get_mut(&id) {
             entry.status = status;
         }
     }
 
-    /// The node's last status, if it was heard within `limit` and has not failed to answer since.
+    /// Returns the node's last status, if it was in contact within `limit` and no request has failed since.
     pub(super) fn last_status(&self, id: NodeId, limit: Duration) -> Option<PeerStatus> {
         let entries = self.lock();
         let entry = entries.get(&id)?;
@@ -135,12 +135,12 @@ impl Table {
         self.lock().get(&id).is_some_and(|entry| entry.member)
     }
 
-    /// Whether the configuration fixes the node's address.
+    /// Returns whether the configuration overrides the node's address.
     pub(super) fn has_fixed_address(&self, id: NodeId) -> bool {
         self.lock().get(&id).is_some_and(|entry| self.dial.contains_key(&entry.name))
     }
 
-    /// The addresses at which to try the node, the likeliest first.
+    /// Returns the addresses to try for the node, most likely first.
     pub(super) fn addresses(&self, id: NodeId) -> Vec<String> {
         let entries = self.lock();
         let Some(entry) = entries.get(&id) else { return Vec::new() };

@@ -1,7 +1,7 @@
 //! Mutual TLS between peers.
 //!
-//! Always holds: the certificate of the other side is signed by the cluster's CA, valid now, and names exactly one node,
-//! the one whose id is the hash of its key. A connection that was opened to a node leads to that node.
+//! Invariants: the peer's certificate is signed by the cluster CA, is currently valid, and names exactly one
+//! node, whose ID is the hash of the certificate's key. A connection dialled to a node reaches that node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,20 +24,20 @@ use crate::cluster::directory::ClusterDir;
 use crate::cluster::identity::{Identity, IdentityError, LEAF_VALIDITY, Leaf, dns_name};
 use crate::tls::client_certificate::{ClientCas, ClientVerifier};
 
-/// The only application protocol on the peer port: a greeting, then what it says.
+/// The only application protocol on the peer port. The peer handshake selects what follows.
 const ALPN: &[u8] = b"trow-peer/1";
-/// The name to ask for when it is not known which node will answer. No certificate has it.
+/// The server name used when the node at an address is unknown. No certificate contains it.
 const ANYONE: &str = "any.node.trow";
-/// How often it is checked whether the certificate has to be renewed.
+/// The interval between checks for certificate renewal.
 const RENEWAL_CHECK: Duration = Duration::from_secs(3600);
 
 /// TLS between peers cannot be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// The CA cannot sign for this node.
+    /// This node's certificate cannot be issued.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// The certificates do not fit together.
+    /// The certificates or the key are inconsistent.
     #[error("set up TLS between peers: {0}")]
     Rustls(#[from] Error),
     /// The CA cannot verify certificates.
@@ -45,7 +45,7 @@ pub enum TlsError {
     Verifier(#[from] rustls::server::VerifierBuilderError),
 }
 
-/// A certificate that the CA has signed and that still does not prove the right node.
+/// The reason why a certificate signed by the CA does not identify the expected node.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum WrongNode {
     #[error("failed to parse the certificate")]
@@ -88,7 +88,7 @@ impl Tls {
         Ok(tls)
     }
 
-    /// Presents any certificate, also a wrong one.
+    /// Presents the given certificate, even an invalid one.
     #[cfg(test)]
     pub(super) fn with_leaf(cluster: &ClusterDir, leaf: Leaf) -> Result<Tls, TlsError> {
         Tls::presenting(cluster, Arc::new(CurrentLeaf(ArcSwap::from(certified(leaf)?))))
@@ -120,7 +120,7 @@ impl Tls {
         Ok(Tls { server: Arc::new(server), client: Arc::new(client), leaf })
     }
 
-    /// When the leaf that is presented expires, in seconds since 1970.
+    /// Returns the expiry time of the current certificate, in seconds since the Unix epoch.
     pub(super) fn expires(&self) -> Option<i64> {
         let leaf = self.leaf.0.load();
         let (_, leaf) = x509_parser::parse_x509_certificate(leaf.cert.first()?).ok()?;
@@ -128,13 +128,13 @@ impl Tls {
     }
 }
 
-/// The name to ask for: that of `node`, or the one for any node.
+/// Returns the TLS server name of `node`, or the name that accepts any node.
 pub(super) fn server_name(node: Option<NodeId>) -> Option<ServerName<'static>> {
     ServerName::try_from(node.map_or_else(|| ANYONE.to_owned(), dns_name)).ok()
 }
 
-/// Whether a handshake failed because another CA has signed the other side's certificate. The CAs of all clusters have the
-/// same name, so it is mostly the signature that does not fit.
+/// Returns whether a handshake failed because another CA signed the peer's certificate. The CAs of all
+/// clusters have the same name, so this usually appears as a bad signature.
 pub(super) fn is_of_another_ca(error: &std::io::Error) -> bool {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<Error>());
     let other = |why: &CertificateError| {
@@ -143,13 +143,13 @@ pub(super) fn is_of_another_ca(error: &std::io::Error) -> bool {
     matches!(cause, Some(Error::InvalidCertificate(why)) if other(why))
 }
 
-/// Whether the other side ended a handshake because it looks for another node at this address, see [`WrongNode`].
+/// Returns whether the peer aborted a handshake because it expected another node. See [`NodeCertError`].
 pub(super) fn is_for_another_node(error: &std::io::Error) -> bool {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<Error>());
     matches!(cause, Some(Error::AlertReceived(AlertDescription::CertificateUnknown)))
 }
 
-/// The node that `cert` is for. The CA's signature has been checked already.
+/// Returns the node that `cert` identifies. The caller must have verified the CA's signature.
 pub(super) fn node_of(cert: &CertificateDer<'_>) -> Result<NodeId, WrongNode> {
     let (_, cert) = x509_parser::parse_x509_certificate(cert).map_err(|_| WrongNode::Unreadable)?;
     let actual = NodeId::from_public_key(cert.public_key().raw);
@@ -169,7 +169,7 @@ async fn renew(identity: &Identity, cluster: &ClusterDir, leaf: &CurrentLeaf) {
     let mut made = time::OffsetDateTime::now_utc();
     loop {
         check.tick().await;
-        // Wall time, as in the certificate: a machine may have slept.
+        // Use wall-clock time, like the certificate, because the host may have been suspended.
         if time::OffsetDateTime::now_utc() - made < LEAF_VALIDITY * 2 / 3 {
             continue;
         }
@@ -214,7 +214,7 @@ impl rustls::client::ResolvesClientCert for CurrentLeaf {
     }
 }
 
-/// Verifies that the node that answers is the one that was dialled.
+/// Verifies that the responding node is the one that was dialled.
 #[derive(Debug)]
 struct PeerVerifier {
     roots: Arc<RootCertStore>,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The purpose of a connection between peers. Each has connections of its own, so that the copy of a large blob never
+/// The purpose of a peer connection. Each kind has its own connections, so that a large blob transfer never
 /// delays a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Kind {
@@ -15,7 +15,7 @@ pub enum Kind {
     Blob,
 }
 
-/// Which way bytes went, as this node sees it.
+/// The direction of traffic, relative to this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
     /// Received.
@@ -28,7 +28,7 @@ impl Kind {
     /// All kinds.
     pub const ALL: [Kind; 3] = [Kind::Raft, Kind::Control, Kind::Blob];
 
-    /// The name used in metrics and in the greeting.
+    /// Returns the name used in metrics and in the handshake.
     pub fn as_str(self) -> &'static str {
         match self {
             Kind::Raft => "raft",
@@ -43,7 +43,7 @@ impl Kind {
 pub struct Traffic(Arc<[[AtomicU64; 2]; 3]>);
 
 impl Traffic {
-    /// Bytes of `kind` that went in `direction`.
+    /// Returns the number of bytes of `kind` transferred in `direction`.
     pub fn bytes(&self, kind: Kind, direction: Direction) -> u64 {
         self.0[kind as usize][direction as usize].load(Ordering::Relaxed)
     }

@@ -24,7 +24,7 @@ pub(super) fn node_to(node: &Member) -> pb::Node {
     }
 }
 
-/// A node that presents itself counts as joining. Only the cluster can say more.
+/// Decodes a node. A self-advertised node is always `Joining`; only the cluster can assign another state.
 pub(super) fn node_from(node: pb::Node) -> Member {
     Member {
         id: NodeId(node.id),
@@ -65,7 +65,7 @@ fn bootstrap_from(bootstrap: pb::Bootstrap) -> BootstrapState {
     }
 }
 
-/// `id` is what the peer's key has proven. A reply that claims another id is refused.
+/// Decodes a hello response. Returns `None` if it does not claim the authenticated `id`.
 pub(super) fn answer_from(reply: pb::HelloReply, id: NodeId) -> Option<HelloAnswer> {
     let node = node_from(reply.node?);
     (node.id == id).then(|| HelloAnswer {

@@ -1,4 +1,4 @@
-//! A line of the audit trail as a row of the page.
+//! Renders an audit record as a table row.
 
 use maud::{Markup, html};
 use trow_api_admin::audit::line::{Data, Line, PREFIX, kind};

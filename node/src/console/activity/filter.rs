@@ -1,10 +1,10 @@
-//! Which entries somebody wants to see.
+//! The filter form of the audit log page.
 
 use maud::{Markup, html};
 
 use crate::console::{Visit, markup, route};
 
-/// A choice of what to see: its value in the query, its words, and the types of lines.
+/// An option of the action filter: its query value, its label and its event types.
 type What = (&'static str, &'static str, &'static [&'static str]);
 
 const WHAT: [What; 8] = [
@@ -19,7 +19,7 @@ const WHAT: [What; 8] = [
 ];
 const SINCE: [(&str, &str); 3] = [("24h", "24 hours"), ("7d", "7 days"), ("90d", "90 days")];
 
-/// The fields of the form. Those that are not filled in are empty.
+/// The form's fields. Unset ones are empty.
 pub(super) struct Filter<'a> {
     who: &'a str,
     repo: &'a str,
@@ -28,7 +28,7 @@ pub(super) struct Filter<'a> {
 }
 
 impl<'a> Filter<'a> {
-    /// A choice that the form does not offer counts as its first one.
+    /// Reads the filter from the request. An unknown option falls back to the first one.
     pub(super) fn of(visit: &'a Visit) -> Filter<'a> {
         let field = |name| visit.field(name).unwrap_or_default().trim();
         Filter {
@@ -46,12 +46,12 @@ impl<'a> Filter<'a> {
         pairs
     }
 
-    /// The route of a page of entries.
+    /// Returns the API route for one page of records.
     pub(super) fn route(&self, after: &str) -> String {
         route("audit", &[&self.pairs()[..], &[("order", "newest"), ("n", "50"), ("after", after)]].concat())
     }
 
-    /// The route of all entries.
+    /// Returns the API route for all matching records.
     pub(super) fn short_route(&self) -> String {
         route("audit", &self.pairs())
     }

@@ -1,4 +1,4 @@
-//! Pinning a cached image, forgetting one, and fetching one ahead.
+//! The cache page's actions: pin, unpin, purge and prefetch.
 
 use bytes::Bytes;
 use http::Method;
@@ -65,7 +65,7 @@ pub(super) fn fetch_form(visit: &Visit) -> Markup {
     html! { @if may_change(visit) { (visit.form(&visit.link("cache/", &[("do", "fetch")]), "row", fields)) } }
 }
 
-/// The page begins at once, and ends when the image is here.
+/// Returns a streamed page that starts immediately and completes when the prefetch does.
 fn fetching(visit: &Visit, image: &str, list: String) -> Page {
     let platform = visit.field("platform").unwrap_or(PLATFORMS[0]);
     let request = event::Request {

@@ -6,7 +6,7 @@ use trow_api_admin::types::cache::{CacheDocument, CachedDocument};
 use super::actions::may_change;
 use crate::console::{Visit, markup};
 
-/// `total` is the number on all pages.
+/// Renders the table. `total` is the number of images on all pages.
 pub(super) fn table(visit: &Visit, cached: &CacheDocument, total: u64) -> Markup {
     let host = visit.field("host");
     if cached.images.is_empty() && host.is_none() && visit.field("after").is_none() {
@@ -62,7 +62,7 @@ fn row(visit: &Visit, image: &CachedDocument, pins: &[String]) -> Markup {
     }
 }
 
-/// Whether it is pinned, and the ways to change that.
+/// Renders the pin state and the pin, unpin and purge actions.
 fn keeping(visit: &Visit, image: &CachedDocument, pins: &[String]) -> Markup {
     let by_tag = image.tags.iter().map(|tag| format!("{}:{tag}", image.repository));
     let names: Vec<String> = by_tag.chain([format!("{}@{}", image.repository, image.digest)]).collect();

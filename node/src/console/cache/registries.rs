@@ -1,4 +1,4 @@
-//! What the cache did for each registry, and which of them need a look.
+//! The cache statistics and status of each upstream registry.
 
 use maud::{Markup, html};
 use trow_api_admin::types::cache::{RegistriesDocument, RegistryDocument, TroubleKind};
@@ -6,10 +6,10 @@ use trow_api_admin::types::cache::{RegistriesDocument, RegistryDocument, Trouble
 use crate::console::Visit;
 use crate::console::markup::{self, State};
 
-/// The most outages that are told.
+/// The maximum number of outages shown.
 const OUTAGES: usize = 3;
 
-/// The headline, and the last outages that the cache has bridged.
+/// Renders the headline, and the latest outages during which the cache served pulls.
 pub(super) fn summary(all: &RegistriesDocument) -> Markup {
     let fetched = all.registries.iter().map(|registry| registry.fetched_bytes).sum();
     let given = all.registries.iter().map(|registry| registry.given_bytes).sum();
@@ -29,7 +29,7 @@ pub(super) fn summary(all: &RegistriesDocument) -> Markup {
     }
 }
 
-/// Trouble with registries of which something is cached. The others may be names that somebody mistyped.
+/// Renders advice for failing registries that have cached images. The others may be mistyped names.
 pub(super) fn to_do(all: &RegistriesDocument) -> Markup {
     let used = all.registries.iter().filter(|registry| registry.images > 0);
     let troubled: Vec<_> =
@@ -85,12 +85,12 @@ pub(super) fn table(visit: &Visit, all: &RegistriesDocument) -> Markup {
     }
 }
 
-/// How the registry answered last.
+/// Renders the status of the latest upstream response.
 fn now(registry: &RegistryDocument) -> Markup {
     match (&registry.error, &registry.limit, &registry.asked_at) {
         (Some(trouble), ..) => html! {
             (markup::state(State::Warn, html! { (trouble_words(trouble.kind)) " since " (markup::time_of(&trouble.since)) }))
-            // The others are told under "What to do".
+            // Registries with cached images are explained under "Recommended actions".
             @if registry.images == 0 { br; span.soft.wrap { (trouble.why) } }
         },
         (None, Some(limit), _) => {

@@ -1,4 +1,4 @@
-//! The cluster in figures.
+//! The summary section of the cluster page.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use trow_api_admin::types::status::StatusDocument;
 
 use crate::console::markup::{self, counted, number};
 
-/// `policy` is the link to that page.
+/// Renders the summary. `policy` is the link to the policy page.
 pub(super) fn all(status: &StatusDocument, verdict: &VerdictDocument, policy: &str) -> Markup {
     let blobs = &status.blobs;
     let each = u64::from(status.rf).min(status.members.len() as u64);
@@ -66,7 +66,7 @@ fn agreed(status: &StatusDocument) -> String {
     }
 }
 
-/// The versions of the nodes that answer.
+/// Describes the versions of the reachable nodes.
 fn versions(status: &StatusDocument) -> String {
     let mut nodes: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for member in status.members.iter().filter(|member| !member.is_down()) {

@@ -1,4 +1,4 @@
-//! The last changes of members, from the audit trail.
+//! Recent membership changes, from the audit log.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use crate::console::Visit;
 use crate::console::markup::{self, State};
 
 const ROUTE: &str = "audit?type=member.changed&since=7d";
-/// So many are shown.
+/// The maximum number of changes shown.
 const SHOWN: usize = 8;
-/// The trail waits a while for a silent node, and the page must end.
+/// The query timeout. The audit log waits for unreachable nodes, but the page must finish loading.
 const WAIT: Duration = Duration::from_secs(3);
 
 pub(super) async fn events(visit: Visit) -> Markup {

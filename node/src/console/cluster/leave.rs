@@ -1,4 +1,4 @@
-//! Letting a node leave, and removing one. Each has a page before it that says what follows.
+//! Drains or removes a node, each after a confirmation page.
 
 use bytes::Bytes;
 use http::Method;
@@ -12,7 +12,7 @@ use crate::console::{Failure, Page, Reply, Visit, route};
 pub(super) async fn answer(visit: &Visit) -> Result<Reply, Failure> {
     visit.require(ClusterPermission::Admin)?;
     let status: StatusDocument = visit.get(super::STATUS).await?;
-    // By its id: a new node may have taken the name since the page was made.
+    // Match by ID, since a new node may have taken the name after the page was rendered.
     let Some(id) = visit.field("node") else { return Ok(choice(visit, &status).into()) };
     let member = status.members.iter().find(|member| member.id == id);
     let member =

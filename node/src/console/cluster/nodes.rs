@@ -1,4 +1,4 @@
-//! A row for each node: how it is, and which copies it has.
+//! A row for each node, with its state and its partitions.
 
 use maud::{Markup, html};
 use trow_api_admin::text::human_duration;
@@ -8,7 +8,7 @@ use trow_api_admin::types::status::{MemberDocument, StatusDocument};
 use super::picture::{self, count};
 use crate::console::markup::{self, State};
 
-/// With more nodes than these a row is a bar.
+/// With more nodes than this, partitions are drawn as a bar instead of blocks.
 const BLOCKS_UP_TO: usize = 12;
 
 pub(super) fn all(status: &StatusDocument, placement: &PlacementDocument) -> Markup {
@@ -62,7 +62,7 @@ fn row(status: &StatusDocument, member: &MemberDocument, state: &str, has_blocks
     }
 }
 
-/// How a node is, as a shape and a word.
+/// Renders a node's state as an icon and a label.
 pub(super) fn condition(status: &StatusDocument, member: &MemberDocument, is_copying: bool) -> Markup {
     if member.is_down() {
         let silent = member.last_seen_ms.map(|ms| format!("unreachable for {}", human_duration(ms)));

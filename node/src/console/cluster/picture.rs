@@ -1,4 +1,4 @@
-//! The drawings of copies: a block for each partition of a node, and the lines at the top of every page.
+//! Replication charts: a block for each partition of a node, and the replica lines at the top of every page.
 
 use std::fmt::Write as _;
 
@@ -7,23 +7,23 @@ use trow_api_admin::types::cluster::{COPYING, HAS, MISSING, PlacementDocument};
 
 use crate::console::markup;
 
-/// Blocks are drawn in columns of so many.
+/// The number of blocks per column.
 const ROWS: usize = 8;
-/// From one block to the next.
+/// The distance between blocks.
 const STEP: usize = 7;
-/// More lines than these do not fit at the top.
+/// The maximum number of replica lines.
 const LINES_MAX: usize = 5;
 
-/// The letters that are drawn, with their classes and their words in the key.
+/// The partition states that are drawn, with their CSS classes and legend labels.
 const KINDS: [(u8, &str, &str); 3] =
     [(HAS, "held", "complete"), (COPYING, "coming", "replicating"), (MISSING, "absent", "node unreachable")];
 
-/// How many partitions of `state` have this letter.
+/// Counts the partitions in `state` that have this letter.
 pub(super) fn count(state: &str, letter: u8) -> u64 {
     state.bytes().filter(|other| *other == letter).count() as u64
 }
 
-/// What [`blocks`] are filled with.
+/// Renders the SVG patterns that fill [`blocks`].
 pub(super) fn patterns() -> Markup {
     html! {
         svg.off aria-hidden="true" {
@@ -37,12 +37,12 @@ pub(super) fn patterns() -> Markup {
 }
 
 fn block(letter: u8, class: &str, side: f32) -> Markup {
-    // A hollow one has its line inside.
+    // A hollow block is inset so that its stroke stays inside.
     let inset = if letter == MISSING { 0.5 } else { 0.0 };
     html! { rect class=(class) x=(inset) y=(inset) width=(side - 2.0 * inset) height=(side - 2.0 * inset) rx="0.8" {} }
 }
 
-/// The partitions of one node.
+/// Renders the partitions of one node as blocks.
 pub(super) fn blocks(state: &str, label: &str) -> Markup {
     let size = format!("0 0 {} {}", (state.len().div_ceil(ROWS) * STEP).saturating_sub(1), ROWS * STEP - 1);
     html! {
@@ -54,14 +54,14 @@ pub(super) fn blocks(state: &str, label: &str) -> Markup {
     }
 }
 
-/// The same as a bar, where blocks for all nodes would be too many.
+/// Renders the partitions of one node as a bar, for large clusters.
 pub(super) fn bar(state: &str, label: &str) -> Markup {
     let parts =
         [("b", count(state, HAS)), ("coming", count(state, COPYING)), ("rest", count(state, MISSING))];
     markup::bar(label, &parts, state.len() as u64)
 }
 
-/// What the kinds of blocks mean, for those that are drawn, and when the nodes were asked.
+/// Renders the legend for the states in use, and the time of the status.
 pub(super) fn key(placement: &PlacementDocument, asked_at: &str) -> Markup {
     html! {
         p.key {
@@ -75,7 +75,7 @@ pub(super) fn key(placement: &PlacementDocument, asked_at: &str) -> Markup {
     }
 }
 
-/// A path over all blocks with this letter. Equal columns side by side share their rectangles.
+/// Returns an SVG path that covers all blocks with this letter. Adjacent equal columns share rectangles.
 fn outline(state: &[u8], letter: u8) -> String {
     let columns: Vec<Vec<bool>> =
         state.chunks(ROWS).map(|column| column.iter().map(|other| *other == letter).collect()).collect();
@@ -94,8 +94,8 @@ fn outline(state: &[u8], letter: u8) -> String {
     path
 }
 
-/// A line for each copy that is wanted, as long as the share of partitions that have so many. Without the right to see
-/// that, there is a plain line that claims nothing.
+/// Renders a line per replica, whose length is the share of partitions with at least that many replicas.
+/// Without permission to view the cluster, renders a neutral line.
 pub(in crate::console) fn copies(placement: Option<&PlacementDocument>) -> Markup {
     let Some(placement) = placement.filter(|placement| placement.total > 0) else {
         return html! { div.copies.unknown {} };
@@ -104,7 +104,7 @@ pub(in crate::console) fn copies(placement: Option<&PlacementDocument>) -> Marku
         |at: usize| placement.nodes.iter().filter(|node| node.state.as_bytes().get(at) == Some(&HAS)).count();
     let copies: Vec<usize> = (0..placement.total).map(has).collect();
     let (total, wanted) = (placement.total, placement.rf as usize);
-    // If lines are left out, it is the first ones, which are the last to get a gap.
+    // If lines must be omitted, omit the first ones, which are the last to show a gap.
     let lines = wanted.saturating_sub(LINES_MAX)..wanted;
     html! {
         svg.copies #copies data-live viewBox={ "0 0 " (total) " " (lines.len().max(3) * 3 - 1) } preserveAspectRatio="none"

@@ -1,6 +1,7 @@
-//! Deleting a tag or an image, and pointing a tag back: a page that says what would follow, and then the change.
+//! Deletes a tag or an image, or rolls a tag back, each after a confirmation page.
 //!
-//! The change is a request to `/v2` with the visitor's rights. A tag is changed only if it is still where the page said.
+//! The change is a request to `/v2` with the user's permissions. A tag is changed only if it still points to
+//! the manifest that the page showed.
 
 use bytes::Bytes;
 use http::request::Builder;
@@ -21,7 +22,7 @@ enum Change {
     PointBack(Digest),
 }
 
-/// What the page before a change says.
+/// The content of a confirmation page.
 struct Question {
     headline: String,
     follows: Markup,
@@ -89,12 +90,12 @@ async fn ask(visit: &Visit, name: &ImageName, change: Change) -> Result<Page, Fa
     Ok(super::page(question.headline, main).stale(detail.stale))
 }
 
-/// A text that changes when the tags of the image do.
+/// Returns a hash that changes when the image's tags do.
 fn mark_of_tags(detail: &DetailDocument) -> String {
     Digest::sha256(format!("{} {:?}", detail.image.tag_count, detail.image.tags).as_bytes()).hex()
 }
 
-/// Only an administrator gets so far with an immutable tag.
+/// Warns about an immutable tag. Only an administrator can reach this page for one.
 fn immutable_warning(visit: &Visit, name: &ImageName, detail: &DetailDocument, change: Change) -> Markup {
     let of_indexes = detail.listed_by.iter().flat_map(|parent| &parent.tags);
     let touched: Vec<_> = match (change, &name.reference) {
@@ -111,7 +112,7 @@ fn immutable_warning(visit: &Visit, name: &ImageName, detail: &DetailDocument, c
     }
 }
 
-/// The tags of the image but the one in `name`, and how many they are.
+/// Returns the image's tags other than the one in `name`, and their number.
 fn other_tags(name: &ImageName, detail: &DetailDocument) -> (String, u64) {
     let others = detail.image.tags.iter().filter(|tag| name.reference != Reference::Tag((*tag).clone()));
     let mut others: Vec<String> = others.take(10).map(ToString::to_string).collect();
@@ -122,7 +123,7 @@ fn other_tags(name: &ImageName, detail: &DetailDocument) -> (String, u64) {
     (markup::list(&others), count)
 }
 
-/// What becomes of the image when the tag leaves it.
+/// Describes what happens to the image when it loses the tag.
 fn what_stays(name: &ImageName, detail: &DetailDocument) -> String {
     match other_tags(name, detail) {
         (_, 0) => "becomes untagged and can still be pulled by digest".to_owned(),
@@ -208,7 +209,7 @@ async fn carry_out(visit: &Visit, name: &ImageName, change: Change) -> Result<Re
     match change {
         Change::DeleteTag => send(visit, name, if_unmoved(delete), nothing).await?,
         Change::DeleteImage => {
-            // `/v2` has no condition for this, so a tag that comes within the next moment still goes with it.
+            // `/v2` has no precondition for this, so a tag added right after this check is still deleted.
             let now: DetailDocument = visit.get(&route("image", &[("name", &name.full())])).await?;
             if visit.field("tags") != Some(mark_of_tags(&now).as_str()) {
                 let why = "The image's tags were changed by someone else. Reload and try again";
@@ -218,7 +219,7 @@ async fn carry_out(visit: &Visit, name: &ImageName, change: Change) -> Result<Re
         }
         Change::PointBack(to) => {
             let (head, manifest) = send(visit, name, Request::get(path(&to)), nothing).await?.into_parts();
-            // By its digest, which a push by tag would make anew with SHA-256.
+            // Push by digest, since a push by tag would recompute it with SHA-256.
             let mut put = if_unmoved(Request::put(format!("{}?tag={}", path(&to), name.reference)));
             if let Some(kind) = head.headers.get(header::CONTENT_TYPE) {
                 put = put.header(header::CONTENT_TYPE, kind);

@@ -1,4 +1,4 @@
-//! Names and commands to copy. They must run as they stand.
+//! Image names and commands to copy. They must work without editing.
 
 use maud::{Markup, html};
 use trow_api_admin::types::browse::IMAGE;
@@ -8,7 +8,7 @@ use trow_raft_types::{Digest, Reference, RepoName};
 use super::ImageName;
 use crate::console::{Visit, markup};
 
-/// How to pull an image or an artifact of this `kind`.
+/// Renders the pull commands for an image or artifact of this `kind`.
 pub(super) fn pull(visit: &Visit, name: &ImageName, digest: &Digest, kind: &str) -> Markup {
     let (host, full) = (visit.host(), format!("{}/{}", visit.host(), name.full()));
     let plain = |flag: &'static str| if visit.is_plain_http() { flag } else { "" };
@@ -24,7 +24,7 @@ pub(super) fn pull(visit: &Visit, name: &ImageName, digest: &Digest, kind: &str)
             (markup::copy("Podman", &format!("podman pull {}{full}", plain("--tls-verify=false "))))
             (docker_needs_tls(visit))
         } @else if let Some(tag) = chart_version {
-            // A tag cannot have a plus, so Helm writes an underscore for it.
+            // A tag cannot contain `+`, so Helm replaces it with `_`.
             @let version = tag.as_str().replace('_', "+");
             (markup::copy("Helm", &format!("helm pull {}oci://{host}/{} --version {version}", plain("--plain-http "), name.repo)))
         } @else {
@@ -33,7 +33,7 @@ pub(super) fn pull(visit: &Visit, name: &ImageName, digest: &Digest, kind: &str)
     }
 }
 
-/// How to push the first image. None if the visitor has no obvious place for it.
+/// Renders the commands for a first push. Returns `None` if the user has no obvious repository to push to.
 pub(super) fn first_push(visit: &Visit) -> Option<Markup> {
     let rights = visit.rights();
     let mut places = rights

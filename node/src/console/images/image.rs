@@ -1,4 +1,4 @@
-//! Image: how do I pull this one, and what is it?
+//! The image page: pull commands and image details.
 
 mod parts;
 mod states;

@@ -1,4 +1,4 @@
-//! Who pulled an image lately. Only who may read the audit trail is told.
+//! The recent pulls of an image. They are shown only to users who may read the audit log.
 
 use maud::{Markup, html};
 use trow_api_admin::types::browse::PullersDocument;
@@ -7,10 +7,10 @@ use super::ImageName;
 use crate::console::markup::{self, State, counted, number};
 use crate::console::{Visit, route};
 
-/// How many names a sentence has.
+/// The maximum number of users named in the summary sentence.
 const NAMED: usize = 3;
 
-/// The document, or why there is none.
+/// The API response, or an error message.
 pub(super) type Pullers = Result<PullersDocument, String>;
 
 pub(super) async fn ask(visit: &Visit, name: &ImageName) -> Pullers {
@@ -34,7 +34,7 @@ pub(super) fn section(pullers: &Pullers) -> Markup {
     }
 }
 
-/// The same in short, for the page before a change. `of_tag` is for the change of a tag.
+/// Renders a one-sentence summary for a confirmation page. `of_tag` is set when a tag is changed.
 pub(super) fn sentence(pullers: &Pullers, of_tag: bool) -> Markup {
     html! {
         @if let Ok(pulls) = pullers {

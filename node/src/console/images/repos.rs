@@ -1,4 +1,4 @@
-//! Images: which repositories are there, and how big?
+//! The images page: the list of repositories and their sizes.
 
 use maud::{Markup, html};
 use trow_api_admin::types::browse::{RepoDocument, ReposDocument};
@@ -86,7 +86,7 @@ fn rights(visit: &Visit, repos: &ReposDocument) -> Markup {
     }
 }
 
-/// The head of a column by which the list can be ordered.
+/// Renders the header of a sortable column.
 fn column(visit: &Visit, label: &str, order: &str, class: &str) -> Markup {
     let is_current = visit.field("order").unwrap_or("pushed") == order;
     let (direction, arrow) = if order == "name" { ("ascending", " ↑") } else { ("descending", " ↓") };
@@ -139,7 +139,7 @@ fn notes(repos: &ReposDocument) -> Markup {
     }
 }
 
-/// Since when all pulls are counted, if that is less than a week.
+/// Returns the time since which pull counts are complete, if that is less than a week ago.
 pub(super) fn recent_start(repos: &ReposDocument) -> Option<&str> {
     let since = repos.pulls_since.as_deref()?;
     let ago = humantime::parse_rfc3339(since).ok()?.elapsed().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Repository: a row for each image, with all its tags.
+//! The repository page: a row for each image, with its tags.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -12,13 +12,13 @@ use crate::console::markup::{self, State, counted, number};
 use crate::console::{Failure, Page, Visit, route};
 use crate::server::admin::browse::sees_untagged;
 
-/// Most platforms that get a column, and most tags in a row.
+/// The maximum number of platform columns, and of tags per row.
 const COLUMNS_MAX: usize = 3;
 const TAGS_MAX: usize = 12;
 
-/// Which columns the images of a page need.
+/// The columns needed for the images on a page.
 struct Columns<'i> {
-    /// The most frequent first. Empty if there is one column for all sizes.
+    /// The platforms with a column, most frequent first. Empty if there is a single size column.
     platforms: Vec<&'i str>,
     has_others: bool,
     has_signers: bool,
@@ -154,7 +154,7 @@ fn size(platform: Option<&PlatformDocument>) -> Markup {
     }
 }
 
-/// Short enough for the head of a column.
+/// Abbreviates a platform name for a column header.
 fn label(platform: &str) -> String {
     platform.strip_prefix("linux/").unwrap_or(platform).chars().take(20).collect()
 }
@@ -176,7 +176,7 @@ impl<'i> Columns<'i> {
         columns
     }
 
-    /// What the columns of platforms leave out.
+    /// Renders the platforms that have no column of their own.
     fn others(&self, image: &ImageDocument) -> Markup {
         let has_column = |at: usize, one: &PlatformDocument| {
             (self.platforms.is_empty() && at == 0)
@@ -196,7 +196,7 @@ impl<'i> Columns<'i> {
     }
 }
 
-/// Size and pulls, which wait for a count and for the other nodes.
+/// Renders the size and pull count, which are slow because they wait for a count and for other nodes.
 async fn figures(visit: Visit, repo: RepoName) -> Markup {
     let Ok(found) = visit.get::<ReposDocument>(&route("repos", &[("match", repo.as_str())])).await else {
         return html! {};

@@ -1,4 +1,4 @@
-//! Saves a file of an artifact, such as an SBOM. The browser cannot get it from `/v2`, where its cookie does not count.
+//! Downloads a file of an artifact, such as an SBOM. The browser cannot use `/v2`, which ignores the cookie.
 
 use axum::response::IntoResponse as _;
 use bytes::Bytes;
@@ -12,13 +12,14 @@ use trow_raft_types::Digest;
 use super::ImageName;
 use crate::console::{Failure, Reply, Visit, route};
 
-/// The largest file, which is in memory until it is sent.
+/// The maximum file size. A file is buffered in memory until it is sent.
 const FILE_MAX: u64 = 16 << 20;
-/// How many are at once, for visitors with a login and for others. A client that does not read keeps its turn for a while.
+/// The limits on concurrent downloads for logged-in and anonymous users. A client that does not read holds
+/// its permit for a while.
 static WITH_LOGIN: Semaphore = Semaphore::const_new(4);
 static WITHOUT_LOGIN: Semaphore = Semaphore::const_new(2);
 
-/// A file that gives its turn to the next when it is dropped.
+/// A buffered file, which releases its permit when dropped.
 struct Sending {
     bytes: Bytes,
     _turn: SemaphorePermit<'static>,
@@ -30,7 +31,7 @@ impl AsRef<[u8]> for Sending {
     }
 }
 
-/// The link that saves the layer, if that would work.
+/// Renders the download link for a layer, if the download would succeed.
 pub(super) fn link(visit: &Visit, name: &ImageName, layer: &LayerDocument) -> Markup {
     html! {
         @if layer.bytes <= FILE_MAX && visit.rights().may(Verb::Pull, &name.repo) {
@@ -65,7 +66,7 @@ pub(super) async fn layer(visit: &Visit, name: &ImageName) -> Result<Reply, Fail
     Ok(Reply::Raw((headers, Bytes::from_owner(Sending { bytes, _turn: turn })).into_response()))
 }
 
-/// The name that the artifact gives it, if that is harmless in a header.
+/// Returns the file name from the artifact if it is safe in a header, otherwise the digest.
 fn file_name(layer: &LayerDocument) -> String {
     let is_plain = |name: &&str| {
         name.starts_with(|first: char| first.is_ascii_alphanumeric())

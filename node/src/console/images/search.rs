@@ -1,4 +1,4 @@
-//! What was found for the text in the search box.
+//! The search results page.
 
 use maud::{Markup, html};
 use trow_api_admin::types::browse::{DigestKind, FoundDigest, SearchDocument};
@@ -9,7 +9,7 @@ use crate::console::{Failure, Page, Visit, route};
 
 pub(super) async fn page(visit: &Visit, text: &str) -> Result<Page, Failure> {
     let (route, title) = (route("search", &[("q", text)]), format!("Search: {text}"));
-    // Nothing here is live, and a search may read all tags.
+    // Nothing on this page is live, and a search may read all tags.
     if visit.is_poll() {
         return Ok(Page::unchanged(&title, visit));
     }

@@ -1,4 +1,4 @@
-//! The answer to "would this image run?".
+//! The result of checking images against the policy.
 
 use maud::{Markup, html};
 use trow_api_admin::types::policy::{DecisionDocument, ExplainDocument, ExplainRequest};
@@ -8,14 +8,14 @@ use super::explain;
 use crate::console::markup::{self, State};
 use crate::console::{ApiError, Visit};
 
-/// The decisions about the images that were named.
+/// The decisions for the requested images.
 pub(super) struct Answered {
     pub(super) explained: ExplainDocument,
-    /// Those about the same images with their digests, where the lack of one was the reason for a denial.
+    /// The decisions for the same images by digest, for those denied because they lack one.
     by_digest: Vec<DecisionDocument>,
 }
 
-/// Asks once more for images that lack their digest: the rule may require more than that.
+/// Evaluates the images. Repeats with the digest for those that lack one, since the rule may require more.
 pub(super) async fn ask(visit: &Visit, question: ExplainRequest) -> Result<Answered, ApiError> {
     let explained = explain(visit, &question).await?;
     let images: Vec<String> = explained.decisions.iter().filter_map(with_digest).collect();
@@ -38,13 +38,13 @@ fn with_digest(decision: &DecisionDocument) -> Option<String> {
         .map(|digest| format!("{}@{digest}", decision.image))
 }
 
-/// A section for each image. Lines are links if the policy is on the page.
+/// Renders a section for each image. Line numbers are links if the policy is on the page.
 pub(super) fn sections(answered: &Answered, shows_policy: bool) -> Markup {
     let Answered { explained, by_digest } = answered;
     html! {
         @for decision in &explained.decisions {
             @let by_digest = with_digest(decision).and_then(|name| by_digest.iter().find(|other| other.image == name));
-            // The webhook adds the digest before it judges, so that is the image which counts.
+            // The webhook adds the digest before it evaluates, so the decision by digest is the one that applies.
             @let counts = by_digest.filter(|_| explained.adds_digests).unwrap_or(decision);
             @let (state, verdict) = verdict(counts);
             section class={ "answer " (state.class()) } {
@@ -80,12 +80,12 @@ fn verdict(decision: &DecisionDocument) -> (State, String) {
     (state, format!("{answer}: {}.", fault(decision.denial, &decision.why)))
 }
 
-/// The short reason for a denial. Audit records from earlier versions have only the full message, `why`.
+/// Returns the short reason for a denial. Audit records of earlier versions have only the full message, `why`.
 pub(super) fn fault(denial: Option<Denial>, why: &str) -> &str {
     denial.map_or(why, |denial| denial.summary())
 }
 
-/// Which rule decides, and what it says.
+/// Renders the deciding rule and its reason.
 fn reason(decision: &DecisionDocument, shows_policy: bool) -> Markup {
     let listed = decision.list.as_ref().zip(decision.index).zip(decision.pattern.as_ref());
     let rule = listed

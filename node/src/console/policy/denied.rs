@@ -1,4 +1,4 @@
-//! What the webhooks denied in the last 24 hours. The same again is counted, not repeated.
+//! The admission denials of the last 24 hours. Identical denials are grouped and counted.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -10,13 +10,13 @@ use trow_api_admin::types::audit::{EventsDocument, GapDocument};
 use super::answer::fault;
 use crate::console::{ApiError, Visit, activity, markup, route};
 
-/// The most rows.
+/// The maximum number of rows.
 const ROWS: usize = 50;
 
-/// The denials, the newest first.
+/// The denials, newest first.
 pub(super) struct Denials {
     rows: Vec<Row>,
-    /// Whether the trail has more than was read.
+    /// Whether the audit log may have more denials than were read.
     has_more: bool,
     gaps: Vec<GapDocument>,
 }
@@ -33,7 +33,7 @@ struct Denial {
     object: String,
     image: String,
     why: String,
-    /// Why it stopped nothing, if that is so.
+    /// The reason that the denial was not enforced, if it was not.
     harmless: Option<&'static str>,
 }
 
@@ -42,7 +42,7 @@ impl Denial {
         let Data { namespace, object, image, denial, why, reason, outcome, action, .. } = &line.data;
         Denial {
             namespace: namespace.to_string(),
-            // Lines of an earlier version have only the subject and the reason.
+            // Records from an earlier version have only the subject and the reason.
             object: if object.is_empty() { &line.subject } else { object }.to_string(),
             image: image.to_string(),
             why: if why.is_empty() { reason.to_string() } else { fault(*denial, why).to_owned() },

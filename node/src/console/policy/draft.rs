@@ -1,4 +1,4 @@
-//! The page Try a change: what another policy would do, and setting it. Whatever goes wrong, the text stays in the form.
+//! The policy editor: previews and applies a draft. On any error, the text stays in the form.
 
 use http::{Method, StatusCode};
 use maud::{Markup, html};
@@ -11,13 +11,13 @@ use crate::console::markup::{self, State};
 use crate::console::{ApiError, Failure, Page, Reply, Visit, route};
 
 const TITLE: &str = "Edit policy";
-/// What the form begins with while no policy is set. It stops nothing.
+/// The initial draft if no policy is set. It blocks nothing.
 const FIRST: &str = "version: 1\nmode: warn\ndefault: deny\nallow:\n  - image: registry.k8s.io/**\n";
 
-/// What is in the form.
+/// The contents of the form.
 struct Draft<'a> {
     text: &'a str,
-    /// The revision that its author has read; 0 if there was none.
+    /// The revision that the draft is based on, or 0 if no policy was set.
     base: u64,
 }
 
@@ -80,11 +80,11 @@ async fn set(visit: &Visit, draft: Draft<'_>) -> Result<Reply, Failure> {
                 "The diff below compares your text with that revision. Merge the changes and try again."
             }
         };
-        // The page shows the new revision, so it has been read.
+        // The page shows the new revision, so the draft is now based on it.
         let draft = Draft { base: revision(&current), ..draft };
         return Ok(page(visit, &current, &draft, &top).status(error.status).into());
     }
-    // Without a quorum nobody may know whether it was set, which the message then says.
+    // Without a quorum, the outcome may be unknown, and the message then says so.
     let headline = if error.status.is_server_error() {
         "The cluster has not confirmed this policy."
     } else {
@@ -133,7 +133,7 @@ fn fields(visit: &Visit, draft: &Draft<'_>) -> Markup {
     html! {
         h2 { label for="document" { "New policy" } }
         input type="hidden" name="revision" value=(draft.base);
-        // Browsers drop a newline that follows the tag at once.
+        // Browsers drop a newline that immediately follows the tag.
         textarea #document name="document" rows=(draft.text.lines().count().clamp(8, 40) + 2) spellcheck="false" { "\n" (draft.text) }
         @if visit.is_logged_in() {
             p.acts {

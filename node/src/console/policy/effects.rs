@@ -1,4 +1,4 @@
-//! What a new policy would change for the images that the webhooks were asked about.
+//! The effects of a draft policy on the images that the webhooks have reviewed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,19 +8,19 @@ use trow_api_admin::types::policy::{DecisionDocument, ExplainDocument};
 use super::answer::fault;
 use crate::console::markup::{self, State};
 
-/// The most rows of a table.
+/// The maximum number of rows per table.
 const ROWS: usize = 200;
 
-/// What becomes of a Pod.
+/// The admission outcome for a Pod.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fate {
     Allowed,
-    /// Denied, but the mode lets it run.
+    /// Denied by a rule, but admitted because of the mode.
     Tolerated,
     Stopped,
 }
 
-/// How that changes, in the order of the page.
+/// A change in the outcome, in display order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Effect {
     Stopped,
@@ -29,10 +29,10 @@ enum Effect {
     Allowed,
 }
 
-/// The namespaces of each image, by the reason.
+/// The namespaces of each image and reason.
 type Images<'a> = BTreeMap<(&'a str, &'a str), Vec<&'a str>>;
 
-/// The images whose fate changes.
+/// The images whose outcome changes.
 pub(super) struct Effects<'a> {
     tried: &'a ExplainDocument,
     changed: BTreeMap<Effect, Images<'a>>,
@@ -49,7 +49,7 @@ impl Fate {
 }
 
 impl Effect {
-    /// With its reason. None if nothing changes.
+    /// Returns the effect and its reason, or `None` if the outcome is unchanged.
     fn of(decision: &DecisionDocument) -> Option<(Effect, &str)> {
         let before = decision.before.as_ref()?;
         let why = fault(decision.denial, &decision.why);
@@ -63,7 +63,7 @@ impl Effect {
         }
     }
 
-    /// The id of its table, and the heading.
+    /// Returns the ID and heading of the effect's table.
     fn names(self) -> (&'static str, &'static str) {
         match self {
             Effect::Stopped => ("stopped", "Newly denied"),
@@ -104,7 +104,7 @@ impl<'a> Effects<'a> {
         }
     }
 
-    /// What it was tried on, and a table for each effect.
+    /// Renders the scope of the preview, and a table for each effect.
     pub(super) fn markup(&self) -> Markup {
         let images: BTreeSet<&str> =
             self.tried.decisions.iter().map(|decision| decision.image.as_str()).collect();

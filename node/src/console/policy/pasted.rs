@@ -1,18 +1,18 @@
-//! Finds the images in what somebody has pasted: names, or a message of Kubernetes.
+//! Extracts image references from pasted text: names or a Kubernetes error message.
 
 use trow_api_spec::ImageName;
 
-/// The most images that are taken from a text.
+/// The maximum number of images extracted.
 const IMAGES_MAX: usize = 10;
 
-/// In the order of the text, each once.
+/// Returns the images in `text`, in order and without duplicates.
 pub(super) fn images(text: &str) -> Vec<String> {
     // Logs and JSON escape the quotes.
     let text = text.replace('\\', "");
     let mut found: Vec<&str> = text.split("image \"").skip(1).filter_map(denied_image).collect();
     if found.is_empty() {
         found = text.split([' ', '\t', '\n', ',', '"', '\'']).filter(|word| !word.is_empty()).collect();
-        // A single word is meant as an image, and if it is none the answer says why.
+        // Treat a single word as an image. If it is not one, the result explains why.
         if found.len() > 1 {
             found.retain(|word| word.contains(['/', ':']) && word.parse::<ImageName>().is_ok());
         }
@@ -26,7 +26,8 @@ pub(super) fn images(text: &str) -> Vec<String> {
     images
 }
 
-/// The image of a sentence that began with `image "`. A denial ends with the Pod's own spelling if that is another one.
+/// Returns the image that follows `image "`. Prefers the Pod's own spelling, with which a denial ends if it
+/// differs.
 fn denied_image(rest: &str) -> Option<&str> {
     let (judged, rest) = rest.split_once('"')?;
     let written = rest.split_once(" (written ").and_then(|(_, rest)| rest.split_once(')'));

@@ -1,4 +1,4 @@
-//! The text of a policy, and the difference between two.
+//! Renders the text of a policy, and the diff between two.
 
 use maud::{Markup, html};
 use serde_json::Value;
@@ -9,10 +9,10 @@ use trow_api_admin::types::policy::{ExplainDocument, PolicyDocument};
 use crate::console::Visit;
 use crate::console::markup::{self, State};
 
-/// How many lines are shown around a change.
+/// The number of context lines around a change.
 const CONTEXT: usize = 2;
 
-/// The policy, with the lines marked that decided. `last_set` is the newest line of the audit trail about it.
+/// Renders the policy with the deciding lines highlighted. `last_set` is the audit record of its latest change.
 pub(super) fn section(
     visit: &Visit,
     policy: &PolicyDocument,
@@ -52,7 +52,7 @@ pub(super) fn warnings(warnings: &[String]) -> Markup {
     html! { @for warning in warnings { (markup::remark(State::Warn, warning)) } }
 }
 
-/// The changed lines, with a few around them.
+/// Renders the changed lines with their context.
 pub(super) fn difference(old: &str, new: &str) -> Markup {
     let lines = diff::compare(old, new);
     let is_shown = |at: usize| {

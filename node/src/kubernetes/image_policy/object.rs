@@ -1,13 +1,12 @@
-//! The object `ImagePolicy`, whose kind the chart defines, and the document that its `spec` stands for.
+//! The `ImagePolicy` custom resource, which the chart defines, and the conversion of its `spec` to a policy.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// A policy as an object.
+/// An `ImagePolicy` object.
 ///
-/// Its parts are not parsed here: the policy language knows what is wrong with `spec`, and somebody may have written
-/// anything into `status`.
+/// Its fields are not parsed here. The policy parser validates `spec`, and `status` may contain anything.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(in crate::kubernetes) struct ImagePolicy {
     pub(super) metadata: ObjectMeta,
@@ -38,12 +37,12 @@ impl k8s_openapi::Metadata for ImagePolicy {
     }
 }
 
-/// The document that a `spec` stands for, in YAML.
+/// Converts a `spec` to a policy in YAML.
 pub(super) fn document(spec: &Value) -> Result<String, String> {
     serde_saphyr::to_string(spec).map_err(|error| error.to_string())
 }
 
-/// Whether a document says the same as a `spec`, however it is written.
+/// Returns whether a policy in YAML is equivalent to a `spec`, regardless of formatting.
 pub(super) fn says(document: &[u8], spec: &Value) -> bool {
     serde_saphyr::from_slice::<Value>(document).is_ok_and(|said| said == *spec)
 }

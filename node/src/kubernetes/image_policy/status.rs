@@ -1,28 +1,28 @@
-//! What is answered in the `status` of an `ImagePolicy`.
+//! Builds the `status` of an `ImagePolicy`.
 
 use serde_json::{Value, json};
 
-/// The most mistakes or warnings that are named.
+/// The maximum number of errors or warnings listed.
 const NAMED_MAX: usize = 10;
 
-/// What became of an object.
+/// The outcome of reconciling an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// The cluster decides by it.
+    /// The object is the cluster's policy.
     Accepted {
-        /// As what revision.
+        /// The policy's revision.
         revision: u64,
         warnings: Vec<String>,
     },
-    /// It is no policy that this cluster can have.
+    /// The policy is invalid for this cluster.
     Refused {
         why: Vec<String>,
-        /// The policy that the cluster goes on with.
+        /// The revision that remains in effect.
         stays: Option<u64>,
     },
 }
 
-/// The whole status. `before` is what the object has: a condition that holds as it did keeps its time.
+/// Builds the status. `before` is the existing one, from which unchanged conditions keep their transition time.
 pub(super) fn status(
     outcome: &Outcome,
     enforced: Result<(), String>,
@@ -65,7 +65,7 @@ pub(super) fn status(
     json!({ "observedGeneration": generation, "revision": revision, "conditions": [accepted, in_force] })
 }
 
-/// Whether the object says something else. A missing field is null in both.
+/// Returns whether the existing status differs from the new one. Missing fields count as null.
 pub(super) fn differs(before: &Value, status: &Value) -> bool {
     ["observedGeneration", "revision", "conditions"].iter().any(|field| before[field] != status[field])
 }

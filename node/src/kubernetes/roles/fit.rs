@@ -1,7 +1,7 @@
-//! Fits the rules into a document of limited size.
+//! Serializes the rules within a size limit.
 //!
-//! Always holds: the document has only rules that the objects give now, so a right that is taken away goes however many there
-//! are. Rules in force have the first claim to the room, so new bindings push out nobody else's.
+//! **Invariant:** the result contains only rules that the objects currently grant, so a revocation always takes
+//! effect, however many rules there are. Existing rules have priority, so new bindings never displace them.
 
 use std::collections::BTreeSet;
 
@@ -9,27 +9,27 @@ use trow_api_policy::access::roles::RoleRule;
 
 use super::objects::Objects;
 
-/// The document without rules.
+/// The encoding of an empty rule list.
 pub(super) const EMPTY: &[u8] = b"[]";
 
-/// The rules as the cluster is to agree on them.
+/// The rules to propose.
 pub(super) struct Fitted {
-    /// The same bytes for the same rules.
+    /// The serialized rules. Equal rules produce identical bytes.
     pub(super) document: Vec<u8>,
-    /// The bindings with a rule that found no room.
+    /// The bindings with a rule that did not fit.
     pub(super) left_out: BTreeSet<String>,
 }
 
-/// In which order rules get room.
+/// The order in which rules are given space.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Claim {
     InForce,
-    /// Its binding has a rule in force: one that loses an account is not to lose the others with it.
+    /// The rule's binding has an existing rule. Removing one account from a binding must not affect the others.
     Changed,
     New,
 }
 
-/// The document of at most `limit` bytes that is to follow the one that is `in_force`.
+/// Serializes the rules that replace `in_force`, in at most `limit` bytes.
 pub(super) fn document(objects: &Objects, in_force: &[u8], limit: usize) -> serde_json::Result<Fitted> {
     let mut before: Vec<RoleRule> = serde_json::from_slice(in_force).unwrap_or_default();
     before.sort();

@@ -1,6 +1,7 @@
-//! Roles and bindings, reduced to what they say about repositories and service accounts, and the rules that they amount to.
+//! Roles and bindings, reduced to their repositories and service accounts, and their translation into rules.
 //!
-//! Always holds: a name that somebody wrote into an object is never taken for a pattern, and a RoleBinding gives nothing outside
+//! **Invariant:** a name in an object is never interpreted as a pattern, and a RoleBinding grants
+//! nothing outside
 //! the repositories of its namespace.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +14,7 @@ use trow_api_spec::upstream_name::ROOT;
 use trow_raft_types::RepoName;
 use trow_raft_types::limits::POLICY_MAX;
 
-/// About how many bytes of rules the bindings of one namespace may amount to, so that no team takes the room of the others.
+/// The approximate size limit for one namespace's rules in bytes, so that no team can crowd out the others.
 const NAMESPACE_MAX: usize = 64 << 10;
 
 /// The kinds that are watched.
@@ -25,13 +26,13 @@ pub(super) enum Kind {
     ClusterRoleBinding,
 }
 
-/// Namespace and name. What belongs to the whole cluster has no namespace.
+/// An object's namespace and name. Cluster-scoped objects have no namespace.
 type Key = (Option<String>, String);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Role {
     grants: Vec<Grant>,
-    /// How many patterns they make, and the bytes of the names in those.
+    /// The number of patterns that the grants produce, and the total length of the names in them.
     patterns: usize,
     bytes: usize,
 }
@@ -40,7 +41,7 @@ struct Role {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Grant {
     can: Vec<Verb>,
-    /// None for all repositories.
+    /// The repositories, or `None` for all.
     names: Option<Vec<RepoName>>,
 }
 
@@ -51,7 +52,7 @@ struct Binding {
     accounts: Vec<String>,
 }
 
-/// The roles that name repositories, and the bindings that name service accounts: the role of any of those may change.
+/// The roles that mention repositories, and all bindings of service accounts, since their roles may change.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Objects {
     roles: BTreeMap<Key, Role>,
@@ -78,7 +79,7 @@ impl Kind {
 }
 
 impl Objects {
-    /// Notes an object as it is now; whether the rules may have changed.
+    /// Adds or updates an object. Returns whether the rules may have changed.
     pub(super) fn put(&mut self, kind: Kind, object: &DynamicObject) -> bool {
         let key = kind.key(object);
         if kind.is_role() {
@@ -96,13 +97,13 @@ impl Objects {
         self.remove(kind, object)
     }
 
-    /// Forgets an object; whether the rules may have changed.
+    /// Removes an object. Returns whether the rules may have changed.
     pub(super) fn remove(&mut self, kind: Kind, object: &DynamicObject) -> bool {
         let key = kind.key(object);
         if kind.is_role() { self.roles.remove(&key).is_some() } else { self.bindings.remove(&key).is_some() }
     }
 
-    /// The rules of the bindings that have room in their namespace.
+    /// Returns the rules of the bindings that fit within their namespace's size limit.
     pub(super) fn rules(&self) -> impl Iterator<Item = RoleRule> {
         self.bound().filter(|(.., has_room)| *has_room).flat_map(|(key, binding, role, _)| {
             role.grants.iter().filter_map(move |grant| {
@@ -117,13 +118,13 @@ impl Objects {
         })
     }
 
-    /// The other bindings.
+    /// Returns the bindings that exceed the size limit.
     pub(super) fn without_room(&self) -> impl Iterator<Item = String> {
         self.bound().filter(|(.., has_room)| !has_room).map(|(key, ..)| shown(key))
     }
 
-    /// Each binding with its role, and whether it has room. That is reckoned and not tried: a large role with many accounts
-    /// amounts to far more than it takes itself.
+    /// Returns each binding with its role, and whether it fits. The size is estimated rather than measured, because
+    /// a large role with many accounts expands to far more than its own size.
     fn bound(&self) -> impl Iterator<Item = (&Key, &Binding, &Role, bool)> {
         let mut used: BTreeMap<Option<&str>, usize> = BTreeMap::new();
         self.bindings.iter().filter_map(move |(key, binding)| {
@@ -148,10 +149,10 @@ fn shown((namespace, name): &Key) -> String {
 }
 
 impl Grant {
-    /// The patterns that it is about when it is bound in a namespace, or in the whole cluster.
+    /// Returns the grant's repository patterns when it is bound in a namespace, or cluster-wide.
     fn repos(&self, namespace: Option<&str>) -> Option<Vec<String>> {
         let below = match namespace {
-            // `f/**` are the images of all other registries.
+            // `f/**` would match the cached images of all upstream registries.
             Some(namespace) if namespace == ROOT || !is_name(namespace) => return None,
             Some(namespace) => format!("{namespace}/"),
             None => String::new(),
@@ -165,7 +166,7 @@ impl Grant {
 
 fn grant(rule: &Value) -> Option<Grant> {
     let has = |field: &str, word: &str| list(&rule[field]).iter().any(|it| it.as_str() == Some(word));
-    // Many controllers have `*` for groups or resources, and nobody meant to give them images by that.
+    // Many controllers have `*` for groups or resources, which was never meant to grant access to images.
     if !has("apiGroups", "trow.io") || !has("resources", "repositories") {
         return None;
     }
@@ -173,7 +174,7 @@ fn grant(rule: &Value) -> Option<Grant> {
     let can: Vec<Verb> = verbs.map(|(_, verb)| verb).collect();
     let written = list(&rule["resourceNames"]);
     let names: Vec<RepoName> = written.iter().filter_map(|name| name.as_str()?.parse().ok()).collect();
-    // A rule whose names are all wrong is about nothing, not about everything.
+    // A rule whose names are all invalid matches nothing, not everything.
     let names = (!written.is_empty()).then_some(names);
     (!can.is_empty() && !names.as_ref().is_some_and(Vec::is_empty)).then_some(Grant { can, names })
 }
@@ -190,7 +191,7 @@ fn binding(object: &Value, namespace: Option<&str>) -> Option<Binding> {
     (!accounts.is_empty()).then(|| Binding { role, accounts: accounts.into_iter().collect() })
 }
 
-/// The service accounts that a subject of a binding stands for.
+/// Returns the service accounts that a binding's subject refers to.
 fn accounts(subject: &Value, of_binding: Option<&str>) -> Option<String> {
     let one = |namespace: &str, name: &str| {
         (is_name(namespace) && is_name(name)).then(|| format!("{namespace}/{name}"))
@@ -213,7 +214,8 @@ fn accounts(subject: &Value, of_binding: Option<&str>) -> Option<String> {
     }
 }
 
-/// Whether a namespace or service account can be called so. Kubernetes does not check the names of users and groups.
+/// Returns whether `text` is a valid namespace or service account name. Kubernetes does not validate user and
+/// group names.
 fn is_name(text: &str) -> bool {
     (1..=253).contains(&text.len())
         && text.bytes().all(|it| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.'))

@@ -1,14 +1,14 @@
-//! The images that a Pod runs, or that a template names.
+//! Extracts the images that a Pod runs or that a template references.
 
 use serde_json::Value;
 use trow_api_spec::ImageName;
 
 use crate::reclaim::running::ImageUse;
 
-/// Where the kinds have the `spec` of a Pod.
+/// The JSON pointers to the Pod `spec` in the watched kinds.
 const SPECS: [&str; 4] =
     ["/spec", "/spec/template/spec", "/data/spec/template/spec", "/spec/jobTemplate/spec/template/spec"];
-/// The lists of containers, and those of their states.
+/// The container lists, each with its status list.
 const CONTAINERS: [(&str, &str); 3] = [
     ("containers", "containerStatuses"),
     ("initContainers", "initContainerStatuses"),
@@ -21,11 +21,11 @@ pub(super) fn of(object: &Value) -> Vec<ImageUse> {
         for (containers, states) in CONTAINERS {
             for container in items(&spec[containers]) {
                 let state = items(&object["status"][states]).find(|state| state["name"] == container["name"]);
-                // An id without a repository is that of the configuration, and names no manifest.
+                // An image ID without a repository is a config digest, not a manifest digest.
                 let runs =
                     state.and_then(|state| state["imageID"].as_str()?.rsplit_once('@')?.1.parse().ok());
-                // The name counts too. The id may be another index with the same config, even one of another registry,
-                // and a restart may pull the tag again.
+                // Also count the image reference. The ID may be another index with the same config, even from
+                // another registry, and a restart may pull the tag again.
                 images.extend(runs.map(ImageUse::Digest).into_iter().chain(named(&container["image"])));
             }
         }

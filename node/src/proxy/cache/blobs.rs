@@ -1,8 +1,8 @@
-//! Serves blobs of other registries.
+//! Serves blobs from upstream registries.
 //!
-//! Having a blob's file is not enough to serve it under a repository's name. A manifest of that repository
-//! must list the blob, or the upstream must confirm that the repository has it. [`super::origins`] must allow
-//! it too. A pull never waits for the Raft log.
+//! Having a blob's file is not enough to serve it under a repository's name. A manifest in that repository
+//! must list the blob, or the upstream must confirm that the repository has it. [`super::origins`] must also
+//! allow it. A pull never waits for the Raft log.
 
 mod fetcher;
 mod fill;
@@ -43,15 +43,15 @@ use keep_copy::CopyKeeper;
 use stats::{BlobMetrics, ReadCounts, ReadFrom};
 use upstream::Upstream;
 
-/// How long a mount waits until enough members hold the blob. After that the client is asked to push it; the
-/// copying goes on meanwhile.
+/// The time that a mount waits for a write quorum to store the blob. After that, the client is asked to push
+/// it, while replication continues.
 const HOLD: Duration = Duration::from_secs(20);
 
 /// Looks up a blob's size in the known manifests of a repository. `None` if none of them lists the blob.
 pub type ListedSize =
     Arc<dyn Fn(UpstreamName, Digest) -> BoxFuture<'static, Result<Option<u64>, PullError>> + Send + Sync>;
 
-/// The blobs that upstreams have.
+/// The service for upstream blobs.
 pub struct UpstreamBlobs {
     agreed: AgreedState,
     cluster_blobs: ClusterBlobs,
@@ -62,34 +62,34 @@ pub struct UpstreamBlobs {
     local: LocalBlobs,
     /// Used when this node is the fetcher.
     pub(super) fetcher: BlobFetcher,
-    /// Keeps copies for other nodes.
+    /// Stores replicas at the request of other nodes.
     pub(super) copies: CopyKeeper,
-    /// Running requests to upstreams for the size of a blob.
+    /// In-flight upstream requests for blob sizes.
     sizes: SingleFlight<(RepoName, Digest), Result<u64, PullError>>,
 }
 
-/// What [`UpstreamBlobs`] are made of.
+/// The dependencies of [`UpstreamBlobs`].
 pub struct Parts {
-    /// This node.
+    /// This node's ID.
     pub me: NodeId,
-    /// The agreed state.
+    /// The cluster's metadata.
     pub agreed: AgreedState,
-    /// The blobs that the cluster keeps.
+    /// The cluster's durable blobs.
     pub cluster_blobs: ClusterBlobs,
-    /// What manifests list.
+    /// The lookup for blob sizes in cached manifests.
     pub listed: ListedSize,
-    /// The upstreams.
+    /// The client for upstream registries.
     pub registries: Registries,
-    /// Who asks them.
+    /// The ring that selects fetchers.
     pub ring: FetcherRing,
-    /// The other nodes.
+    /// The client for other nodes.
     pub peers: PeerBlobs,
-    /// What this node has.
+    /// This node's cached blobs.
     pub local: LocalBlobs,
 }
 
 impl UpstreamBlobs {
-    /// Needs a Tokio runtime.
+    /// Creates the service. Must be called within a Tokio runtime.
     pub fn new(parts: Parts) -> UpstreamBlobs {
         let Parts { me, agreed, cluster_blobs, listed, registries, ring, peers, local } = parts;
         let upstream = Upstream::new(registries.clone());
@@ -111,18 +111,18 @@ impl UpstreamBlobs {
         }
     }
 
-    /// What is counted.
+    /// Returns the metrics collector.
     pub fn metrics(&self) -> BlobMetrics {
         BlobMetrics { fills: self.fetcher.fills.clone(), reads: self.fetcher.reads.clone() }
     }
 
-    /// The size of a blob in bytes, without fetching it.
+    /// Returns a blob's size in bytes, without fetching the blob.
     ///
     /// # Errors
-    /// The upstream's error, if no known manifest of this repository lists the blob.
+    /// Returns the upstream's error if no known manifest in this repository lists the blob.
     pub async fn blob_size(&self, name: &UpstreamName, digest: &Digest) -> Result<u64, PullError> {
         let rules = RepoRules::of(&self.registries, name)?;
-        // The upstream need not have a foreign layer that its manifest lists.
+        // The upstream may not have a foreign layer even though its manifest lists it.
         let is_foreign = || {
             let view = (self.agreed.view)();
             view.and_then(|view| trow_api_spec::image::is_listed_as_foreign(&view, name.as_stored(), digest))
@@ -144,10 +144,10 @@ impl UpstreamBlobs {
         asked.outcome().await.unwrap_or(Err(PullError::Failed))
     }
 
-    /// Streams a blob. `range` gets the blob's size and returns the wanted bytes.
+    /// Streams a blob. `range` maps the blob's size to the requested byte range.
     ///
     /// # Errors
-    /// The upstream's error, if it comes before the first byte.
+    /// Returns the upstream's error if it occurs before the first byte.
     pub async fn blob(
         &self,
         name: &UpstreamName,
@@ -184,7 +184,7 @@ impl UpstreamBlobs {
         Some((held.size, held.evidence))
     }
 
-    /// Whether some node has the blob and may serve it under this name.
+    /// Returns whether any node has the blob and may serve it under `name`.
     async fn is_cached(&self, name: &UpstreamName, digest: &Digest) -> bool {
         if self.local.size(name, digest).is_some() {
             return true;
@@ -200,7 +200,7 @@ impl UpstreamBlobs {
         false
     }
 
-    /// Whether the cluster keeps it anyway.
+    /// Returns whether the cluster already stores the blob durably.
     fn is_durable(&self, digest: &Digest, size: u64) -> bool {
         let row = (self.agreed.view)().and_then(|view| view.blob(digest));
         matches!(row, Ok(Some(row)) if !row.lost && row.size == size)

@@ -1,7 +1,7 @@
 //! Converts errors on their way from an upstream, through the fetcher, to the client.
 //!
-//! An upstream's error reaches the client unchanged, whichever node it asked. A failure between nodes becomes
-//! "try again", never "not found".
+//! An upstream's error reaches the client unchanged, whichever node the client contacted. A failure between
+//! nodes becomes "try again", never "not found".
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::proxy::upstream::UpstreamError;
 /// The `Retry-After` for a failure between nodes.
 const SOON: Duration = Duration::from_secs(2);
 
-/// What an upstream's refusal or failure means to a client.
+/// Converts an upstream's error to the error for the client.
 pub fn from_upstream(error: UpstreamError) -> PullError {
     match error {
         UpstreamError::NotFound => PullError::NotFound,
@@ -25,13 +25,13 @@ pub fn from_upstream(error: UpstreamError) -> PullError {
     }
 }
 
-/// The agreed state cannot be read, which ends the process elsewhere.
+/// Logs and converts a failure to read the metadata store, which terminates the process elsewhere.
 pub fn from_state(error: StateError) -> PullError {
     tracing::error!(cause = %error, "pull failed because the metadata store is unreadable");
     PullError::Failed
 }
 
-/// As another node is told.
+/// Converts an error to its representation between nodes.
 pub fn to_peer(error: PullError) -> Fault {
     let said = match &error {
         PullError::NotFound => UpstreamSaid::NotFound,
@@ -51,7 +51,7 @@ pub fn to_peer(error: PullError) -> Fault {
     Fault::Upstream { said, why: error.to_string(), retry }
 }
 
-/// What another node's answer means to a client.
+/// Converts a peer's error to the error for the client.
 pub fn from_peer(error: PeerError) -> PullError {
     match error {
         PeerError::Fault(Fault::Upstream { said, why, retry }) => match said {

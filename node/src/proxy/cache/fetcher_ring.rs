@@ -1,9 +1,8 @@
-//! The fetcher: the one node that asks an upstream registry for a repository or a blob on behalf of all
-//! others.
+//! Selects the fetcher: the one node that requests a repository or blob from the upstream on behalf of the
+//! cluster.
 //!
-//! It is chosen by consistent hashing over the active, healthy members, so most keys keep their fetcher when
-//! a node comes or goes. Nodes may disagree for a moment; the only effect is a second request to the
-//! upstream.
+//! It is chosen by consistent hashing over the active, healthy members, so most keys keep their fetcher when a
+//! node joins or leaves. Nodes may briefly disagree, which only causes a duplicate upstream request.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -17,7 +16,7 @@ use crate::blobs::candidates::HEALTHY;
 /// Points on the ring for each member. More points spread the keys more evenly.
 const PLACES: u16 = 256;
 
-/// Says which node is the fetcher. Cheap to clone.
+/// The hash ring that maps keys to fetchers. Cheap to clone.
 #[derive(Clone)]
 pub struct FetcherRing {
     me: NodeId,
@@ -47,12 +46,12 @@ impl Ring {
 }
 
 impl FetcherRing {
-    /// The ring as node `me` sees it. `silence` tells how long ago each member was last heard.
+    /// Creates the ring as seen by node `me`. `silence` returns the time since the last contact with a member.
     pub fn new(me: NodeId, agreed: AgreedState, silence: SinceContact) -> FetcherRing {
         FetcherRing { me, agreed, silence, ring: Arc::default() }
     }
 
-    /// The fetcher of `key` among the healthy members, except those in `without`. This node if none is left.
+    /// Returns the fetcher of `key` among the healthy members not in `without`, or this node if none remains.
     pub fn fetcher(&self, key: &str, without: &[NodeId]) -> NodeId {
         let ring = self.ring();
         let found = match ring.members.iter().any(|node| without.contains(node)) {
@@ -65,17 +64,17 @@ impl FetcherRing {
         found.unwrap_or(self.me)
     }
 
-    /// The same, if it is another node; `None` when this node is to ask the upstream itself.
+    /// Like [`Self::fetcher`], but returns `None` if this node is the fetcher.
     pub fn other_fetcher(&self, key: &str, without: &[NodeId]) -> Option<NodeId> {
         Some(self.fetcher(key, without)).filter(|node| *node != self.me)
     }
 
-    /// The healthy members but this node.
+    /// Returns the healthy members other than this node.
     pub fn others(&self) -> Vec<NodeId> {
         self.healthy().into_iter().filter(|node| *node != self.me).collect()
     }
 
-    /// The healthy members, this node included if it is one.
+    /// Returns the healthy, active members, which may include this node.
     fn healthy(&self) -> Vec<NodeId> {
         let members = match (self.agreed.view)().and_then(|view| view.members()) {
             Ok(members) => members,
@@ -93,7 +92,7 @@ impl FetcherRing {
 
     fn ring(&self) -> Arc<Ring> {
         let healthy = self.healthy();
-        // Nothing panics half way through a change.
+        // Poisoning is harmless, because the update cannot panic halfway.
         let mut ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
         if ring.members != healthy {
             *ring = Arc::new(Ring::over(healthy));

@@ -1,7 +1,7 @@
-//! Whether a blob belongs to a repository: a manifest of that repository lists it.
+//! Checks whether a blob belongs to a repository, by finding a manifest there that lists it.
 //!
 //! Having the blob's file is not enough. If no known manifest lists the blob, the upstream must confirm that
-//! this repository has it.
+//! the repository has it.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use super::local_manifests::LocalManifests;
 use crate::blobs::peers::PeerBlobs;
 use crate::proxy::upstream::Registries;
 
-/// What the manifests in the cluster list.
+/// A lookup for blobs in the cached manifests of all nodes.
 pub struct ListedBlobs {
     pub registries: Registries,
     pub ring: FetcherRing,
@@ -25,17 +25,17 @@ pub struct ListedBlobs {
 }
 
 impl ListedBlobs {
-    /// The size of the blob according to a manifest of the repository. None if no manifest on any node lists
-    /// it.
+    /// Returns the blob's size according to a manifest in the repository, or `None` if no manifest on any node
+    /// lists it.
     ///
     /// # Errors
-    /// The state cannot be read.
+    /// Fails if the metadata store cannot be read.
     pub async fn size(&self, name: &UpstreamName, blob: &Digest) -> Result<Option<u64>, PullError> {
         let repo = name.as_stored();
         if let Some(size) = self.local.size_of_blob(repo, blob)? {
             return Ok(Some(size));
         }
-        // All are asked at once; the first that knows is enough.
+        // Query all nodes concurrently, and use the first match.
         let (others, for_user) = (self.ring.others(), self.registries.needs_user(name));
         let mut answers: FuturesUnordered<_> =
             others.into_iter().map(|node| self.peers.size_if_listed(node, repo, blob, for_user)).collect();

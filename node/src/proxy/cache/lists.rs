@@ -1,6 +1,6 @@
-//! Lists of tags and of referrers of an upstream's repository, through this node.
+//! Serves the tag and referrer lists of upstream repositories.
 //!
-//! The repository's [`fetcher`] asks the upstream, and concurrent callers share that request. Lists are not
+//! The repository's [`fetcher`] queries the upstream, and concurrent callers share that request. Lists are not
 //! cached.
 
 mod fetcher;
@@ -28,7 +28,7 @@ use crate::blobs::peers::{PeerBlobs, PeerError};
 use crate::proxy::upstream::Registries;
 use fetcher::ListFetcher;
 
-/// Lists what upstreams have.
+/// The service for upstream tag and referrer lists.
 pub struct Lists {
     registries: Registries,
     ring: FetcherRing,
@@ -39,7 +39,7 @@ pub struct Lists {
 }
 
 impl Lists {
-    /// Lists from `registries`, with the cached manifests as a fallback.
+    /// Creates a service that lists from `registries`, falling back to the cached manifests.
     pub fn new(
         registries: Registries,
         ring: FetcherRing,
@@ -51,10 +51,10 @@ impl Lists {
         Lists { registries, ring, peers, fetcher, under_way: SingleFlight::default() }
     }
 
-    /// The tags, as the upstream lists them; those that are cached when it does not answer.
+    /// Returns the upstream's tag list, or the cached tags if the upstream request fails.
     ///
     /// # Errors
-    /// As [`PullError`] says.
+    /// See [`PullError`].
     pub async fn tags(
         &self,
         name: &UpstreamName,
@@ -64,11 +64,11 @@ impl Lists {
         self.list(name, List::Tags { n, last: last.map(str::to_owned) }).await
     }
 
-    /// The referrers of `subject`, as the upstream lists them. Uses the referrers tag if the upstream has no
-    /// API for them, and the cache if it does not answer.
+    /// Returns the upstream's list of referrers of `subject`. Falls back to the referrers tag if the upstream has
+    /// no referrers API, and to the cache if the request fails.
     ///
     /// # Errors
-    /// As [`PullError`] says.
+    /// See [`PullError`].
     pub async fn referrers(
         &self,
         name: &UpstreamName,
@@ -79,10 +79,10 @@ impl Lists {
         self.list(name, List::Referrers { subject: *subject, artifact_type }).await
     }
 
-    /// The next page of the referrers of `subject`.
+    /// Returns the next page of the referrers of `subject`.
     ///
     /// # Errors
-    /// As [`PullError`] says.
+    /// See [`PullError`].
     pub async fn referrers_from(
         &self,
         name: &UpstreamName,
@@ -94,10 +94,10 @@ impl Lists {
         self.list(name, List::ReferrersFrom { subject: *subject, artifact_type, last }).await
     }
 
-    /// Asks the fetcher, and the next one if it does not answer. As a last resort this node does the work.
+    /// Requests the list from the fetcher, failing over to the next one and finally to this node.
     async fn list(&self, name: &UpstreamName, list: List) -> Result<UpstreamList, PullError> {
         if RepoRules::of(&self.registries, name)?.offline {
-            // Every node can list what is cached.
+            // Any node can list the cached content.
             return self.fetcher.list(name, &list).await;
         }
         let (begun, mut failed) = (Instant::now(), Vec::new());
@@ -135,7 +135,7 @@ impl Lists {
         })
     }
 
-    /// Answers a node that takes this one for the fetcher. The request is never forwarded.
+    /// Serves a peer that considers this node the fetcher. The request is never forwarded.
     pub async fn for_peer(&self, question: AskList) -> Result<Vec<u8>, Fault> {
         let AskList { repo, list, for_user } = question;
         let name = UpstreamName::from_stored(&repo).ok_or(Fault::Unknown)?;

@@ -14,17 +14,17 @@ use crate::blobs::read;
 use crate::blobs::store::{ReadError, SMALL, Store};
 use crate::proxy::upstream::Registries;
 
-/// A range of a blob, and the name under which it is asked for.
+/// A byte range of a blob, and the repository through which it is requested.
 #[derive(Clone)]
 pub struct BlobRequest {
     pub name: UpstreamName,
     pub digest: Digest,
-    /// Of the whole blob, in bytes.
+    /// The size of the whole blob, in bytes.
     pub size: u64,
     pub range: Range<u64>,
 }
 
-/// This node's store, and where its blobs came from. Cheap to clone.
+/// This node's blob store, with the origins of its blobs. Cheap to clone.
 #[derive(Clone)]
 pub struct LocalBlobs {
     pub store: Store,
@@ -32,19 +32,19 @@ pub struct LocalBlobs {
 }
 
 impl LocalBlobs {
-    /// Those in this store.
+    /// Creates a reader for the blobs in `store`.
     pub fn new(store: Store, registries: Registries, rules: Option<CurrentRules>) -> LocalBlobs {
         LocalBlobs { origins: Origins::new(store.clone(), registries, rules), store }
     }
 
-    /// The size of the blob, if its file is here, is readable, and may be served under the name.
+    /// Returns the blob's size if its file is present, readable, and may be served under `name`.
     pub fn size(&self, name: &UpstreamName, digest: &Digest) -> Option<u64> {
         self.store
             .has(digest)
             .filter(|_| !self.store.unreadable().contains(digest) && self.origins.may_give(name, digest))
     }
 
-    /// The bytes from memory or from this disk, if they are here and may be given under that name.
+    /// Opens the blob from memory or disk, if this node has it and may serve it under the requested name.
     pub async fn open(&self, request: &BlobRequest) -> Result<Option<ByteStream>, PullError> {
         let BlobRequest { name, digest, size, range } = request;
         // An empty blob is known by its digest alone.
@@ -63,7 +63,7 @@ impl LocalBlobs {
         match read::from_disk(&self.store, digest, *size, range.clone()).await {
             Ok(body) => Ok(Some(body)),
             Err(ReadError::NotHere | ReadError::Damaged { .. }) => Ok(None),
-            // It is fetched again.
+            // The blob will be fetched again.
             Err(ReadError::Store(_)) if self.store.unreadable().contains(digest) => Ok(None),
             Err(ReadError::Store(error)) => {
                 tracing::error!(%digest, cause = &error as &dyn std::error::Error, "failed to read cached blob");

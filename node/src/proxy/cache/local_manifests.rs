@@ -1,6 +1,6 @@
-//! The manifests of other registries that this node has and can give without asking anybody.
+//! The upstream manifests that this node can serve without a network request.
 //!
-//! Most are in the agreed state. Recent ones that are not recorded there yet are in memory ([`recent`]).
+//! Most are in the metadata store. Recent ones that are not recorded there yet are in memory ([`recent`]).
 
 pub mod recent;
 
@@ -15,38 +15,38 @@ use super::errors;
 use crate::blobs::AgreedState;
 use recent::{Recent, UpstreamManifest};
 
-/// Bytes of manifests in memory.
+/// The size limit of the in-memory manifest cache, in bytes.
 const RECENT_BYTES: usize = 64 << 20;
 
-/// The manifests that are here.
+/// The cached manifests available on this node.
 pub struct LocalManifests {
     agreed: AgreedState,
     recent: Recent,
 }
 
-/// A manifest that is here.
+/// A cached manifest available on this node.
 #[derive(Clone, Debug)]
 pub struct LocalManifest {
     pub digest: Digest,
     pub media_type: String,
     pub bytes: Bytes,
-    /// The log index of the entry that recorded it; none while it is in memory alone.
+    /// The log index of the entry that recorded the manifest, or `None` while it is only in memory.
     pub recorded: Option<u64>,
-    /// The log index up to which the state was applied when this was read.
+    /// The applied log index at the time of the read.
     pub applied: u64,
 }
 
-/// A tag as the agreed state has it.
+/// A tag as recorded in the metadata store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordedTag {
-    /// Where it points.
+    /// The manifest that the tag points to.
     pub digest: Digest,
-    /// The log index of the entry that moved it there.
+    /// The log index of the entry that last moved the tag.
     pub revision: u64,
 }
 
 impl LocalManifest {
-    /// The answer to a request by digest. For a HEAD it has no bytes.
+    /// Converts to the response for a request by digest, omitting the body if `head` is set.
     pub fn into_answer(self, head: bool) -> PulledManifest {
         PulledManifest {
             digest: self.digest,
@@ -60,32 +60,32 @@ impl LocalManifest {
 }
 
 impl LocalManifests {
-    /// Begins with nothing in memory.
+    /// Creates an instance with an empty in-memory cache.
     pub fn new(agreed: AgreedState) -> LocalManifests {
         LocalManifests { agreed, recent: Recent::new(RECENT_BYTES) }
     }
 
-    /// Drops those that are in memory.
+    /// Clears the in-memory cache.
     pub fn forget_recent(&self) {
         self.recent.clear();
     }
 
-    /// The agreed state as it is applied here.
+    /// Returns a view of this node's applied metadata.
     pub fn state(&self) -> Result<View, PullError> {
         (self.agreed.view)().map_err(errors::from_state)
     }
 
-    /// The log index up to which the state is applied here.
+    /// Returns this node's applied log index.
     pub fn applied(&self) -> Result<u64, PullError> {
         self.state()?.applied().map_err(errors::from_state)
     }
 
-    /// A manifest of the repository.
+    /// Looks up a manifest in the repository.
     pub fn get(&self, repo: &RepoName, digest: &Digest) -> Result<Option<LocalManifest>, PullError> {
         let state = self.state()?;
         let recorded = recorded(&state, repo, digest).map_err(errors::from_state)?;
         if recorded.is_some() {
-            // Drop the copy in memory, so that a purge from the state takes effect.
+            // Drop the in-memory copy, so that a purge from the metadata store takes effect.
             self.recent.forget(repo, digest);
             return Ok(recorded);
         }
@@ -95,7 +95,7 @@ impl LocalManifests {
         Ok(Some(LocalManifest { digest, media_type, bytes, recorded: None, applied }))
     }
 
-    /// Whether the repository has the manifest here.
+    /// Returns whether this node has the manifest in the repository.
     pub fn has(&self, repo: &RepoName, digest: &Digest) -> bool {
         matches!(self.get(repo, digest), Ok(Some(_)))
     }
@@ -105,7 +105,7 @@ impl LocalManifests {
         self.recent.put(repo, manifest);
     }
 
-    /// A manifest as it is needed to record it, or to record a tag of it.
+    /// Returns a manifest in the form needed to record it or one of its tags.
     pub fn to_record(&self, name: &UpstreamName, digest: &Digest) -> Option<UpstreamManifest> {
         self.recent.get(name.as_stored(), digest).or_else(|| {
             let here = self.get(name.as_stored(), digest).ok()??;
@@ -113,19 +113,19 @@ impl LocalManifests {
         })
     }
 
-    /// The tag as the state has it.
+    /// Looks up a tag in the metadata store.
     pub fn tag(&self, repo: &RepoName, tag: &Tag) -> Result<Option<RecordedTag>, PullError> {
         let row = self.state()?.tag(repo, tag).map_err(errors::from_state)?;
         Ok(row.map(|row| RecordedTag { digest: row.digest, revision: row.revision }))
     }
 
-    /// The size of a blob, according to a manifest of the repository that lists it.
+    /// Returns a blob's size according to a manifest in the repository that lists it.
     pub fn size_of_blob(&self, repo: &RepoName, blob: &Digest) -> Result<Option<u64>, PullError> {
         let recorded = listed_size(&self.state()?, repo, blob).map_err(errors::from_state)?;
         Ok(recorded.or_else(|| self.recent_size_of_blob(repo, blob)))
     }
 
-    /// The same, but only by the manifests in memory, which other nodes do not know of.
+    /// Like [`Self::size_of_blob`], but checks only in-memory manifests, which other nodes cannot see.
     pub fn recent_size_of_blob(&self, repo: &RepoName, blob: &Digest) -> Option<u64> {
         self.recent.size_of(repo, blob)
     }

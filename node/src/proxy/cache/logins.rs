@@ -1,7 +1,7 @@
-//! Shares between nodes which repositories have or had credentials, since their content is private.
+//! Synchronizes between nodes the list of repositories that have ever had credentials, whose content is private.
 //!
-//! A node with an incomplete history treats everything as private. It keeps asking until a node with the
-//! whole history has answered, or all nodes have. After that it asks now and then, to learn of changes.
+//! A node with an incomplete history treats everything as private. It polls until a node with the complete
+//! history has responded, or all nodes have. After that, it polls less often to pick up changes.
 
 use std::time::Duration;
 
@@ -18,12 +18,12 @@ use crate::blobs::peers::wire::{Fault, KnownLogins};
 use crate::blobs::peers::{PeerBlobs, PeerError};
 use crate::proxy::upstream::Registries;
 
-/// How often the others are asked.
+/// The polling interval.
 const EVERY: Duration = Duration::from_secs(10);
-/// How often to ask while the history is incomplete.
+/// The polling interval while the history is incomplete.
 const SOON: Duration = Duration::from_millis(100);
 
-/// Asks the other members.
+/// The task that polls other members for their credential history.
 #[derive(Clone)]
 pub struct SharedLogins {
     pub(super) me: NodeId,
@@ -33,12 +33,12 @@ pub struct SharedLogins {
 }
 
 impl SharedLogins {
-    /// Asks for as long as the node runs.
+    /// Polls the other members. Never returns.
     pub async fn run(self) {
         loop {
             match self.other_members() {
                 Ok(Some(others)) => self.ask(others).await,
-                // This node is no member yet.
+                // This node is not a member yet.
                 Ok(None) => {}
                 Err(error) => tracing::debug!(cause = %error, "failed to read cluster members"),
             }
@@ -66,7 +66,7 @@ impl SharedLogins {
         self.registries.login_history().merge(said, all);
     }
 
-    /// The other members; none while this node is not one.
+    /// Returns the other members, or `None` while this node is not a member.
     fn other_members(&self) -> Result<Option<Vec<NodeId>>, StateError> {
         let members = (self.agreed.view)()?.members()?;
         let others = members.iter().map(|member| member.id).filter(|id| *id != self.me).collect();
@@ -81,7 +81,7 @@ pub fn may_tell(registries: &Registries, name: &UpstreamName, for_user: bool) ->
         return Ok(());
     }
     if !registries.login_history().is_complete() {
-        // This node still treats everything as private. The caller should ask another one.
+        // This node still treats everything as private. The caller should try another node.
         return Err(Fault::unavailable("the node has not yet learned which upstreams are private"));
     }
     Err(errors::to_peer(PullError::LoginNeeded))

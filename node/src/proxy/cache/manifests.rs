@@ -1,11 +1,11 @@
-//! Serves manifests of other registries.
+//! Serves manifests from upstream registries.
 //!
-//! A manifest that is here is served at once by digest. All other requests go to the repository's
-//! [`fetcher`], which may be this node. Only the fetcher decides whether to ask the upstream, so the whole
-//! cluster asks once.
+//! A locally available manifest is served immediately by digest. All other requests go to the repository's
+//! [`fetcher`], which may be this node. Only the fetcher decides whether to contact the upstream, so the whole
+//! cluster makes one request.
 //!
-//! Manifests from other nodes are checked against their digest. An answer about a tag that may be too old is
-//! marked as stale. Callers are authorized by the API, not here.
+//! Manifests from other nodes are verified against their digest. A response for a tag that may be outdated is
+//! marked as stale. The API, not this module, authorizes callers.
 
 mod fetcher;
 #[cfg(test)]
@@ -41,7 +41,7 @@ use crate::proxy::upstream::Registries;
 use fetcher::ManifestFetcher;
 pub(super) use fetcher::is_outage;
 
-/// Pulls manifests.
+/// The service for upstream manifests.
 pub struct Manifests {
     registries: Registries,
     ring: FetcherRing,
@@ -53,24 +53,24 @@ pub struct Manifests {
     meter: Meter,
 }
 
-/// What [`Manifests`] are made of.
+/// The dependencies of [`Manifests`].
 pub struct Parts {
-    /// The upstreams.
+    /// The client for upstream registries.
     pub registries: Registries,
-    /// Who asks them.
+    /// The ring that selects fetchers.
     pub ring: FetcherRing,
-    /// The other nodes.
+    /// The client for other nodes.
     pub peers: PeerBlobs,
-    /// What the cluster agreed on.
+    /// The cluster's metadata.
     pub agreed: AgreedState,
-    /// What this node has.
+    /// This node's cached manifests.
     pub local: Arc<LocalManifests>,
-    /// What time it is.
+    /// The time source.
     pub clock: Clock,
 }
 
 impl Manifests {
-    /// Needs a Tokio runtime.
+    /// Creates the service. Must be called within a Tokio runtime.
     pub fn new(parts: Parts) -> Manifests {
         let Parts { registries, ring, peers, agreed, local, clock } = parts;
         let meter = Meter::default();
@@ -99,10 +99,10 @@ impl Manifests {
         self.meter.register(registry);
     }
 
-    /// A manifest; without its bytes when `head`.
+    /// Returns a manifest, omitting its body if `head` is set.
     ///
     /// # Errors
-    /// As [`PullError`] says.
+    /// See [`PullError`].
     pub async fn manifest(
         &self,
         name: &UpstreamName,
@@ -125,7 +125,7 @@ impl Manifests {
         pulled
     }
 
-    /// Asks the fetcher, and the next one if it does not answer. As a last resort this node does the work.
+    /// Requests the manifest from the fetcher, failing over to the next one and finally to this node.
     async fn through_fetcher(
         &self,
         name: &UpstreamName,
@@ -160,7 +160,7 @@ impl Manifests {
         self.fetcher.manifest(name, reference, head).await
     }
 
-    /// The manifest that the tag last pointed to on this node. The fetcher need not send its bytes again.
+    /// Returns the digest of the tag's locally cached manifest, whose body the fetcher need not send again.
     fn has_already(
         &self,
         repo: &RepoName,
@@ -175,8 +175,8 @@ impl Manifests {
         Ok(self.local.get(repo, &recorded.digest)?.map(|here| here.digest))
     }
 
-    /// Accepts a fetcher's answer, whose digest has been verified. `None` if the fetcher left out the bytes
-    /// because this node had them, and they are gone now.
+    /// Processes a fetcher's response, whose digest has been verified. Returns `None` if the fetcher omitted the
+    /// body because this node had it, and it has since been removed.
     fn accept(
         &self,
         name: &UpstreamName,
@@ -188,7 +188,7 @@ impl Manifests {
         let bytes = match (head, follows) {
             (true, _) => None,
             (false, true) => {
-                // Keep it: the client asks for its blobs next, and it may not be in the state yet.
+                // Cache it, because the client requests its blobs next and it may not be recorded yet.
                 let manifest = UpstreamManifest::read(name, digest, &media_type, bytes.clone());
                 media_type.clone_from(&manifest.media_type);
                 self.local.keep(name.as_stored(), manifest);
@@ -202,7 +202,7 @@ impl Manifests {
         Ok(Some(PulledManifest { digest, media_type, size, bytes, index, stale }))
     }
 
-    /// Answers a node that takes this one for the fetcher. The request is never forwarded.
+    /// Serves a peer that considers this node the fetcher. The request is never forwarded.
     pub async fn for_peer(&self, question: AskManifest) -> Result<Vec<u8>, Fault> {
         let AskManifest { repo, reference, head, have, for_user } = question;
         let name = UpstreamName::from_stored(&repo).ok_or(Fault::Unknown)?;

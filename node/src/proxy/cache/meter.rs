@@ -1,4 +1,4 @@
-//! What is counted about manifests of upstreams.
+//! Metrics for upstream manifests.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -9,24 +9,24 @@ use trow_api_oci::upstreams::{PullError, PulledManifest};
 /// The result of refreshing a tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Checked {
-    /// The same manifest as before.
+    /// The tag is unchanged.
     Same,
-    /// The tag points to another manifest, or is new here.
+    /// The tag points to another manifest, or was not cached before.
     Moved,
-    /// There is no such tag.
+    /// The tag does not exist upstream.
     Gone,
-    /// It gave no answer.
+    /// The upstream request failed.
     Failed,
 }
 
 /// The result of recording a cached manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recorded {
-    /// The state has it.
+    /// The manifest is in the metadata store.
     Stored,
-    /// It was dropped, since somebody else moved the tag meanwhile.
+    /// The update was dropped because the tag was moved concurrently.
     Dropped,
-    /// The state does not have it.
+    /// The manifest could not be recorded.
     Failed,
 }
 
@@ -39,7 +39,7 @@ const CHECKED: [&str; 4] = ["same", "moved", "gone", "failed"];
 const ANSWERED: [&str; 5] = ["given", "stale", "missing", "refused", "unavailable"];
 const RECORDED: [&str; 3] = ["recorded", "dropped", "failed"];
 
-/// The counters. Cheap to clone; clones share them.
+/// The manifest counters. Clones share the same values.
 #[derive(Clone, Debug)]
 pub struct Meter {
     checks: Family<Labels, Counter>,
@@ -61,7 +61,7 @@ impl Default for Meter {
 }
 
 impl Meter {
-    /// Shows them at each scrape.
+    /// Registers the metrics in `registry`.
     pub fn register(&self, registry: &mut Registry) {
         let help = "Tag revalidations against upstream registries, by result";
         registry.register("trow_cache_tag_checks", help, self.checks.clone());
@@ -82,7 +82,7 @@ impl Meter {
         self.checks.get_or_create(&Labels { result }).inc();
     }
 
-    /// A client was answered.
+    /// Counts a response to a client.
     pub fn answered(&self, answer: &Result<PulledManifest, PullError>) {
         let result = match answer {
             Ok(pulled) if pulled.stale.is_some() => "stale",
@@ -94,7 +94,7 @@ impl Meter {
         self.answers.get_or_create(&Labels { result }).inc();
     }
 
-    /// Something was to be recorded.
+    /// Counts an attempt to record a manifest.
     pub fn recorded(&self, what: Recorded) {
         let result = match what {
             Recorded::Stored => "recorded",

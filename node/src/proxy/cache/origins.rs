@@ -1,19 +1,19 @@
-//! Keeps private blobs from being served under public names.
+//! Prevents private blobs from being served under public names.
 //!
-//! A repository is *private* if it is fetched with credentials, and only logged-in users may pull from it. An
-//! attacker who knows the digest and size of a private blob could list it in a manifest on a public registry,
-//! and pull it under that name.
+//! A repository is *private* if it is fetched with credentials, and only authenticated users may pull from it.
+//! An attacker who knows the digest and size of a private blob could list it in a manifest on a public
+//! registry, and pull it under that name.
 //!
-//! So each cached blob has an *origin*: the repository that it was fetched from, a public one if there are
-//! several. A blob is served under a public name only if its origin is public. For that, a public upstream
-//! must have sent every byte; its claim to have the blob is not enough.
+//! Each cached blob therefore has an *origin*: the repository that it was fetched from, preferably a public
+//! one. A blob is served under a public name only if its origin is public. For that, a public upstream must
+//! have sent every byte. Claiming to have the blob is not enough.
 //!
-//! Blobs that were pushed here count as private. So do cached blobs of unknown origin, unless no upstream
-//! ever had credentials. Callers are authenticated by the API, not here.
+//! Pushed blobs count as private. So do cached blobs of unknown origin, unless no upstream has ever had
+//! credentials. The API, not this module, authenticates callers.
 //!
-//! The same trick would work for somebody whom the access document keeps from the blob's own repository. So under a
-//! document a blob is served under another name only if all who may pull that name may pull the blob anyway, or if
-//! that repository's upstream has sent every byte too.
+//! The same attack would work for a user whom the access policy denies the blob's own repository. With an
+//! access policy, a blob is therefore served under another name only if everyone who may pull that name may
+//! pull the blob anyway, or if that repository's upstream has also sent every byte.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,40 +25,40 @@ use trow_raft_types::{Digest, RepoName};
 use crate::blobs::store::Store;
 use crate::proxy::upstream::Registries;
 
-/// How many origins of blobs in memory are remembered.
+/// The maximum number of entries in each in-memory origin table.
 const HEARD_MAX: usize = 16 << 10;
 
-/// Where the blobs that are here came from. Cheap to clone; clones are the same.
+/// The origins of this node's blobs. Clones share the same state.
 #[derive(Clone)]
 pub(super) struct Origins {
     store: Store,
     registries: Registries,
     /// None only in tests that run without consensus.
     rules: Option<CurrentRules>,
-    /// Repositories besides its origin whose upstream has sent a blob. When this is lost, they send it again.
+    /// Repositories other than the origin whose upstream has sent a blob. A lost entry only causes a refetch.
     also_from: Arc<Mutex<HashSet<(Digest, RepoName)>>>,
     /// The origins of small blobs from other nodes, which are only in memory. An entry may outlive its blob.
     heard: Arc<Mutex<HashMap<Digest, RepoName>>>,
 }
 
 impl Origins {
-    /// Of the files in this store.
+    /// Creates the tracker for the blobs in `store`.
     pub(super) fn new(store: Store, registries: Registries, rules: Option<CurrentRules>) -> Origins {
         Origins { store, registries, rules, also_from: Arc::default(), heard: Arc::default() }
     }
 
-    /// Whether the local copy may be served under this name. The caller has checked that the repository has
-    /// the blob.
+    /// Returns whether the local replica may be served under `name`. The caller must have checked that the
+    /// repository has the blob.
     pub(super) fn may_give(&self, name: &UpstreamName, digest: &Digest) -> bool {
         let needs_user = self.registries.needs_user(name);
         let by_document =
             self.rules.as_ref().filter(|rules| !rules.get().is_ok_and(|rules| rules.revision().is_none()));
-        // The origin is on disk, and decides nothing then.
+        // The origin is irrelevant in this case, so avoid reading it from disk.
         if needs_user && by_document.is_none() {
             return true;
         }
         let origin = self.of(digest);
-        // A blob that has no origin and is not cached was pushed here, to a repository that may have been deleted since.
+        // A blob without an origin that is not a cache entry was pushed, possibly to a since deleted repository.
         let is_for_everybody =
             self.is_public(origin.as_ref()) && (origin.is_some() || self.store.cached().contains(digest));
         let rules_allow = |rules: &CurrentRules| {
@@ -68,30 +68,30 @@ impl Origins {
         (is_for_everybody || needs_user) && by_document.is_none_or(rules_allow)
     }
 
-    /// Whether the access document keeps anybody from this repository.
+    /// Returns whether the access policy denies anyone access to this repository.
     pub(super) fn is_restricted(&self, name: &UpstreamName) -> bool {
         let restricts =
             |rules: &CurrentRules| !rules.get().is_ok_and(|rules| rules.lets_anyone_pull(name.as_stored()));
         self.rules.as_ref().is_some_and(restricts)
     }
 
-    /// Notes that every byte of a blob came for this repository: from its upstream, or from a node that may give it.
+    /// Records that the whole blob was received for `repo`, from its upstream or from a node allowed to serve it.
     pub(super) fn came_for(&self, digest: &Digest, repo: &RepoName) {
         let Some(before) = self.of(digest).filter(|before| before != repo) else { return };
         let mut also_from = self.also_from();
         if also_from.len() >= HEARD_MAX {
             also_from.clear();
         }
-        // One of the two is the origin from now on.
+        // Either of the two may be the origin from now on.
         also_from.extend([(*digest, before), (*digest, repo.clone())]);
     }
 
-    /// The origin of the local copy, if it is known.
+    /// Returns the origin of the local replica, if known.
     pub(super) fn of(&self, digest: &Digest) -> Option<RepoName> {
         self.store.cached().origin(digest).or_else(|| self.heard().get(digest).cloned())
     }
 
-    /// The origin to store for bytes fetched from `new`. An existing public origin is kept.
+    /// Returns the origin to store for data fetched from `new`. An existing public origin takes precedence.
     pub(super) fn better(&self, digest: &Digest, new: Option<RepoName>) -> Option<RepoName> {
         self.of(digest).filter(|old| self.is_public(Some(old))).or(new)
     }
@@ -100,18 +100,18 @@ impl Origins {
     pub(super) fn heard_of(&self, digest: &Digest, origin: RepoName) {
         let mut heard = self.heard();
         if heard.len() >= HEARD_MAX && !heard.contains_key(digest) {
-            // Other nodes say it again.
+            // Other nodes will report these origins again.
             heard.clear();
         }
         heard.insert(*digest, origin);
     }
 
-    /// Whether the origin is known to be private.
+    /// Returns whether the origin is known to be private.
     pub(super) fn needs_user(&self, origin: Option<&RepoName>) -> bool {
         origin.and_then(UpstreamName::from_stored).is_some_and(|name| self.registries.needs_user(&name))
     }
 
-    /// Whether bytes of this origin may be served to everybody.
+    /// Returns whether blobs of this origin may be served to anyone.
     fn is_public(&self, origin: Option<&RepoName>) -> bool {
         match origin.and_then(UpstreamName::from_stored) {
             Some(name) => !self.registries.needs_user(&name),

@@ -1,8 +1,8 @@
 //! Refreshes tags, and downloads manifests that are not cached.
 //!
-//! [`freshness`] decides when a tag is refreshed, [`tag`] refreshes it, and [`download`] fetches its
-//! manifest. Concurrent callers share one request. The answer is written to the agreed state in the
-//! background ([`record`]), so pulls do not wait for that.
+//! [`freshness`] decides when a tag is refreshed, [`tag`] refreshes it, and [`download`] fetches its manifest.
+//! Concurrent callers share one request. The result is written to the metadata store in the background
+//! ([`record`]), so pulls do not wait for it.
 
 pub mod download;
 pub mod freshness;

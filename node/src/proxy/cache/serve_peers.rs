@@ -12,7 +12,7 @@ use axum::{Router, middleware};
 use crate::blobs::peers::answer::only_peers;
 use crate::blobs::peers::wire;
 
-/// The routes as they are served, on the peer listener's HTTP/1.1 side.
+/// Adds the middleware for the HTTP/1.1 side of the peer listener to `routes`.
 pub fn router(routes: Router) -> Router {
     routes.layer(DefaultBodyLimit::max(wire::REQUEST_MAX)).layer(middleware::from_fn(only_peers))
 }

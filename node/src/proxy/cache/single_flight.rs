@@ -1,7 +1,7 @@
-//! Single flight: concurrent callers with the same key share one piece of work and its result.
+//! Request coalescing: concurrent callers with the same key share one operation and its result.
 //!
-//! The work continues if its callers leave. Its effects are visible before the next flight for that key can
-//! start, so new work should first check whether it is still needed.
+//! The operation continues if its callers are cancelled. Its effects are visible before the next one for that
+//! key can start, so a new operation should first check whether it is still needed.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -15,12 +15,12 @@ use tokio::time::Instant;
 
 type Outcome<T> = Shared<BoxFuture<'static, Option<T>>>;
 
-/// The running work, by key.
+/// The running operations, by key.
 pub struct SingleFlight<K, T> {
     open: Arc<Mutex<HashMap<K, Flight<T>>>>,
 }
 
-/// Work under way, to be waited for or not.
+/// A handle to a running operation. Awaiting it is optional.
 #[derive(Clone)]
 pub struct Flight<T> {
     begun: Instant,
@@ -38,7 +38,7 @@ where
     K: Clone + Eq + Hash + Send + 'static,
     T: Clone + Send + Sync + 'static,
 {
-    /// Joins the running work for `key`, or starts it with `begin`. Needs a Tokio runtime.
+    /// Joins the running operation for `key`, or starts one with `begin`. Must be called within a Tokio runtime.
     pub fn join<F>(&self, key: K, begin: impl FnOnce() -> F) -> Flight<T>
     where
         F: Future<Output = T> + Send + 'static,
@@ -54,13 +54,13 @@ where
         tokio::spawn(async move {
             let outcome = work.await;
             lock(&all).remove(&key);
-            // Nobody may be waiting.
+            // There may be no waiters.
             let _ = done.send(outcome);
         });
         flight
     }
 
-    /// How many are under way.
+    /// Returns the number of running operations.
     #[cfg(test)]
     pub fn len(&self) -> usize {
         lock(&self.open).len()
@@ -68,13 +68,13 @@ where
 }
 
 impl<T: Clone> Flight<T> {
-    /// The result. `None` if this node is shutting down.
+    /// Waits for the result. Returns `None` if this node is shutting down.
     pub async fn outcome(self) -> Option<T> {
         self.outcome.await
     }
 
-    /// The result, or `None` if it takes longer than `limit`. That counts from the start of the work, not of
-    /// this call.
+    /// Waits for the result until `limit` after the start of the operation, not of this call. Returns `None`
+    /// on timeout.
     pub async fn within(self, limit: Duration) -> Option<T> {
         tokio::time::timeout_at(self.begun + limit, self.outcome).await.ok().flatten()
     }

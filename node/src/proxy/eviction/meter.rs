@@ -1,9 +1,9 @@
-//! Metrics about evicted blobs.
+//! Cache eviction metrics.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 
-/// Counts evicted blobs. Cheap to clone; clones count together.
+/// Counters for evicted blobs. Clones share the same values.
 #[derive(Clone, Debug, Default)]
 pub struct Meter {
     blobs: Counter,

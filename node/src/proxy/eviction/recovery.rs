@@ -1,5 +1,5 @@
-//! Keeping the store's list of cached blobs right: completing it when the index was lost, and removing blobs that have
-//! become durable. Functions that are not async block.
+//! Maintains the store's list of cached blobs: rebuilds it after the index was lost, and removes blobs that
+//! have become durable. All non-async functions block.
 
 use std::collections::HashSet;
 use std::ops::ControlFlow;
@@ -15,13 +15,13 @@ use super::EvictError;
 use crate::blobs::AgreedState;
 use crate::blobs::store::{Store, blocking};
 
-/// How many rows are read with one view of the state. As long as a view exists, the state's file cannot reuse old pages.
+/// The number of rows read per view. The metadata store cannot reuse old pages while a view exists.
 const PAGE: usize = 256;
-/// How often to look whether this node is a member by now.
+/// The interval at which to check whether this node has become a member.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// Completes the list of cached blobs, as soon as this node has the state of its cluster. Until then removal leaves alone
-/// what the state does not know.
+/// Completes the list of cached blobs as soon as this node has its cluster's metadata. Until then, removal
+/// skips blobs that the metadata does not list.
 pub(super) async fn complete_list(store: &Store, state: &AgreedState) {
     store.indexed().await;
     loop {
@@ -41,8 +41,8 @@ pub(super) async fn complete_list(store: &Store, state: &AgreedState) {
     }
 }
 
-/// Adds the blobs that a cached manifest names and that are not durable, if the list may be incomplete.
-/// Returns how many were added.
+/// If the list may be incomplete, adds the non-durable blobs that a cached manifest references.
+/// Returns the number added.
 fn recover(store: &Store, state: &AgreedState) -> Result<u64, EvictError> {
     let mut found = 0;
     join_cluster(store, state)?;
@@ -71,9 +71,11 @@ fn recover(store: &Store, state: &AgreedState) -> Result<u64, EvictError> {
     Ok(found)
 }
 
-/// If the files are from another cluster, keeps as cache entries only those that a cached manifest of this cluster names.
+/// If the files are from another cluster, keeps as cache entries only those that a cached manifest of this
+/// cluster references.
 ///
-/// Any other may be the last copy of a blob that was pushed to the previous cluster, so it becomes an unknown file.
+/// Any other file may be the last replica of a blob pushed to the previous cluster, so it becomes an unknown
+/// file.
 fn join_cluster(store: &Store, state: &AgreedState) -> Result<(), EvictError> {
     let previous = store.unknown().cluster();
     let Some(cluster) = (state.view)()?.cluster()?.filter(|cluster| Some(*cluster) != previous) else {
@@ -95,8 +97,8 @@ fn join_cluster(store: &Store, state: &AgreedState) -> Result<(), EvictError> {
     Ok(())
 }
 
-/// Removes blobs from the list that became durable since `position` in the state's changes. Returns the next
-/// position.
+/// Removes from the list the blobs that became durable since `position` in the metadata's change feed.
+/// Returns the next position.
 pub(super) async fn follow_changes(store: &Store, state: &AgreedState, position: u64) -> u64 {
     let (touched, seen) = state.changes.since(position);
     if touched.is_empty() || store.cached().totals().blobs == 0 {
@@ -124,7 +126,7 @@ pub(super) async fn follow_changes(store: &Store, state: &AgreedState, position:
     }
 }
 
-/// Removes those blobs from the list that the state knows.
+/// Removes from the list the `digests` that the metadata lists as durable.
 fn remove_durable(store: &Store, state: &AgreedState, digests: &[Digest]) -> Result<(), EvictError> {
     for digests in digests.chunks(PAGE) {
         let view = (state.view)()?;
@@ -137,7 +139,7 @@ fn remove_durable(store: &Store, state: &AgreedState, digests: &[Digest]) -> Res
     Ok(())
 }
 
-/// Those of `digests` that no cached manifest names.
+/// Returns the `digests` that no cached manifest references.
 pub(super) fn unlisted(
     state: &AgreedState,
     mut digests: HashSet<Digest>,
@@ -149,7 +151,7 @@ pub(super) fn unlisted(
     Ok(digests)
 }
 
-/// Calls `each` for every blob that a cached manifest names; several times if several do.
+/// Calls `each` for every blob that a cached manifest references, once per reference.
 fn each_listed(
     state: &AgreedState,
     mut each: impl FnMut(&View, &Digest) -> Result<ControlFlow<()>, StateError>,

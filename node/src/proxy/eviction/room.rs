@@ -1,4 +1,4 @@
-//! How much room there is for cached blobs on the disk.
+//! Disk space accounting for cached blobs.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::Watermarks;
 use crate::blobs::store::Reserved;
 
-/// Size of the file system and what is free, in bytes. Zeros if that is not known; then there is no limit.
+/// A function that returns the file system's total and free bytes. Zeros mean unknown, which disables the limit.
 pub type Disk = Arc<dyn Fn() -> (u64, u64) + Send + Sync>;
 
 pub(super) struct Room {
     watermarks: Watermarks,
     disk: Disk,
-    /// Bytes that arriving cached blobs will take.
+    /// The bytes reserved for cached blobs that are being downloaded.
     reserved: Arc<AtomicU64>,
 }
 
@@ -21,7 +21,7 @@ impl Room {
         Room { watermarks, disk, reserved: Arc::default() }
     }
 
-    /// Reserves `bytes`, if the disk stays below the high watermark with all that is reserved.
+    /// Reserves `bytes` if disk usage, including all reservations, stays within the high watermark.
     pub(super) fn reserve(&self, bytes: u64) -> Option<Reserved> {
         let (total, free) = (self.disk)();
         let (high, _) = self.watermarks.bytes(total);
@@ -34,14 +34,14 @@ impl Room {
         Some(Reserved::of(&self.reserved, bytes))
     }
 
-    /// By how many bytes the disk would be above the high watermark with `bytes` more.
+    /// Returns the number of bytes by which adding `bytes` would exceed the high watermark.
     pub(super) fn excess(&self, bytes: u64) -> u64 {
         let (total, free) = (self.disk)();
         let (high, _) = self.watermarks.bytes(total);
         if total == 0 { 0 } else { (total - free.min(total)).saturating_add(bytes).saturating_sub(high) }
     }
 
-    /// How many bytes must go to reach the low watermark, or to make room for `bytes` more if that takes more.
+    /// Returns the number of bytes to evict to reach the low watermark or to fit `bytes`, whichever is greater.
     pub(super) fn to_evict(&self, bytes: u64) -> u64 {
         let (total, free) = (self.disk)();
         let (high, low) = self.watermarks.bytes(total);

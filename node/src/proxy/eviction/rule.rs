@@ -1,4 +1,4 @@
-//! Which cached blobs may be evicted. These functions only look at the agreed state and their arguments.
+//! Decides which cached blobs may be evicted. These functions depend only on the metadata and their arguments.
 
 use std::collections::HashSet;
 
@@ -7,25 +7,26 @@ use trow_raft_types::Digest;
 
 use crate::blobs::store::Acknowledged;
 
-/// What becomes of a blob.
+/// The eviction decision for a blob.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
-    /// It is evicted.
+    /// The blob is evicted.
     Evict,
-    /// It stays, since it is not a cached blob.
+    /// The blob is kept because it is not a cache entry.
     NotCached,
-    /// It stays, since the state knows it. Repair and removal look after it.
+    /// The blob is kept because the metadata lists it. Repair and removal manage it.
     Durable,
-    /// It stays, since it was acknowledged lately and may be about to be committed.
+    /// The blob is kept because it was recently acknowledged and may be about to be committed.
     Acknowledged,
-    /// It stays, since a pinned image has it.
+    /// The blob is kept because a pinned image references it.
     Pinned,
 }
 
-/// Call this under the digest's lock, with the current state, and after this process has fenced the store.
+/// Decides whether a blob may be evicted. Must be called under the digest's lock, with the current metadata,
+/// and after this process has fenced the store.
 ///
-/// A blob that was acknowledged in the previous generation stays too: the node that got that evidence may be
-/// about to ask for it again.
+/// A blob acknowledged in the previous generation is also kept, because the node that received that evidence
+/// may be about to request it again.
 pub(super) fn verdict(
     view: &View,
     digest: &Digest,
@@ -46,7 +47,7 @@ pub(super) fn verdict(
     })
 }
 
-/// The blobs of all pinned images. For an index these are the blobs of its cached images.
+/// Returns the blobs of all pinned images. For an index, these are the blobs of its cached images.
 pub(crate) fn pinned(view: &View) -> Result<HashSet<Digest>, StateError> {
     let mut blobs = HashSet::new();
     for (repo, digest) in view.pinned()? {

@@ -1,4 +1,4 @@
-//! Unlinking cached blobs.
+//! Deletes the files of evicted blobs.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::blobs::AgreedState;
 use crate::blobs::removal::Fence;
 use crate::blobs::store::{CachedBlob, Store, blocking};
 
-/// How many candidates are looked for at a time.
+/// The number of candidates selected at a time.
 const BATCH: usize = 512;
 
 /// Unlinks cached blobs of one store.
@@ -23,7 +23,7 @@ pub(super) struct Unlinker {
 }
 
 impl Unlinker {
-    /// Evicts the least recently read blobs until `goal` bytes are gone, or no other blob may go.
+    /// Evicts the least recently read blobs until `goal` bytes are freed or no evictable blob remains.
     pub(super) async fn evict(&self, goal: u64) -> Result<Evicted, EvictError> {
         let (mut evicted, mut stay) = (Evicted::default(), HashSet::new());
         while evicted.bytes < goal {
@@ -39,7 +39,7 @@ impl Unlinker {
         Ok(evicted)
     }
 
-    /// Evicts those blobs of `batch` that may go, until `goal` bytes are gone. The others are added to `stay`.
+    /// Evicts the eligible blobs in `batch` until `goal` bytes are freed. Ineligible blobs are added to `stay`.
     pub(super) async fn evict_these(
         &self,
         batch: &[CachedBlob],
@@ -52,7 +52,7 @@ impl Unlinker {
             self.fence.raise().await?;
         }
         let state = self.state.clone();
-        // Read for each batch, since pins come and go and tags move.
+        // Reread for each batch, because pins change and tags move.
         let pinned = Arc::new(blocking(move || rule::pinned(&(state.view)()?)).await?);
         for blob in batch {
             if evicted.bytes >= goal {
@@ -74,7 +74,7 @@ impl Unlinker {
         Ok(())
     }
 
-    /// Unlinks a blob if it may go.
+    /// Unlinks a blob if it is eligible for eviction.
     async fn evict_one(&self, blob: &CachedBlob, pinned: &Arc<HashSet<Digest>>) -> Result<Fate, EvictError> {
         let (digest, pinned) = (blob.digest, Arc::clone(pinned));
         let (state, store) = (self.state.clone(), self.store.clone());
@@ -89,7 +89,7 @@ impl Unlinker {
         });
         let unlinked = deleted.await?.blob.is_some();
         match verdict.try_recv() {
-            // It was gone already, or is kept as an unknown file.
+            // The file was already deleted, or is kept as an unknown file.
             Ok(Ok(Fate::Evict)) if !unlinked => Ok(Fate::NotCached),
             Ok(decided) => Ok(decided?),
             Err(_) => Ok(Fate::NotCached),

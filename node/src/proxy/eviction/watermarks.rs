@@ -1,21 +1,21 @@
-//! How full the disk may be before cached blobs are evicted, and how full it is afterwards.
+//! The disk usage thresholds at which eviction starts and stops.
 
 use crate::blobs::store::headroom;
 
-/// Shares of the disk that are in use, in percent.
+/// Disk usage thresholds, in percent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Watermarks {
-    /// Above this, blobs are evicted.
+    /// The usage above which eviction starts.
     pub high: u8,
-    /// Until the disk is at this.
+    /// The usage at which eviction stops.
     pub low: u8,
 }
 
 impl Watermarks {
-    /// Both in bytes, for a disk of `total` bytes.
+    /// Returns the high and low watermarks in bytes, for a disk of `total` bytes.
     ///
-    /// However high the settings are, cached blobs leave twice the headroom free. So eviction begins before pushes are
-    /// refused.
+    /// Regardless of the settings, cached blobs leave twice the headroom free, so that eviction starts before
+    /// pushes are rejected.
     pub(super) fn bytes(self, total: u64) -> (u64, u64) {
         let share = |of: u64, percent: u8| (u128::from(of) * u128::from(percent) / 100) as u64;
         let clear = total.saturating_sub(2 * headroom(total));
@@ -23,7 +23,7 @@ impl Watermarks {
         if high <= clear {
             return (high, low);
         }
-        // In the same proportion as in the settings.
+        // Preserve the configured ratio between the watermarks.
         let low = u128::from(clear) * u128::from(self.low) / u128::from(self.high.max(1));
         (clear, low as u64)
     }

@@ -1,4 +1,4 @@
-//! Recording when cached manifests were last pulled.
+//! Records when cached manifests were last pulled.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,13 +12,13 @@ use trow_raft_types::{Command, Digest, RepoName};
 use super::{BATCH, DAY};
 use crate::blobs::AgreedState;
 
-/// How long to gather pulls before they are proposed together.
+/// The time for which pulls are batched before they are proposed.
 const GATHER: Duration = Duration::from_secs(1);
-/// How many pulls may wait to be proposed. Further ones are not recorded until the next pull of that manifest.
+/// The maximum number of queued pulls. Further pulls are dropped, and recorded on the manifest's next pull.
 const WAITING_MAX: usize = 4096;
 
-/// Records pulls in the agreed state, about once a day for each manifest. Cheap to clone; its task ends with the last
-/// clone.
+/// Records pulls in the metadata store, about once a day per manifest. Cheap to clone. Its task ends when the
+/// last clone is dropped.
 #[derive(Clone)]
 pub struct UsageRecorder {
     state: AgreedState,
@@ -26,14 +26,14 @@ pub struct UsageRecorder {
 }
 
 impl UsageRecorder {
-    /// Needs a Tokio runtime.
+    /// Starts the recorder's task. Must be called within a Tokio runtime.
     pub fn new(state: AgreedState) -> UsageRecorder {
         let (pulls, pulled) = mpsc::channel(WAITING_MAX);
         tokio::spawn(propose(state.clone(), pulled));
         UsageRecorder { state, pulls }
     }
 
-    /// Takes note of a pull. Nothing happens if the manifest is not cached, or was recorded in the last day.
+    /// Records a pull, unless the manifest is not cached or a pull was recorded within the last day.
     pub fn note(&self, repo: &RepoName, digest: &Digest) {
         let is_due = (self.state.view)().and_then(|view| is_due(&view, repo, digest));
         if is_due.unwrap_or(false) {
@@ -42,7 +42,7 @@ impl UsageRecorder {
     }
 }
 
-/// Whether no pull of the last day is recorded.
+/// Returns whether the manifest is cached and has no pull recorded within the last day.
 pub(super) fn is_due(view: &View, repo: &RepoName, digest: &Digest) -> Result<bool, StateError> {
     let Some(at) = view.requested_at(repo, digest)? else { return Ok(false) };
     Ok(view.time()?.saturating_sub(at) >= DAY.as_millis() as u64)
@@ -57,7 +57,7 @@ async fn propose(state: AgreedState, mut pulled: mpsc::Receiver<(RepoName, Diges
         {
             manifests.insert(more);
         }
-        // Another node may have recorded them meanwhile, or this one with the batch before.
+        // Another node, or this node's previous batch, may have recorded them in the meantime.
         let Ok(view) = (state.view)() else { continue };
         manifests.retain(|(repo, digest)| is_due(&view, repo, digest).unwrap_or(false));
         drop(view);

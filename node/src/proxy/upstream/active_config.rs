@@ -1,7 +1,7 @@
-//! The settings of upstreams that are in force, and the registries that were asked under them.
+//! The upstream settings in effect, and the registry clients created from them.
 //!
-//! Every change of the settings or of the files that they name makes a new [`ActiveConfig`], and with it new registries
-//! and connections. Budgets stay, see [`Shared`].
+//! Any change to the settings or their files creates a new [`ActiveConfig`], with new registries and
+//! connections. Rate limiters are preserved in [`Shared`].
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ use super::settings::{HostSettings, Rules, UpstreamSettings};
 use super::shared::Shared;
 use super::transport::Transport;
 
-/// Clients can name any host. With more registries than this, those that are not in use are dropped.
+/// The number of registries above which unused ones are dropped. Clients can request any host.
 const REGISTRIES_MAX: usize = 1024;
 
 pub(super) struct ActiveConfig {
@@ -31,7 +31,7 @@ pub(super) struct ActiveConfig {
     clients: Mutex<HashMap<ClientKey, Arc<Clients>>>,
 }
 
-/// The settings that concern connections. Hosts with the same ones share their clients.
+/// The settings that affect connections. Hosts with equal settings share their clients.
 #[derive(PartialEq, Eq, Hash)]
 struct ClientKey {
     allow_private: bool,
@@ -43,7 +43,7 @@ impl ActiveConfig {
     pub(super) fn new(settings: UpstreamSettings, files: Files, shared: Arc<Shared>) -> ActiveConfig {
         shared.meter.configured(settings.hosts.keys().cloned());
         let prefixes = settings.prefixes.iter();
-        // The configuration was checked: every prefix can be parsed.
+        // The configuration has been validated, so every prefix parses.
         let prefixes = prefixes.filter_map(|(prefix, host)| Some((prefix.parse().ok()?, host.clone())));
         shared.prefixes.replace(prefixes.collect());
         let (registries, clients) = (Mutex::default(), Mutex::default());
@@ -52,7 +52,7 @@ impl ActiveConfig {
         config
     }
 
-    /// The registries, and paths below them, that there are credentials for.
+    /// Returns the registries and registry paths that have credentials.
     fn logins(&self) -> Vec<String> {
         let files = self.settings.auth_files().filter_map(|path| self.files.credentials(path).ok());
         let mut logins: Vec<String> = files.flat_map(|file| file.patterns().collect::<Vec<_>>()).collect();
@@ -61,7 +61,7 @@ impl ActiveConfig {
         logins
     }
 
-    /// What the settings say about a repository.
+    /// Returns the effective settings for a repository.
     pub(super) fn rules(&self, name: &UpstreamName) -> Rules {
         let host = self.settings.of(name.host());
         Rules {
@@ -73,22 +73,22 @@ impl ActiveConfig {
         }
     }
 
-    /// Whether the repository is private: it is, or was, fetched with credentials that are not `public`.
+    /// Returns whether the repository is private: it is or was fetched with credentials that are not `public`.
     pub(super) fn needs_user(&self, name: &UpstreamName) -> bool {
         let has_login = || match self.credentials(name.host()).find(name) {
             Ok(login) => login.is_some(),
-            // While the file cannot be read, assume that it has a login.
+            // While the file is unreadable, assume that it has credentials for the repository.
             Err(_) => true,
         };
         !self.settings.of(name.host()).public && (has_login() || self.shared.logins.covers(name))
     }
 
-    /// Whether there are, were or may have been credentials for any upstream.
+    /// Returns whether any upstream has, had or may have had credentials.
     pub(super) fn had_logins(&self) -> bool {
         self.settings.auth_files().next().is_some() || self.shared.logins.has_any()
     }
 
-    /// The registry of a repository, if the settings allow to ask it.
+    /// Returns the registry for a repository, if the settings allow requests to it.
     pub(super) fn registry(&self, name: &UpstreamName) -> Result<Arc<Registry>, UpstreamError> {
         self.settings.allows(name).map_err(UpstreamError::Denied)?;
         let host = name.host();

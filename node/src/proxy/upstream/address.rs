@@ -1,21 +1,21 @@
-//! Which IP addresses an upstream may have: protection against requests to internal services.
+//! Classifies upstream IP addresses, to prevent server-side request forgery (SSRF) against internal services.
 //!
 //! An address that embeds an IPv4 address (mapped, NAT64, 6to4) is classified as that IPv4 address.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// What kind of address it is. Of several addresses of a name the greatest is the worst.
+/// The class of an IP address, ordered from least to most restricted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum AddressClass {
-    /// On the internet.
+    /// A public internet address.
     Public,
-    /// On this machine, or in a private or reserved network. Asked only with `allow_private = true`.
+    /// A loopback, private or reserved address. Allowed only with `allow_private = true`.
     Private,
-    /// Never asked: metadata services of clouds, which hand out credentials, and addresses that no host has.
+    /// An address that is never allowed: a cloud metadata service, which issues credentials, or a non-host address.
     Forbidden,
 }
 
-/// Metadata services of clouds. Not all of them are link-local.
+/// Cloud metadata services. Not all of them are link-local.
 const METADATA_V4: [Ipv4Addr; 6] = [
     Ipv4Addr::new(169, 254, 169, 254),
     Ipv4Addr::new(169, 254, 170, 2),
@@ -70,11 +70,11 @@ fn v6(address: Ipv6Addr) -> AddressClass {
     let low = Ipv4Addr::from((u32::from(s[6]) << 16) | u32::from(s[7]));
     match s {
         [0, 0, 0, 0, 0, 0xffff, ..] => v4(low),
-        // IPv4-compatible addresses. Nobody uses them any more; the address inside counts all the same.
+        // IPv4-compatible addresses are obsolete, but the embedded address is still checked.
         [0, 0, 0, 0, 0, 0, ..] => v4(low).max(AddressClass::Private),
-        // NAT64, by which networks without IPv4 reach it.
+        // NAT64, through which IPv6-only networks reach IPv4.
         [0x64, 0xff9b, 0, 0, 0, 0, ..] => v4(low),
-        // NAT64 with a prefix of the local network.
+        // NAT64 with a local-use prefix.
         [0x64, 0xff9b, 1, ..] => v4(low).max(AddressClass::Private),
         // 6to4.
         [0x2002, high, middle, ..] => v4(Ipv4Addr::from((u32::from(high) << 16) | u32::from(middle))),

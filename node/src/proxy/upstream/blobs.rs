@@ -1,6 +1,6 @@
-//! Blobs of an upstream. Whoever writes or relays the bytes verifies them.
+//! Fetches blobs from an upstream. The caller must verify the data that it stores or relays.
 //!
-//! They are asked for by their digest alone: addresses in a manifest (`urls`) are never followed.
+//! Blobs are requested by digest only. A manifest's `urls` are never followed.
 
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, RANGE};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
@@ -12,14 +12,13 @@ use super::error::UpstreamError;
 use super::meter::RequestKind;
 use super::registry::{Registry, RegistryRequest, needs_get};
 
-/// The bytes of a blob as they arrive. Nothing of them is verified, not even their number.
+/// A streamed blob. Neither its content nor its length is verified.
 pub struct BlobStream {
-    /// Size of the whole blob in bytes, if the upstream said so.
+    /// The size of the whole blob in bytes, if the upstream reported it.
     pub size: Option<u64>,
-    /// Offset of the first byte: the one that was asked for, or 0 if the upstream does not support ranges.
+    /// The offset of the first byte: the requested offset, or 0 if the upstream does not support ranges.
     pub from: u64,
-    /// Fails when the upstream breaks off or makes no progress. It takes a place in the upstream's budget until it is
-    /// dropped.
+    /// The data. Fails if the transfer is interrupted or stalls. Holds a concurrency permit until it is dropped.
     pub body: ByteStream,
 }
 
@@ -32,7 +31,7 @@ impl std::fmt::Debug for BlobStream {
     }
 }
 
-/// The bytes from offset `from` on.
+/// Streams a blob from offset `from`.
 pub(super) async fn open(
     registry: &Registry,
     name: &UpstreamName,
@@ -55,7 +54,7 @@ pub(super) async fn open(
     Ok(BlobStream { size, from, body: registry.stream(answer) })
 }
 
-/// The size in bytes, by HEAD if the registry answers that, else by the head of a GET.
+/// Returns a blob's size in bytes, from a HEAD request if supported, otherwise from the headers of a GET.
 pub(super) async fn size(
     registry: &Registry,
     name: &UpstreamName,
@@ -63,7 +62,7 @@ pub(super) async fn size(
 ) -> Result<u64, UpstreamError> {
     let answer = registry.exchange(request(Method::HEAD, name, digest, HeaderMap::new())).await?;
     let size = if needs_get(&answer.response) {
-        // It counts as a request to the upstream until it is dropped, and there may be one at a time.
+        // The response holds a permit until it is dropped, and the concurrency limit may be one.
         drop(answer);
         None
     } else {
@@ -89,7 +88,7 @@ fn request<'a>(
     RegistryRequest { method, kind: RequestKind::Blob, name, path, query: String::new(), headers }
 }
 
-/// The first byte, and the size of the whole blob: `bytes 5-9/10`.
+/// Parses the first offset and the total size from a `Content-Range` such as `bytes 5-9/10`.
 fn content_range(headers: &HeaderMap) -> Option<(u64, Option<u64>)> {
     let (range, size) = headers.get(CONTENT_RANGE)?.to_str().ok()?.strip_prefix("bytes ")?.split_once('/')?;
     let (first, last) = range.split_once('-')?;

@@ -1,4 +1,4 @@
-//! Reading the bodies of answers: whole up to a limit, or as a stream.
+//! Reads response bodies, either whole with a size limit or as a stream.
 
 use std::io;
 use std::time::Duration;
@@ -9,23 +9,23 @@ use reqwest::Response;
 use tokio::time::timeout;
 use trow_api_oci::ByteStream;
 
-/// Why a body could not be read.
+/// A failure to read a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BodyError {
-    /// It is longer than the limit.
+    /// The body exceeds the size limit.
     TooLong,
-    /// It broke off, or took too long.
+    /// The transfer was interrupted or timed out.
     Broken,
 }
 
-/// The whole body, if it has at most `max` bytes and ends within `limit`.
+/// Reads the whole body, provided that it has at most `max` bytes and ends within `limit`.
 pub(super) async fn whole(response: Response, max: usize, limit: Duration) -> Result<Bytes, BodyError> {
     if response.content_length().is_some_and(|length| length > max as u64) {
         return Err(BodyError::TooLong);
     }
     let mut stream = response.bytes_stream();
     let mut bytes = BytesMut::new();
-    // One limit for the whole body: otherwise many tiny pieces could take for ever.
+    // One timeout covers the whole body. Otherwise many tiny chunks could take forever.
     let all = async {
         while let Some(piece) = stream.next().await {
             let piece = piece.map_err(|_| BodyError::Broken)?;
@@ -39,7 +39,7 @@ pub(super) async fn whole(response: Response, max: usize, limit: Duration) -> Re
     timeout(limit, all).await.unwrap_or(Err(BodyError::Broken))
 }
 
-/// The body as it arrives; it fails when nothing comes for `limit`. `permit` is dropped with it.
+/// Streams the body, failing if no data arrives for `limit`. `permit` is dropped with the stream.
 pub(super) fn stream(response: Response, limit: Duration, permit: impl Send + 'static) -> ByteStream {
     let state = Some((response.bytes_stream().boxed(), permit));
     Box::pin(futures::stream::unfold(state, move |state| async move {

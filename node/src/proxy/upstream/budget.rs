@@ -1,10 +1,10 @@
-//! How many requests an upstream gets now.
+//! Rate and concurrency limits for requests to an upstream.
 //!
-//! Three things limit them: the settings `concurrency` and `rate`, and the upstream itself, by 429 or by counts in its
-//! headers. A request waits for its turn for a bounded time, and fails with the time when to try again.
+//! Requests are limited by the `concurrency` and `rate` settings, and by the upstream itself through 429
+//! responses and rate limit headers. A request queues for a bounded time, then fails with a retry delay.
 //!
-//! Blobs are treated differently. They leave a quarter of the concurrency to other requests. And an upstream that
-//! answers 429 to a manifest is still asked for blobs, so that a pull that has begun can end.
+//! Blobs are treated differently. They leave a quarter of the concurrency to other requests. They are also
+//! still requested after a 429 for a manifest, so that a pull in progress can finish.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -15,21 +15,21 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::limit_headers::{remaining, retry_after};
 
-/// How long a request waits for its turn.
+/// The maximum time that a request queues.
 const TURN_MAX: Duration = Duration::from_secs(8);
-/// After a pause, as many requests may go at once as the rate allows in this time.
+/// The burst size after an idle period, expressed as a duration at the configured rate.
 const BURST: Duration = Duration::from_secs(1);
-/// How long an upstream that answers 429 is left alone when it does not say how long.
+/// The backoff after a 429 response without `Retry-After`.
 const PAUSE: Duration = Duration::from_secs(5);
-/// When the upstream says that no manifests are left, one is tried after this time.
+/// The delay before a manifest is requested again after the upstream reported an exhausted quota.
 const EMPTY_PAUSE: Duration = Duration::from_secs(60);
 
-/// What requests are told apart by.
+/// The classes of requests that are limited separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RequestClass {
-    /// A GET of a manifest: what Docker Hub and others count as a pull.
+    /// A manifest GET, which Docker Hub and others count as a pull.
     Manifest,
-    /// Other requests with small answers.
+    /// Other requests with small responses.
     Small,
     /// A HEAD of a blob.
     BlobHead,
@@ -37,41 +37,41 @@ pub(super) enum RequestClass {
     Blob,
 }
 
-/// The budget of one upstream.
+/// The rate limiter of one upstream.
 pub(super) struct Budget {
-    /// For all requests.
+    /// Permits for all requests.
     all: Arc<Semaphore>,
-    /// For GETs of blobs, which need one of `all` too.
+    /// Permits for blob GETs, which also need a permit from `all`.
     blobs: Arc<Semaphore>,
     /// Requests per second; 0 is no limit.
     rate: u64,
-    /// When the next request may go.
+    /// The earliest time for the next request.
     free_at: Mutex<Instant>,
     pauses: Mutex<Pauses>,
 }
 
-/// Until when which requests are paused, as the upstream asked.
+/// The end of the backoff that the upstream requested, by request class.
 #[derive(Clone, Copy, Debug, Default)]
 struct Pauses {
     manifests: Option<Instant>,
-    /// Manifests and other small answers.
+    /// Manifests and other requests with small responses.
     small: Option<Instant>,
     blob_heads: Option<Instant>,
     /// GETs and HEADs of blobs.
     blobs: Option<Instant>,
 }
 
-/// A request under way; to be kept until its answer was read.
+/// A permit for one request, which must be held until the response has been read.
 pub(super) struct Permit {
     _permits: Vec<OwnedSemaphorePermit>,
 }
 
-/// No request may go now.
+/// The error for a request that exceeds a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Exhausted {
-    /// For the client.
+    /// The message for the client.
     pub(super) why: &'static str,
-    /// When to try again.
+    /// The suggested retry delay.
     pub(super) retry: Duration,
 }
 
@@ -87,13 +87,13 @@ impl Budget {
         }
     }
 
-    /// A budget for changed settings. What the upstream itself asked for still counts.
+    /// Returns a limiter with new settings that preserves any backoff requested by the upstream.
     pub(super) fn resized(&self, rate: u64, concurrency: u64) -> Budget {
         let pauses = *self.pauses.lock().unwrap_or_else(PoisonError::into_inner);
         Budget { pauses: Mutex::new(pauses), ..Budget::new(rate, concurrency) }
     }
 
-    /// Waits for a request's turn.
+    /// Waits until the limits allow a request.
     pub(super) async fn acquire(&self, class: RequestClass) -> Result<Permit, Exhausted> {
         self.check_pause(class)?;
         let busy = Exhausted {
@@ -116,12 +116,12 @@ impl Budget {
                 sleep_until(turn).await;
             }
         }
-        // Another request may have been answered 429 meanwhile.
+        // Another request may have received a 429 in the meantime.
         self.check_pause(class)?;
         Ok(Permit { _permits: permits })
     }
 
-    /// When a request may go that wants to go `now`.
+    /// Reserves a slot for a request arriving at `now`, and returns the time at which it may be sent.
     fn reserve(&self, now: Instant) -> Result<Instant, Exhausted> {
         let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
         let burst =
@@ -135,7 +135,7 @@ impl Budget {
         Ok(turn)
     }
 
-    /// Fails while the upstream does not want such requests.
+    /// Fails while requests of this class are in a backoff period.
     pub(super) fn check_pause(&self, class: RequestClass) -> Result<(), Exhausted> {
         let pauses = *self.pauses.lock().unwrap_or_else(PoisonError::into_inner);
         let until = match class {
@@ -151,7 +151,7 @@ impl Budget {
         }
     }
 
-    /// Takes note of the upstream's limits in an answer.
+    /// Updates the backoff periods from a response.
     pub(super) fn note_answer(&self, class: RequestClass, status: StatusCode, headers: &HeaderMap) {
         let mut pauses = self.pauses.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();

@@ -1,30 +1,30 @@
-//! Parsing `WWW-Authenticate`: how a registry wants to be authenticated to (RFC 9110, section 11).
+//! Parses `WWW-Authenticate` challenges (RFC 9110, section 11).
 //!
-//! A header that is not well-formed to its end counts as none. Whether a realm may be trusted is decided elsewhere.
+//! A header that is malformed anywhere is ignored. This module does not decide whether a realm is trusted.
 
 use http::HeaderMap;
 use http::header::WWW_AUTHENTICATE;
 
-/// The longest header that is read.
+/// The maximum header length.
 const LENGTH_MAX: usize = 4096;
 
-/// What a registry asks for.
+/// An authentication challenge from a registry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Challenge {
-    /// A user and a password.
+    /// Basic authentication with a user name and password.
     Basic,
-    /// A token of a token service.
+    /// A bearer token from a token service.
     Bearer {
-        /// The URL of the service, as the registry wrote it.
+        /// The URL of the token service, as sent by the registry.
         realm: String,
         /// The name of the registry at that service.
         service: Option<String>,
-        /// What the token must allow.
+        /// The scope that the token must grant.
         scope: Option<String>,
     },
 }
 
-/// The challenge of an answer; a token rather than a password if it offers both.
+/// Returns a response's challenge, preferring Bearer over Basic.
 pub(super) fn of(headers: &HeaderMap) -> Option<Challenge> {
     let values = headers.get_all(WWW_AUTHENTICATE).iter().filter_map(|value| value.to_str().ok());
     let found: Vec<Challenge> = values.filter_map(parse).flatten().collect();
@@ -32,7 +32,7 @@ pub(super) fn of(headers: &HeaderMap) -> Option<Challenge> {
     bearer.or(found.first()).cloned()
 }
 
-/// The challenges of one header whose schemes are known, if it is well-formed.
+/// Parses one header and returns its challenges with known schemes, or `None` if it is malformed.
 pub(super) fn parse(text: &str) -> Option<Vec<Challenge>> {
     if text.len() > LENGTH_MAX {
         return None;
@@ -52,7 +52,7 @@ pub(super) fn parse(text: &str) -> Option<Vec<Challenge>> {
                 service: value("service"),
                 scope: value("scope"),
             }),
-            // Negotiate and other schemes that we do not speak.
+            // Ignore Negotiate and other unsupported schemes.
             _ => {}
         }
     }
@@ -70,7 +70,7 @@ impl<'a> Rest<'a> {
         any
     }
 
-    /// Skips commas and spaces; whether there was a comma.
+    /// Skips commas and spaces. Returns whether there was a comma.
     fn commas(&mut self) -> bool {
         let trimmed = self.0.trim_start_matches([' ', '\t', ',']);
         let any = self.0[..self.0.len() - trimmed.len()].contains(',');
@@ -86,7 +86,7 @@ impl<'a> Rest<'a> {
         (!token.is_empty()).then_some(token)
     }
 
-    /// The parameters up to the next scheme or the end. None may come twice.
+    /// Parses the parameters up to the next scheme or the end. Duplicates are rejected.
     fn parameters(&mut self) -> Option<Vec<(String, String)>> {
         let mut found: Vec<(String, String)> = Vec::new();
         if !self.spaces() && !self.0.is_empty() && !self.0.starts_with(',') {

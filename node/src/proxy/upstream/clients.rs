@@ -1,8 +1,8 @@
 //! The HTTP clients for upstreams.
 //!
-//! There is one set of clients for each combination of settings that concern connections. So a connection that was
-//! made under one setting, such as `allow_private`, is never used under another. No client follows redirects or
-//! decompresses by itself.
+//! Each combination of connection settings has its own set of clients, so a connection made under one setting,
+//! such as `allow_private`, is never reused under another. The clients neither follow redirects nor decompress
+//! responses.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,12 +16,12 @@ use super::dns::AddressGuard;
 use super::proxies::Proxies;
 use crate::tls::server_certificate;
 
-/// Some services in front of registries refuse clients without a `User-Agent`.
+/// Some proxies in front of registries reject requests without a `User-Agent`.
 const USER_AGENT: &str = concat!("trow/", env!("CARGO_PKG_VERSION"));
 /// How many idle connections to one host are kept.
 const IDLE_MAX: usize = 16;
 
-/// Why a client cannot be built.
+/// A failure to build a client.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ClientError {
     #[error(transparent)]
@@ -34,10 +34,10 @@ pub(super) enum ClientError {
 pub(super) struct Clients {
     pub(super) guard: AddressGuard,
     proxies: Proxies,
-    /// Trusted besides the machine's own: of CAs, or of registries themselves.
+    /// CA or server certificates trusted in addition to the system's.
     certificates: Vec<CertificateDer<'static>>,
     timeout: Duration,
-    /// By the proxy's address.
+    /// The clients built so far, by proxy address.
     built: Mutex<HashMap<Option<String>, Client>>,
 }
 
@@ -51,7 +51,7 @@ impl Clients {
         Arc::new(Clients { guard, proxies, certificates, timeout, built: Mutex::default() })
     }
 
-    /// The client for `url`, and whether it asks a proxy.
+    /// Returns the client for `url`, and whether it uses a proxy.
     pub(super) fn of(&self, url: &Url) -> Result<(Client, bool), ClientError> {
         let proxy = self.proxies.of(url);
         let key = proxy.as_ref().map(|proxy| proxy.address());
@@ -60,7 +60,7 @@ impl Clients {
             return Ok((client.clone(), proxy.is_some()));
         }
         let builder = match &proxy {
-            // The operator chose the proxy's address. The URL is checked before the proxy is asked.
+            // The proxy's address is trusted because the operator chose it. The URL is checked before sending.
             Some(proxy) => self.builder()?.proxy(proxy.build()?),
             None => self.builder()?.dns_resolver(Arc::new(self.guard.clone())),
         };
@@ -82,7 +82,7 @@ impl Clients {
             .referer(false)
             .connect_timeout(self.timeout)
             .pool_max_idle_per_host(IDLE_MAX)
-            // With HTTP/2 an abandoned body would take up the window of a connection that others use.
+            // With HTTP/2, an abandoned body would consume the flow-control window of a shared connection.
             .http1_only();
         Ok(match self.tls()? {
             Some(tls) => builder.tls_backend_preconfigured(tls),
@@ -90,7 +90,7 @@ impl Clients {
         })
     }
 
-    /// How to speak TLS when the settings name certificates; without them the machine's CAs count alone.
+    /// Returns the TLS configuration if extra certificates are configured. Otherwise only system CAs are used.
     fn tls(&self) -> Result<Option<ClientConfig>, ClientError> {
         if self.certificates.is_empty() {
             return Ok(None);

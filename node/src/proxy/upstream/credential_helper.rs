@@ -1,7 +1,7 @@
-//! Credential helpers: programs named `docker-credential-<name>` that know logins.
+//! Runs Docker credential helpers (`docker-credential-<name>`).
 //!
-//! A helper's time and output are limited, and nothing that it prints is ever logged, since it may be a secret. It is
-//! started without a shell, by a name and never by a path.
+//! A helper's run time and output are limited. Its output is never logged, because it may contain a secret.
+//! It is started without a shell, by name and never by path.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -16,28 +16,28 @@ use tokio::time::{Instant, timeout};
 
 use super::credentials::Login;
 
-/// How long a helper may take.
+/// The time limit for a helper.
 const LIMIT: Duration = Duration::from_secs(10);
-/// How many bytes it may print.
+/// The size limit for a helper's output, in bytes.
 const OUTPUT_MAX: u64 = 64 << 10;
-/// How long a helper's answer is cached, and how long its failure is.
+/// How long a helper's result is cached, and how long a failure is.
 const CACHED: Duration = Duration::from_secs(300);
 const CACHED_FAILURE: Duration = Duration::from_secs(10);
-/// What helpers print when they have no login for a server.
+/// The message that helpers print when they have no credentials for a server.
 const NOT_FOUND: &str = "credentials not found";
-/// The user name that stands for a refresh token.
+/// The user name that marks a refresh token.
 const TOKEN_USER: &str = "<token>";
 
-/// Asks helpers, and remembers their answers for a while.
+/// Runs credential helpers and caches their results.
 #[derive(Default)]
 pub(super) struct CredentialHelpers {
-    /// Where the programs are; `PATH` if there is none.
+    /// The directory that contains the helpers, or `None` to search `PATH`.
     dir: Option<PathBuf>,
-    /// By helper and server.
+    /// The cached results, by helper and server.
     answers: Mutex<HashMap<(String, String), Arc<Slot>>>,
 }
 
-/// The answer for one server, locked while the helper runs.
+/// The cached result for one server, locked while the helper runs.
 type Slot = tokio::sync::Mutex<Option<HelperOutput>>;
 
 struct HelperOutput {
@@ -54,7 +54,7 @@ struct Output {
 }
 
 impl CredentialHelpers {
-    /// Runs the helpers of a directory.
+    /// Creates an instance that runs the helpers in `dir`.
     #[cfg(test)]
     pub(super) fn of(dir: PathBuf) -> CredentialHelpers {
         CredentialHelpers { dir: Some(dir), ..CredentialHelpers::default() }
@@ -65,10 +65,10 @@ impl CredentialHelpers {
         self.dir.as_ref().map_or_else(|| PathBuf::from(&name), |dir| dir.join(&name))
     }
 
-    /// The login that a helper has for a server, if it has one.
+    /// Returns the helper's credentials for a server, if it has any.
     ///
     /// # Errors
-    /// Why it gave no answer, without its output.
+    /// Returns the reason for a failure, without the helper's output.
     pub(super) async fn get(&self, helper: &str, server: &str) -> Result<Option<Login>, String> {
         let key = (helper.to_owned(), server.to_owned());
         let slot =
@@ -100,7 +100,7 @@ async fn ask(program: PathBuf, server: &str) -> Result<Option<Login>, String> {
         .spawn()
         .map_err(|_| "failed to start".to_owned())?;
     if let Some(mut stdin) = child.stdin.take() {
-        // A helper that does not read its input may answer all the same.
+        // A helper may succeed without reading its input.
         let _ = stdin.write_all(format!("{server}\n").as_bytes()).await;
     }
     let mut output = Vec::new();

@@ -1,8 +1,7 @@
-//! Credentials for upstreams: reading a dockerconfigjson, and which of its entries counts for a repository.
+//! Upstream credentials: parses a dockerconfigjson, and selects the entry for a repository.
 //!
-//! Of the entries that cover a repository one without wildcards counts first, then the one with the longest path, as
-//! for a kubelet. An entry that cannot be read does not affect the others. No error and no `Debug` output contains a
-//! secret: at most keys are quoted.
+//! As in the kubelet, a matching entry without wildcards takes precedence, then the one with the longest path.
+//! An invalid entry does not affect the others. Errors and `Debug` output may quote keys, but never secrets.
 
 pub(super) mod pattern;
 #[cfg(test)]
@@ -25,7 +24,7 @@ use pattern::RegistryPattern;
 /// The name of Docker Hub in credential stores.
 const DOCKER_SERVER: &str = "https://index.docker.io/v1/";
 
-/// What proves to a registry who asks.
+/// A credential for authenticating to a registry.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Login {
     /// A user and a password, or a token that is used as one.
@@ -48,27 +47,27 @@ impl fmt::Debug for Login {
     }
 }
 
-/// Where a login comes from.
+/// The source of a credential.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// It is in the file.
+    /// The credential is in the file.
     File(Login),
-    /// The program `docker-credential-<helper>` has it.
+    /// The credential comes from `docker-credential-<helper>`.
     Helper {
-        /// The end of the program's name.
+        /// The suffix of the helper's program name.
         helper: String,
-        /// What to ask it for.
+        /// The server to pass to the helper.
         server: String,
     },
 }
 
-/// What a dockerconfigjson holds.
+/// The contents of a dockerconfigjson.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Credentials {
-    /// The first one that matches counts.
+    /// The entries in order of precedence. The first match is used.
     entries: Vec<Entry>,
     store: Option<String>,
-    /// The entries that could not be read, and why.
+    /// An error message for each invalid entry.
     invalid: Vec<String>,
 }
 
@@ -78,12 +77,12 @@ struct Entry {
     source: Source,
 }
 
-/// The credentials that the settings give to one registry.
+/// The credentials configured for one registry.
 #[derive(Clone)]
 pub(super) struct HostCredentials {
-    /// The file; its error is in the log.
+    /// The parsed file, or an error that has already been logged.
     pub(super) file: Result<Arc<Credentials>, String>,
-    /// The settings name the file for this registry alone.
+    /// Whether the file is configured for this registry only.
     pub(super) is_own: bool,
 }
 
@@ -106,23 +105,25 @@ struct Auth {
     identitytoken: String,
 }
 
-/// Reads the credentials of a file.
+/// Reads the credentials in a file.
 ///
 /// # Errors
-/// What is wrong with it, with its name.
+/// Returns a description of the problem that includes the file's path.
 pub fn read(path: &Path) -> Result<Credentials, String> {
     parse(path, &watch::read(path))
 }
 
-/// Parses what was read from the file `path`.
+/// Parses `content`, which was read from `path`.
 pub(super) fn parse(path: &Path, content: &Content) -> Result<Credentials, String> {
     let bytes = content.as_ref().map_err(|why| format!("{} {why}", path.display()))?;
     Credentials::parse(bytes).map_err(|why| format!("{} {why}", path.display()))
 }
 
 impl Credentials {
+    /// Parses a dockerconfigjson.
+    ///
     /// # Errors
-    /// What is wrong, without anything from the file.
+    /// Returns a description of the problem that includes none of the file's content.
     pub(super) fn parse(bytes: &[u8]) -> Result<Credentials, String> {
         let document: DockerConfig = serde_json::from_slice(bytes).map_err(|error| {
             format!("is not a dockerconfigjson (line {}, column {})", error.line(), error.column())
@@ -159,22 +160,22 @@ impl Credentials {
         Ok(Credentials { entries, store, invalid })
     }
 
-    /// The entries that could not be read, and why.
+    /// Returns an error message for each invalid entry.
     pub(super) fn invalid(&self) -> &[String] {
         &self.invalid
     }
 
-    /// The registries, and paths below them, that have a login.
+    /// Returns the registries and registry paths that have credentials.
     pub(super) fn patterns(&self) -> impl Iterator<Item = String> {
         self.entries.iter().map(|entry| entry.pattern.to_string())
     }
 
-    /// Whether a program is asked for logins that are not listed.
+    /// Returns whether a `credsStore` helper is configured for unlisted registries.
     pub(super) fn has_store(&self) -> bool {
         self.store.is_some()
     }
 
-    /// Where the login for a repository is. `ask_store` says whether `credsStore` is asked for a registry that the
+    /// Returns the source of a repository's credential. `ask_store` enables `credsStore` for registries that the
     /// file does not list.
     pub(super) fn find(&self, name: &UpstreamName, ask_store: bool) -> Option<Source> {
         let entry = self.entries.iter().find(|entry| entry.pattern.covers(name));
@@ -188,7 +189,7 @@ impl Credentials {
 }
 
 impl HostCredentials {
-    /// Where the login for a repository is, if it has one.
+    /// Returns the source of a repository's credential, if it has one.
     pub(super) fn find(&self, name: &UpstreamName) -> Result<Option<Source>, &str> {
         match &self.file {
             Ok(file) => Ok(file.find(name, self.is_own)),
@@ -196,7 +197,7 @@ impl HostCredentials {
         }
     }
 
-    /// Whether a program may know a login for any repository of the registry.
+    /// Returns whether a `credsStore` helper may have credentials for any repository in the registry.
     pub(super) fn asks_store(&self) -> bool {
         self.is_own && self.file.as_ref().is_ok_and(|file| file.has_store())
     }
@@ -224,18 +225,18 @@ impl Auth {
     }
 }
 
-/// Reads an entry of `auths`. There is none if it holds no login and there is no `credsStore` to ask.
+/// Parses an entry of `auths`. Returns `None` if it has no credential and there is no `credsStore`.
 fn entry(key: &str, auth: Value, store: Option<&String>) -> Result<Option<Entry>, &'static str> {
     let pattern = RegistryPattern::parse(key).ok_or("the key is not a registry")?;
     let auth: Option<Auth> =
         serde_json::from_value(auth).map_err(|_| "not in the format that docker login writes")?;
     let login = auth.unwrap_or_default().login()?;
-    // Docker leaves an empty entry for a login that is in its store.
+    // Docker leaves an empty entry for a credential that is in its store.
     let stored = || Some(Source::Helper { helper: store?.clone(), server: key.to_owned() });
     Ok(login.map(Source::File).or_else(stored).map(|source| Entry { pattern, source }))
 }
 
-/// Whether it is safe as the end of a program's name, and not a path.
+/// Returns whether `helper` is safe as the suffix of a program name, and is not a path.
 fn is_program(helper: &str) -> bool {
     let plain = |b: u8| b.is_ascii_alphanumeric() || b"._-".contains(&b);
     !helper.is_empty() && helper.bytes().all(plain)

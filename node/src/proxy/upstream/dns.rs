@@ -1,7 +1,6 @@
-//! Resolving the names of upstreams, without the addresses that must not be asked.
+//! Resolves upstream host names, filtering out forbidden addresses.
 //!
-//! Invariant: the address that was checked is the one that is connected to. A name that resolves to another address
-//! a moment later (DNS rebinding) gains nothing.
+//! **Invariant:** a connection uses the address that was checked, which defeats DNS rebinding.
 
 use std::fmt;
 use std::io;
@@ -16,15 +15,15 @@ use tokio::sync::Semaphore;
 
 use super::address::AddressClass;
 
-/// How many names are resolved at once. Each takes a blocking thread for as long as the resolver does not answer,
-/// and reading and writing blobs needs those threads too.
+/// Limits concurrent lookups. Each occupies a blocking thread until the resolver responds, and blob I/O needs
+/// those threads too.
 static LOOKUPS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(32)));
-/// How long a lookup waits for one of them.
+/// The time that a lookup waits for a permit.
 const LOOKUP_WAIT: Duration = Duration::from_secs(2);
 
-/// Resolves names. Tests have their own.
+/// A DNS resolver, which tests can replace.
 pub trait Lookup: Send + Sync + 'static {
-    /// All addresses of a name.
+    /// Returns all addresses of `name`.
     fn lookup(&self, name: String) -> BoxFuture<'static, io::Result<Vec<IpAddr>>>;
 }
 
@@ -37,7 +36,7 @@ impl Lookup for System {
             let busy = || io::Error::new(io::ErrorKind::TimedOut, "too many concurrent DNS lookups");
             let permit = tokio::time::timeout(LOOKUP_WAIT, Arc::clone(&LOOKUPS).acquire_owned()).await;
             let permit = permit.map_err(|_| busy())?.map_err(|_| busy())?;
-            // The permit goes with the thread, which cannot be stopped when the caller gives up.
+            // The thread holds the permit, because it keeps running if the caller is cancelled.
             let work = tokio::task::spawn_blocking(move || {
                 let _permit = permit;
                 Ok((name.as_str(), 0).to_socket_addrs()?.map(|address| address.ip()).collect())
@@ -47,7 +46,7 @@ impl Lookup for System {
     }
 }
 
-/// A name or URL leads to an address that must not be asked.
+/// The error for a name or URL that resolves to a forbidden address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ForbiddenAddress(pub(super) AddressClass);
 
@@ -64,16 +63,16 @@ impl fmt::Display for ForbiddenAddress {
 
 impl std::error::Error for ForbiddenAddress {}
 
-/// Why a proxy is not asked for a URL.
+/// The reason why a URL may not be requested through a proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NotByProxy {
-    /// The URL leads to an address that must not be asked.
+    /// The URL resolves to a forbidden address.
     Forbidden(ForbiddenAddress),
-    /// The name does not resolve here, so nobody can say where the proxy would connect.
+    /// The name does not resolve locally, so the proxy's destination cannot be checked.
     Unresolved,
 }
 
-/// Checks addresses, and resolves names to those that may be asked.
+/// Checks addresses, and resolves names to allowed addresses only.
 #[derive(Clone)]
 pub(super) struct AddressGuard {
     pub(super) lookup: Arc<dyn Lookup>,
@@ -98,7 +97,7 @@ impl AddressGuard {
         }
     }
 
-    /// Checks a URL that a proxy will resolve and connect to: every address that its name has here.
+    /// Checks a URL that a proxy will resolve and connect to, using every address that it resolves to locally.
     pub(super) async fn check_for_proxy(&self, url: &Url) -> Result<(), NotByProxy> {
         self.check_url(url).map_err(NotByProxy::Forbidden)?;
         let Some(url::Host::Domain(name)) = url.host() else { return Ok(()) };

@@ -1,31 +1,31 @@
-//! Why an upstream gave no answer.
+//! Errors from upstream requests.
 
 use std::fmt::Display;
 use std::time::Duration;
 
 use trow_api_spec::Host;
 
-/// When to try again after a failure that does not say when.
+/// The retry delay after a failure that does not specify one.
 pub(super) const RETRY: Duration = Duration::from_secs(5);
 
-/// Why an upstream gave no answer. Clients see the texts, which begin with `upstream <host>: `.
+/// A failed upstream request. The messages are shown to clients, and begin with `upstream <host>: `.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UpstreamError {
-    /// The upstream says that it does not have it.
+    /// The upstream reports that the content does not exist.
     #[error("not found in the upstream registry")]
     NotFound,
-    /// The settings forbid the request, or the upstream refuses it.
+    /// The settings or the upstream deny the request.
     #[error("{0}")]
     Denied(String),
-    /// The upstream or its token service cannot be reached, is slow or fails, or its rate limit is reached.
+    /// The upstream or its token service is unreachable, slow, failing or rate limited.
     #[error("{why}")]
     Unavailable {
-        /// For the client.
+        /// The message for the client.
         why: String,
-        /// When to try again.
+        /// The suggested retry delay.
         retry: Duration,
     },
-    /// The answer makes no sense, or it redirects to an address that must not be asked.
+    /// The response is invalid, or redirects to a forbidden address.
     #[error("{0}")]
     Bad(String),
 }
@@ -39,7 +39,7 @@ impl UpstreamError {
         UpstreamError::Unavailable { why: format!("upstream {host}: {why}"), retry }
     }
 
-    /// The registry refuses a pull. Many do so for repositories that do not exist, too.
+    /// Returns the error for a denied pull. Many registries also deny pulls from nonexistent repositories.
     pub(super) fn refused(host: &Host) -> UpstreamError {
         UpstreamError::Denied(format!(
             "upstream {host}: access denied: the repository does not exist or requires other credentials (auth_file)"

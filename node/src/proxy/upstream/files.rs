@@ -1,4 +1,4 @@
-//! The files that the settings of upstreams name: credentials and certificates.
+//! The credential and certificate files that the upstream settings refer to.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,18 +11,17 @@ use super::settings::UpstreamSettings;
 use crate::tls::trusted_certificates;
 use crate::watch::Content;
 
-/// The files and what they mean.
+/// The raw and parsed contents of the files.
 #[derive(Clone, Default)]
 pub(super) struct Files {
-    /// Their bytes, by which changes are noticed.
+    /// The raw contents, used to detect changes.
     pub(super) contents: BTreeMap<PathBuf, Content>,
     credentials: BTreeMap<PathBuf, Result<Arc<Credentials>, String>>,
     certificates: BTreeMap<PathBuf, Result<Vec<CertificateDer<'static>>, String>>,
 }
 
 impl Files {
-    /// Parses the files that `settings` name, with the bytes that `read` gives. If one cannot be used, what it held
-    /// `before` stays.
+    /// Loads the files in `settings` using `read`. An unusable file keeps its previous contents from `before`.
     pub(super) fn load(
         settings: &UpstreamSettings,
         before: &Files,
@@ -54,8 +53,8 @@ impl Files {
         self.credentials.get(path).cloned().unwrap_or_else(|| Err("was not read".to_owned()))
     }
 
-    /// Empty if the file cannot be used. Then only the machine's own CAs are trusted, and connections to a registry
-    /// that needs the file fail and say so.
+    /// Returns the certificates in a file, or none if it is unusable. Only system CAs are then trusted, and
+    /// connections to a registry that needs the file fail with an error.
     pub(super) fn certificates(&self, path: &Path) -> Vec<CertificateDer<'static>> {
         self.certificates.get(path).and_then(|parsed| parsed.clone().ok()).unwrap_or_default()
     }

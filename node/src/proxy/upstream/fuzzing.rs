@@ -1,12 +1,13 @@
-//! Parsing `WWW-Authenticate` for [`crate::fuzzing`].
+//! The `WWW-Authenticate` fuzz target for [`crate::fuzzing`].
 
 use super::challenge::{Challenge, parse};
 
-/// Parses a header, writes it again and parses that: the result must be the same. True if there was a challenge.
+/// Checks that a header survives a round trip through formatting and parsing. Returns whether it contained a
+/// challenge.
 pub(crate) fn challenge(text: &str) -> bool {
     let Some(found) = parse(text) else { return false };
     let written = found.iter().map(written).collect::<Vec<_>>().join(", ");
-    // With escapes the text is longer, and it may be too long now.
+    // Escaping lengthens the text, which may now exceed the limit.
     if let Some(again) = parse(&written) {
         assert_eq!(again, found, "{written}");
     } else {

@@ -1,4 +1,4 @@
-//! What an answer says about the upstream's rate limits: `Retry-After` and `RateLimit-…`.
+//! Parses the rate limit headers of a response: `Retry-After` and `RateLimit-…`.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ use time::format_description::well_known::Rfc2822;
 /// The longest `Retry-After` that is respected.
 const RETRY_MAX: Duration = Duration::from_secs(3600);
 
-/// How long `Retry-After` asks to wait, at least a second. It holds a number of seconds or a date.
+/// Returns the delay in `Retry-After`, at least one second. The header contains seconds or a date.
 pub(super) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
     let wait = match text.parse() {
         Ok(seconds) => Duration::from_secs(seconds),
         Err(_) => {
             let until = date(text)?;
-            // By the upstream's own clock if it sent its time, since ours may differ.
+            // Use the upstream's `Date` if present, because the local clock may differ.
             let now = headers.get(DATE).and_then(|now| date(now.to_str().ok()?));
             let left = until - now.unwrap_or_else(OffsetDateTime::now_utc);
             left.try_into().unwrap_or_default()
@@ -26,29 +26,29 @@ pub(super) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     Some(wait.clamp(Duration::from_secs(1), RETRY_MAX))
 }
 
-/// A date as HTTP writes it: `Sun, 06 Nov 1994 08:49:37 GMT`.
+/// Parses an HTTP date such as `Sun, 06 Nov 1994 08:49:37 GMT`.
 fn date(text: &str) -> Option<OffsetDateTime> {
     OffsetDateTime::parse(text.trim(), &Rfc2822).ok()
 }
 
-/// How many requests the upstream allows in its time window.
+/// Returns the number of requests that the upstream allows per window.
 pub(super) fn limit(headers: &HeaderMap) -> Option<u64> {
     count(headers, "ratelimit-limit")
 }
 
-/// How many of them are left.
+/// Returns the number of requests remaining in the window.
 pub(super) fn remaining(headers: &HeaderMap) -> Option<u64> {
     count(headers, "ratelimit-remaining")
 }
 
-/// How long it is until all are there again, if the upstream says so.
+/// Returns the time until the window resets, if the upstream reports it.
 pub(super) fn reset(headers: &HeaderMap) -> Option<Duration> {
-    // Some send a time of day in this header, which is not what it is for.
+    // Some registries wrongly send a timestamp in this header.
     let seconds = count(headers, "ratelimit-reset").filter(|seconds| *seconds <= 31 * 24 * 3600);
     seconds.map(Duration::from_secs).or_else(|| retry_after(headers))
 }
 
-/// The count in such a header, which Docker Hub writes with the window's length in seconds: `100;w=21600`.
+/// Parses the count in a header. Docker Hub appends the window length in seconds: `100;w=21600`.
 fn count(headers: &HeaderMap, name: &str) -> Option<u64> {
     let text = headers.get(name)?.to_str().ok()?;
     text.split([';', ',']).next()?.trim().parse().ok()

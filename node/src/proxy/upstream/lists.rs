@@ -1,6 +1,6 @@
-//! Lists of an upstream's repository, put together from the registry's pages.
+//! Assembles an upstream repository's lists from the registry's pages.
 //!
-//! They are JSON as the distribution-spec has it. Their size is limited, and they say how to go on where they end.
+//! Lists are JSON as defined by the distribution spec. They have a size limit, and a cursor for continuing.
 
 pub(super) mod referrers;
 pub(super) mod tags;
@@ -19,37 +19,37 @@ use super::registry::{Answer, Registry, RegistryRequest};
 
 /// The largest page that is read, in bytes.
 const PAGE_BYTES_MAX: usize = 4 << 20;
-/// How many bytes of pages make up one list. It travels between nodes as a manifest does.
+/// The maximum total size of the pages in one list, in bytes. Lists are sent between nodes like manifests.
 const LIST_BYTES_MAX: usize = 4_000_000;
-/// How many pages make up one list.
+/// The maximum number of pages in one list.
 const PAGES_MAX: usize = 200;
-/// No further page is waited for after this time; the client is told how to go on.
+/// The time limit for fetching further pages. After it, the client receives a cursor to continue from.
 const TIME_MAX: Duration = Duration::from_secs(5);
 
 /// A list, or a part of one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListPage {
-    /// At most 4 MiB.
+    /// The JSON body, at most 4 MiB.
     pub json: Bytes,
-    /// What the client gives as `last` to go on; none at the end.
+    /// The cursor that the client passes as `last` to continue, or `None` at the end.
     pub next: Option<String>,
     /// Whether the upstream applied the filter.
     pub filtered: bool,
 }
 
-/// Which list is asked for.
+/// A request for one list.
 struct List<'a> {
     registry: &'a Registry,
     name: &'a UpstreamName,
     kind: RequestKind,
-    /// The media type that is asked for.
+    /// The media type for the `Accept` header.
     accept: &'static str,
-    /// Below the repository, such as `tags/list`.
+    /// The path relative to the repository, such as `tags/list`.
     path: String,
 }
 
 impl List<'_> {
-    /// Asks for a page and gives the answer whatever its status is.
+    /// Requests a page and returns the response regardless of its status.
     async fn ask(&self, page: &Page) -> Result<Answer, UpstreamError> {
         let request = RegistryRequest {
             method: Method::GET,
@@ -62,7 +62,7 @@ impl List<'_> {
         self.registry.exchange(request).await
     }
 
-    /// The headers and the body of an answer.
+    /// Reads the headers and body of a response.
     async fn read(&self, mut answer: Answer) -> Result<(HeaderMap, Bytes), UpstreamError> {
         let headers = std::mem::take(answer.response.headers_mut());
         Ok((headers, self.registry.read(answer, PAGE_BYTES_MAX).await?))

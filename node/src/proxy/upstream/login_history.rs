@@ -1,8 +1,8 @@
-//! For which repositories there ever were credentials.
+//! The record of which repositories have ever had credentials.
 //!
-//! Content that was fetched with credentials is private, unless the settings say `public = true`. It stays
-//! private after the credentials are removed. So this history is kept in a file, and a new node learns it
-//! from the others. Until a node has the whole history, it treats everything as private.
+//! Content fetched with credentials is private, unless `public = true` is set. It remains private after the
+//! credentials are removed. The history is therefore persisted in a file, and a new node learns it from the
+//! others. Until a node has the complete history, it treats everything as private.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -16,10 +16,10 @@ use crate::watch;
 
 /// The file's name in the data directory.
 const FILE: &str = "upstream-logins.json";
-/// The most patterns that are remembered. With as many, everything counts as private.
+/// The maximum number of patterns. Once it is reached, everything counts as private.
 const PATTERNS_MAX: usize = 2000;
 
-/// The history, as far as this node knows it.
+/// This node's copy of the credential history.
 #[derive(Default)]
 pub struct LoginHistory {
     inner: Mutex<Inner>,
@@ -28,7 +28,7 @@ pub struct LoginHistory {
 #[derive(Default)]
 struct Inner {
     dir: Option<PathBuf>,
-    /// Each a registry or a path below one, with or without wildcards.
+    /// Registries and registry paths, with or without wildcards.
     patterns: BTreeSet<String>,
     /// Why the history may be incomplete.
     gap: Option<Gap>,
@@ -37,9 +37,9 @@ struct Inner {
 /// Why the history is not complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Gap {
-    /// This node is new and has heard from no other yet.
+    /// This node is new and has not yet learned the history from the others.
     New,
-    /// Its file cannot be read.
+    /// The history file is unreadable.
     File,
 }
 
@@ -48,8 +48,8 @@ impl LoginHistory {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds the history in the file of this directory, and keeps the file up to date from now on. Without a file the
-    /// node is new, and learns the history by [`merge`](Self::merge).
+    /// Loads the history file in `dir`, and persists later changes to it. If there is no file, the node is new
+    /// and learns the history through [`merge`](Self::merge).
     pub fn keep_in(&self, dir: &Path) {
         let mut inner = self.lock();
         let path = dir.join(FILE);
@@ -72,21 +72,21 @@ impl LoginHistory {
         }
     }
 
-    /// Adds what there are credentials for now.
+    /// Adds the patterns that currently have credentials.
     pub(super) fn add(&self, patterns: impl Iterator<Item = String>) {
         self.lock().add(patterns);
     }
 
-    /// What this node knows, for another one.
+    /// Returns this node's history, for sending to a peer.
     pub fn known(&self) -> KnownLogins {
         let inner = self.lock();
         KnownLogins { is_known: inner.gap.is_none(), places: inner.patterns.clone() }
     }
 
-    /// Adds what other members know. `all_answered` says that none is missing.
+    /// Merges the histories of other members. `all_answered` indicates that every member responded.
     ///
-    /// One that knows the whole history is enough. If nobody does, all have answered, and this node is new, there is no
-    /// history yet.
+    /// One member with the complete history is enough. If none has it, all have responded, and this node is
+    /// new, then there is no earlier history.
     pub fn merge(&self, answers: Vec<KnownLogins>, all_answered: bool) {
         let mut inner = self.lock();
         let is_known = answers.iter().any(|answer| answer.is_known);
@@ -98,18 +98,18 @@ impl LoginHistory {
         }
     }
 
-    /// Whether this node knows the whole history.
+    /// Returns whether this node has the complete history.
     pub fn is_complete(&self) -> bool {
         self.lock().gap.is_none()
     }
 
-    /// Whether there were, or may have been, credentials for anything.
+    /// Returns whether any repository had, or may have had, credentials.
     pub(super) fn has_any(&self) -> bool {
         let inner = self.lock();
         inner.gap.is_some() || !inner.patterns.is_empty()
     }
 
-    /// Whether there were, or may have been, credentials for the repository.
+    /// Returns whether the repository had, or may have had, credentials.
     pub(super) fn covers(&self, name: &UpstreamName) -> bool {
         let inner = self.lock();
         if inner.gap.is_some() || inner.patterns.len() >= PATTERNS_MAX {

@@ -1,4 +1,4 @@
-//! Manifests of an upstream. One that is returned has the digest and the media type that are returned with it.
+//! Fetches manifests from an upstream. A returned manifest always matches its returned digest and media type.
 
 use bytes::Bytes;
 use http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE};
@@ -13,7 +13,7 @@ use super::registry::{Registry, RegistryRequest, needs_get};
 
 /// The largest manifest, in bytes.
 const BYTES_MAX: usize = 4 << 20;
-/// All types of manifests, as container runtimes ask for them.
+/// All manifest media types, as container runtimes request them.
 const ACCEPTED: &str = "application/vnd.oci.image.index.v1+json, \
     application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.oci.image.manifest.v1+json, \
     application/vnd.docker.distribution.manifest.v2+json, */*";
@@ -21,16 +21,16 @@ const DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");
 /// The longest media type that is accepted.
 const MEDIA_TYPE_MAX: usize = 255;
 
-/// What an upstream says about a manifest.
+/// A manifest's digest, media type and size, as reported by an upstream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ManifestInfo {
-    /// The digest that was asked for; for a tag the one that the upstream names, or that of the bytes.
+    /// The requested digest. For a tag, the digest that the upstream reported, or else that of the body.
     pub digest: Digest,
-    /// As the upstream sent it.
+    /// The media type that the upstream reported.
     pub media_type: String,
-    /// In bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// The manifest, if it had to be fetched to find out the rest.
+    /// The body, if it had to be fetched to determine the other fields.
     pub bytes: Option<Bytes>,
 }
 
@@ -39,9 +39,9 @@ pub struct ManifestInfo {
 pub struct Manifest {
     /// The digest of the bytes.
     pub digest: Digest,
-    /// As the manifest says itself, else as the upstream sent it.
+    /// The media type declared in the manifest, or else the one that the upstream reported.
     pub media_type: String,
-    /// At most 4 MiB.
+    /// The body, at most 4 MiB.
     pub bytes: Bytes,
 }
 
@@ -52,7 +52,7 @@ impl From<Manifest> for ManifestInfo {
     }
 }
 
-/// Asks by HEAD, and by GET if that does not tell enough.
+/// Resolves a manifest with HEAD, falling back to GET if the response is insufficient.
 pub(super) async fn describe(
     registry: &Registry,
     name: &UpstreamName,
@@ -116,14 +116,14 @@ fn request<'a>(method: Method, name: &'a UpstreamName, reference: &Reference) ->
     }
 }
 
-/// The digest in the headers. One of an unknown algorithm counts as none.
+/// Returns the digest in the response headers. A digest with an unknown algorithm is ignored.
 fn named_digest(registry: &Registry, headers: &HeaderMap) -> Result<Option<Digest>, UpstreamError> {
     let Some(value) = headers.get(DIGEST) else { return Ok(None) };
     let text = value.to_str().map_err(|_| registry.bad("sent an invalid Docker-Content-Digest"))?;
     Ok(text.parse().ok())
 }
 
-/// The digest that was asked for, unless the upstream names another one of the same algorithm.
+/// Returns the requested digest, or fails if the upstream reported a different one of the same algorithm.
 fn same_digest(registry: &Registry, asked: &Digest, named: Option<Digest>) -> Result<Digest, UpstreamError> {
     match named {
         Some(named) if named.algorithm() == asked.algorithm() && named != *asked => {
@@ -133,7 +133,7 @@ fn same_digest(registry: &Registry, asked: &Digest, named: Option<Digest>) -> Re
     }
 }
 
-/// The media type in the headers, without parameters.
+/// Returns the media type in the response headers, without parameters.
 fn media_type(headers: &HeaderMap) -> Option<String> {
     let value = headers.get(CONTENT_TYPE)?.to_str().ok()?;
     let text = value.split(';').next().unwrap_or_default().trim();

@@ -1,4 +1,4 @@
-//! Metrics about upstreams. No label names a repository.
+//! Upstream metrics. No label contains a repository name.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -14,17 +14,18 @@ use trow_api_spec::Host;
 use super::limit_headers;
 use super::tally::Tally;
 
-/// How many hosts without settings of their own get a label. Clients can name any host; the others count as `other`.
+/// The number of unconfigured hosts that get their own label. Clients can request any host, so the rest are
+/// labelled `other`.
 const HOSTS_MAX: usize = 32;
 
-/// What a request is for.
+/// The kind of resource requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RequestKind {
     /// A manifest.
     Manifest,
     /// A blob.
     Blob,
-    /// A token of a token service.
+    /// A token from a token service.
     Token,
     /// A list of tags.
     Tags,
@@ -57,7 +58,6 @@ struct HostLabel {
     host: String,
 }
 
-/// The metrics.
 #[derive(Default)]
 pub(super) struct Meter {
     requests: Family<RequestLabels, Counter>,
@@ -65,7 +65,7 @@ pub(super) struct Meter {
     limit: Family<HostLabel, Gauge>,
     remaining: Family<HostLabel, Gauge>,
     hosts: Mutex<Hosts>,
-    /// The last week, for administrators who have no Prometheus at hand.
+    /// Statistics for the last week, for administrators without Prometheus.
     pub(super) tally: Tally,
 }
 
@@ -89,7 +89,7 @@ impl Meter {
         registry.register("trow_upstream_ratelimit_remaining", help, self.remaining.clone());
     }
 
-    /// Gives the hosts that have settings a label, and shows their most important metrics from 0 on.
+    /// Assigns labels to the configured hosts, and initializes their main metrics to 0.
     pub(super) fn configured(&self, hosts: impl Iterator<Item = Host>) {
         let configured: BTreeSet<Host> = hosts.collect();
         for host in &configured {
@@ -102,7 +102,7 @@ impl Meter {
         self.hosts.lock().unwrap_or_else(PoisonError::into_inner).configured = configured;
     }
 
-    /// Counts a request; without a `status` it was not answered.
+    /// Counts a request. `status` is `None` if there was no response.
     pub(super) fn count(&self, host: &Host, kind: RequestKind, method: &Method, status: Option<StatusCode>) {
         let method = match method.as_str() {
             "GET" => "GET",
@@ -114,7 +114,7 @@ impl Meter {
         self.requests.get_or_create(&labels).inc();
     }
 
-    /// Shows the limits that an answer mentions.
+    /// Exports the rate limits in a response's headers.
     pub(super) fn show_limits(&self, host: &Host, headers: &HeaderMap) {
         let gauges = [
             (&self.limit, limit_headers::limit(headers)),
@@ -128,7 +128,7 @@ impl Meter {
         }
     }
 
-    /// Counts a request as under way until the result is dropped.
+    /// Counts a request as in flight until the returned guard is dropped.
     pub(super) fn in_flight(&self, host: &Host) -> InFlight {
         let gauge = self.in_flight.get_or_create(&HostLabel { host: self.label(host) }).clone();
         gauge.inc();
@@ -148,7 +148,7 @@ impl Meter {
     }
 }
 
-/// A request that is under way.
+/// A guard that counts a request as in flight.
 pub(super) struct InFlight(Gauge);
 
 impl Drop for InFlight {

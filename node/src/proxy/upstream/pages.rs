@@ -1,10 +1,11 @@
-//! Pages of an upstream's lists: by which query the next one is asked for.
+//! Pagination of upstream lists.
 //!
-//! A registry names the next page in `Link`: by the last entry, as the distribution-spec has it, or by a number or token
-//! of its own. A client goes on with what it is given as `last`. That is the last entry if the registry understands it.
-//! Else it is `<last entry>?<query>` with the registry's own query, so that any node can go on; no tag contains `?`.
+//! A registry identifies the next page in `Link`, either by the last entry, as in the distribution spec, or by
+//! its own number or token. A client continues by passing the returned cursor as `last`. The cursor is the last
+//! entry if the registry supports that. Otherwise it is `<last entry>?<query>` with the registry's own query,
+//! so that any node can continue. No tag contains `?`.
 //!
-//! Of the URL in `Link` only the query is used, so the next page is always one of the same list.
+//! Only the query of the URL in `Link` is used, so the next page always belongs to the same list.
 
 use http::HeaderMap;
 use http::header::LINK;
@@ -13,34 +14,34 @@ use url::form_urlencoded::{Serializer, parse};
 /// A page of a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Page {
-    /// As it stands in the URL.
+    /// The URL-encoded query.
     pub(super) query: String,
-    /// The registry wrote the query, and it has a meaning for the registry only.
+    /// Whether the registry generated the query, in which case only it can interpret it.
     pub(super) is_opaque: bool,
 }
 
-/// Where a client wants to go on.
+/// A client's position in a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Start<'a> {
-    /// After this entry.
+    /// The entry to continue after.
     pub(super) after: Option<&'a str>,
-    /// On the page with this query.
+    /// The query of the page to continue on.
     pub(super) page: Option<&'a str>,
 }
 
-/// The entry in what a client gives as `last`.
+/// Returns the entry part of a client's `last` parameter.
 pub fn last_entry(last: &str) -> Option<&str> {
     last.split('?').next().filter(|entry| !entry.is_empty())
 }
 
 impl<'a> Start<'a> {
-    /// Parses what a client gives as `last`.
+    /// Parses a client's `last` parameter.
     pub(super) fn of(last: Option<&'a str>) -> Start<'a> {
         let page = last.and_then(|last| last.split_once('?')).map(|(_, page)| page);
         Start { after: last.and_then(last_entry), page }
     }
 
-    /// The first page to ask for. `more` is added to the query unless the registry wrote it.
+    /// Returns the first page to request. `more` is added to the query unless the query is opaque.
     pub(super) fn page(&self, more: &[(&str, &str)]) -> Page {
         match self.page {
             Some(query) => Page { query: without_ns(query), is_opaque: true },
@@ -50,12 +51,12 @@ impl<'a> Start<'a> {
 }
 
 impl Page {
-    /// A page that is asked for as the distribution-spec says.
+    /// Returns a page with a query as defined by the distribution spec.
     pub(super) fn standard<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Page {
         Page { query: Serializer::new(String::new()).extend_pairs(pairs).finish(), is_opaque: false }
     }
 
-    /// The page after an answer whose last entry is `last`, if there is one.
+    /// Returns the next page, if any, for a response whose last entry is `last`.
     pub(super) fn next(headers: &HeaderMap, last: Option<&str>) -> Option<Page> {
         let values = headers.get_all(LINK).iter().filter_map(|value| value.to_str().ok());
         let url = values.flat_map(links).find(|(_, parameters)| is_next(parameters))?.0;
@@ -70,11 +71,11 @@ impl Page {
         if is_opaque || named.is_some() {
             return Some(Page { query, is_opaque });
         }
-        // The link says only that there is more.
+        // The link only indicates that there are more entries.
         last.map(|last| Page::standard([("last", last)]))
     }
 
-    /// What a client gives as `last` to go on after the entry `last`, which is on this page or right before it.
+    /// Returns the cursor for a client to continue after `last`, which is on this page or immediately before it.
     pub(super) fn client_last(&self, last: Option<&str>) -> Option<String> {
         if self.is_opaque {
             return Some(format!("{}?{}", last.unwrap_or_default(), self.query));
@@ -83,13 +84,13 @@ impl Page {
     }
 }
 
-/// A query without `ns`, by which a mirror would list the repository of another registry.
+/// Removes `ns` from a query, because it would make a mirror list another registry's repository.
 fn without_ns(query: &str) -> String {
     let own = |pair: &&str| !pair.is_empty() && parse(pair.as_bytes()).all(|(key, _)| key != "ns");
     query.split('&').filter(own).collect::<Vec<_>>().join("&")
 }
 
-/// The URLs of a `Link` header, each with its parameters. Some registries leave out the angle brackets.
+/// Parses the URLs of a `Link` header, each with its parameters. Some registries omit the angle brackets.
 fn links(value: &str) -> Vec<(&str, &str)> {
     let (mut found, mut rest) = (Vec::new(), value.trim());
     while !rest.is_empty() {

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use reqwest::Url;
 
-/// Which proxy is asked for which URL.
+/// The mapping from URLs to HTTP proxies.
 #[derive(Clone)]
 pub struct Proxies(Option<Arc<Matcher>>);
 
 impl Proxies {
-    /// As the environment variables of this process say.
+    /// Reads the proxy configuration from the environment.
     pub fn of_process() -> Proxies {
         Proxies(Some(Arc::new(Matcher::from_env())))
     }
@@ -27,7 +27,7 @@ impl Proxies {
         Proxies(Some(Arc::new(Matcher::builder().all(proxy.to_owned()).no(no.to_owned()).build())))
     }
 
-    /// The proxy for `url`, if it has one.
+    /// Returns the proxy for `url`, if any.
     pub(super) fn of(&self, url: &Url) -> Option<Proxy> {
         self.0.as_ref()?.intercept(&url.as_str().parse().ok()?).map(Proxy)
     }
@@ -37,7 +37,7 @@ impl Proxies {
 pub(super) struct Proxy(Intercept);
 
 impl Proxy {
-    /// The address, without the credentials.
+    /// Returns the proxy's address, without credentials.
     pub(super) fn address(&self) -> String {
         self.0.uri().to_string()
     }

@@ -1,6 +1,6 @@
-//! Asking one upstream registry: within its budget, and with the login or token that it wants.
+//! The client for one upstream registry, with rate limiting and authentication.
 //!
-//! Once a request's turn has come, it ends within twice the timeout, tokens and redirects included.
+//! Once a request has a permit, it completes within twice the timeout, including tokens and redirects.
 
 use std::sync::Arc;
 
@@ -26,26 +26,26 @@ use super::tokens::Tokens;
 use super::transport::{Request, Transport};
 use super::via::ViaName;
 
-/// Tokens that are tried for one request at registries behind redirects: one from before, a new one, and one for a
-/// registry further on.
+/// The number of tokens tried per request at redirect targets: a cached token, a new one, and one for a further
+/// redirect.
 const REDIRECTED_TOKENS_MAX: usize = 3;
 
-/// A request for something in a repository.
+/// A request for a resource in a repository.
 pub(super) struct RegistryRequest<'a> {
     pub(super) method: Method,
     pub(super) kind: RequestKind,
     pub(super) name: &'a UpstreamName,
-    /// Below the repository, such as `tags/list`.
+    /// The path relative to the repository, such as `tags/list`.
     pub(super) path: String,
-    /// As it stands in the URL; may be empty.
+    /// The URL-encoded query, which may be empty.
     pub(super) query: String,
     pub(super) headers: HeaderMap,
 }
 
-/// An answer whose body was not read yet.
+/// A response whose body has not been read yet.
 pub(super) struct Answer {
     pub(super) response: Response,
-    /// To be kept for as long as the body is read.
+    /// The guards that must be held while the body is read.
     pub(super) permit: (Permit, InFlight),
 }
 
@@ -77,13 +77,13 @@ impl Registry {
         exhausted.map_err(|exhausted| self.unavailable(exhausted.why, exhausted.retry))
     }
 
-    /// Sends a request and gives the answer if its status is one of success.
+    /// Sends a request and returns the response if its status is successful.
     pub(super) async fn get(&self, request: RegistryRequest<'_>) -> Result<Answer, UpstreamError> {
         let answer = self.exchange(request).await?;
         self.check(answer)
     }
 
-    /// Sends a request and gives the answer whatever its status is.
+    /// Sends a request and returns the response regardless of its status.
     pub(super) async fn exchange(&self, request: RegistryRequest<'_>) -> Result<Answer, UpstreamError> {
         let class = match (request.kind, &request.method) {
             (RequestKind::Blob, &Method::HEAD) => RequestClass::BlobHead,
@@ -100,11 +100,11 @@ impl Registry {
         Ok(Answer { response: sent?, permit })
     }
 
-    /// Tells the tally how the registry answered. A repository that is missing or closed to us is no trouble of the registry.
+    /// Records the outcome in the statistics. A missing or restricted repository is not a registry failure.
     fn note_contact(&self, request: &RegistryRequest<'_>, sent: &Result<Response, UpstreamError>) {
         let (host, tally) = (&self.transport.host, &self.transport.meter.tally);
         let failure = match sent {
-            // The GET that follows tells more.
+            // The GET that follows determines the outcome.
             Ok(response) if request.method == Method::HEAD && needs_get(response) => return,
             Ok(response) => self.status_error(response),
             Err(error) => Some(error.clone()),
@@ -119,7 +119,7 @@ impl Registry {
         tally.asked(host, trouble, sent.as_ref().ok().map(Response::headers));
     }
 
-    /// Sends a request, and again with another header if the registry answers with a challenge.
+    /// Sends a request, and retries with a new `Authorization` header if the registry responds with a challenge.
     async fn send_authorized(
         &self,
         request: &RegistryRequest<'_>,
@@ -143,8 +143,8 @@ impl Registry {
         self.authorize_redirected(request, class, response).await
     }
 
-    /// Repeats a request that was redirected to another registry, if that one wants a token. A company's registry often
-    /// redirects to a public one, which gives tokens to anybody.
+    /// Retries a request that was redirected to another registry that requires a token. A corporate registry
+    /// often redirects to a public one, which issues anonymous tokens.
     async fn authorize_redirected(
         &self,
         request: &RegistryRequest<'_>,
@@ -203,7 +203,7 @@ impl Registry {
         }
     }
 
-    /// Gives an answer of success back; any other status is an error.
+    /// Returns a successful response unchanged, and converts any other status to an error.
     pub(super) fn check(&self, answer: Answer) -> Result<Answer, UpstreamError> {
         self.status_error(&answer.response).map_or(Ok(answer), Err)
     }
@@ -221,7 +221,7 @@ impl Registry {
         })
     }
 
-    /// The whole body of an answer, if it has at most `max` bytes.
+    /// Reads the whole body of a response, up to a limit of `max` bytes.
     pub(super) async fn read(&self, answer: Answer, max: usize) -> Result<Bytes, UpstreamError> {
         let Answer { response, permit: _permit } = answer;
         let read = body::whole(response, max, self.transport.settings.timeout).await;
@@ -232,7 +232,7 @@ impl Registry {
         })
     }
 
-    /// The body of an answer as it arrives.
+    /// Streams the body of a response.
     pub(super) fn stream(&self, answer: Answer) -> trow_api_oci::ByteStream {
         let (host, meter) = (self.transport.host.clone(), self.transport.meter.clone());
         let body = body::stream(answer.response, self.transport.settings.timeout, answer.permit);
@@ -252,7 +252,7 @@ impl Registry {
     }
 }
 
-/// Whether an answer to a HEAD does not say what a GET would get, so that a GET must be tried.
+/// Returns whether a HEAD response is inconclusive, so that a GET must be tried.
 ///
 /// Some registries and caches do not support HEAD, and storage URLs are often signed for GET only. "Not
 /// found" and rate limits are reported for both methods.

@@ -1,7 +1,7 @@
-//! Reading the settings of upstreams again when they change, with the files that they name.
+//! Reloads the upstream settings and their files when they change.
 //!
-//! A change counts once it was found twice in a row, so that no half-written file is used, and only if it is valid.
-//! Otherwise the old settings stay and the log says why.
+//! A change is applied after it has been read twice in a row, so that no partially written file is used.
+//! If it is invalid, the old settings remain in effect and the error is logged.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,28 +17,28 @@ use super::settings::UpstreamSettings;
 use super::shared::Shared;
 use crate::watch::{self, Content};
 
-/// How often the files are read to find changes.
+/// The interval at which the files are polled.
 const EVERY: Duration = Duration::from_millis(500);
 
-/// The files by their paths.
+/// File contents by path.
 type Contents = BTreeMap<PathBuf, Content>;
 
 /// Keeps the settings of upstreams up to date.
 pub(super) struct Reloader<F> {
     pub(super) active: Arc<ArcSwap<ActiveConfig>>,
     pub(super) shared: Arc<Shared>,
-    /// The file of the configuration, if there is one.
+    /// The configuration file, if any.
     pub(super) file: Option<PathBuf>,
-    /// Reads the settings from the configuration. None if that is not valid.
+    /// Reads the settings from the configuration, returning `None` if it is invalid.
     pub(super) read_settings: F,
-    /// Whether the file of the configuration changed since, and was not valid.
+    /// Whether the configuration file has changed but was invalid.
     pub(super) is_behind: bool,
 }
 
 impl<F: FnMut() -> Option<UpstreamSettings>> Reloader<F> {
     /// Runs until `closing`.
     pub(super) async fn run(mut self, closing: CancellationToken) {
-        // The configuration's own file is not in here: it may have changed since the start, and so is read again.
+        // The configuration file is not included, so that it is reread in case it has changed since startup.
         let mut used = self.active.load().files.contents.clone();
         let mut last = None;
         loop {
@@ -82,7 +82,7 @@ impl<F: FnMut() -> Option<UpstreamSettings>> Reloader<F> {
     }
 }
 
-/// Reads the configuration's file, and those that the settings of upstreams name.
+/// Reads the configuration file and the files that the upstream settings refer to.
 fn read_all(file: Option<PathBuf>, settings: &UpstreamSettings) -> Contents {
     let named = settings.auth_files().chain(settings.ca_files()).map(PathBuf::from);
     file.into_iter().chain(named).map(|path| (path.clone(), watch::read(&path))).collect()

@@ -1,4 +1,4 @@
-//! The settings of upstream registries. The module `config` reads and checks them.
+//! The settings of upstream registries, which the `config` module reads and validates.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,19 +14,19 @@ const DOCKER_ENDPOINT: &str = "https://registry-1.docker.io";
 /// The settings of all upstreams.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct UpstreamSettings {
-    /// Whether no upstream is asked.
+    /// Whether upstream requests are disabled.
     pub offline: bool,
-    /// What may be asked for, as `<host>/<repository>`.
+    /// The allow and deny lists, matched against `<host>/<repository>`.
     pub repositories: Repositories,
-    /// For hosts without settings of their own.
+    /// The settings for hosts without their own section.
     pub everybody: HostSettings,
-    /// For hosts with a table of their own.
+    /// The settings of hosts with their own section.
     pub hosts: BTreeMap<Host, HostSettings>,
-    /// First components of repository names that stand for a host.
+    /// The repository name prefixes that map to hosts.
     pub prefixes: BTreeMap<String, Host>,
 }
 
-/// Which repositories may be asked for.
+/// Allow and deny lists for repositories.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Repositories {
     /// One of these must match.
@@ -38,46 +38,46 @@ pub struct Repositories {
 /// The settings of one upstream.
 #[derive(Clone, Debug, PartialEq)]
 pub struct HostSettings {
-    /// The registry's URL. If there is none, it is the host's usual one: `https://<host>`, but for `docker.io`.
+    /// The registry's URL. Defaults to `https://<host>`, except for `docker.io`.
     pub endpoint: Option<Url>,
     /// Whether plain HTTP is allowed.
     pub insecure: bool,
     /// Whether the registry may have a private address, or redirect to one.
     pub allow_private: bool,
-    /// A PEM file with certificates that are trusted besides the machine's CAs.
+    /// A PEM file with certificates to trust in addition to the system CAs.
     pub ca: Option<PathBuf>,
     /// A dockerconfigjson with credentials.
     pub auth_file: Option<PathBuf>,
-    /// Further token services that may have the credentials, as `host` or `host:port`.
+    /// Additional token services that may receive the credentials, as `host` or `host:port`.
     pub realms: Vec<String>,
-    /// Whether anonymous callers may pull what is fetched with the credentials.
+    /// Whether anonymous clients may pull content fetched with the credentials.
     pub public: bool,
-    /// Which of its repositories may be asked for.
+    /// The allow and deny lists for this host's repositories.
     pub repositories: Repositories,
-    /// How long a tag is used without asking the upstream again.
+    /// How long a tag is served without revalidation.
     pub freshness: Duration,
-    /// Whether a tag that the upstream deleted is deleted here too.
+    /// Whether a tag deleted upstream is also deleted from the cache.
     pub follow_deletes: bool,
     /// Requests per second; 0 is no limit.
     pub rate: u64,
-    /// Requests at once.
+    /// The maximum number of concurrent requests.
     pub concurrency: u64,
-    /// How long a connection, the head of an answer, or the next piece of a body may take.
+    /// The timeout for connecting, for the response headers, and for each chunk of a body.
     pub timeout: Duration,
 }
 
-/// What the settings say about one repository.
+/// The effective settings for one repository.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rules {
-    /// Whether it may be asked for, or why not.
+    /// Whether the repository is allowed, or the reason why not.
     pub allowed: Result<(), String>,
-    /// Whether no upstream is asked.
+    /// Whether upstream requests are disabled.
     pub offline: bool,
-    /// How long a tag is used without asking the upstream again.
+    /// How long a tag is served without revalidation.
     pub freshness: Duration,
-    /// Whether a tag that the upstream deleted is deleted here too.
+    /// Whether a tag deleted upstream is also deleted from the cache.
     pub follow_deletes: bool,
-    /// Whether it is private: fetched with credentials that are not `public`.
+    /// Whether the repository is private: fetched with credentials that are not `public`.
     pub needs_user: bool,
 }
 
@@ -108,26 +108,26 @@ impl Default for HostSettings {
 }
 
 impl UpstreamSettings {
-    /// The settings of a host.
+    /// Returns the settings for `host`.
     pub fn of(&self, host: &Host) -> &HostSettings {
         self.hosts.get(host).unwrap_or(&self.everybody)
     }
 
-    /// The files of credentials. One may come more than once.
+    /// Returns the credential files, possibly with duplicates.
     pub(super) fn auth_files(&self) -> impl Iterator<Item = &Path> {
         let own = self.hosts.values().filter_map(|host| host.auth_file.as_deref());
         self.everybody.auth_file.as_deref().into_iter().chain(own)
     }
 
-    /// The files of certificates. One may come more than once.
+    /// Returns the certificate files, possibly with duplicates.
     pub(super) fn ca_files(&self) -> impl Iterator<Item = &Path> {
         self.hosts.values().filter_map(|host| host.ca.as_deref())
     }
 
-    /// Whether a repository may be asked for.
+    /// Checks that a repository is allowed.
     ///
     /// # Errors
-    /// Why not, for the client: the name of the setting, but not its patterns.
+    /// Returns a message for the client that names the setting, but not its patterns.
     pub fn allows(&self, name: &UpstreamName) -> Result<(), String> {
         let whole = name.to_string();
         self.repositories
@@ -153,7 +153,7 @@ impl Repositories {
 }
 
 impl HostSettings {
-    /// The URL of the registry that clients know as `host`.
+    /// Returns the URL of the registry that clients know as `host`.
     pub fn endpoint_of(&self, host: &Host) -> Option<Url> {
         let usual = || match host.is_docker() {
             true => DOCKER_ENDPOINT.parse().ok(),

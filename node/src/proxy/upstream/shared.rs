@@ -1,4 +1,4 @@
-//! What stays when the settings of upstreams change.
+//! State that is preserved when the upstream settings change.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,7 +15,7 @@ use super::proxies::Proxies;
 use super::settings::HostSettings;
 use super::via::ViaName;
 
-/// Clients can name any host. With more budgets than this, those that are not in use are dropped.
+/// The number of rate limiters above which unused ones are dropped. Clients can request any host.
 const BUDGETS_MAX: usize = 1024;
 
 pub(super) struct Shared {
@@ -30,7 +30,7 @@ pub(super) struct Shared {
     budgets: Mutex<HashMap<Host, SizedBudget>>,
 }
 
-/// A budget with the settings that it was made for.
+/// A rate limiter with the settings that it was created for.
 struct SizedBudget {
     rate: u64,
     concurrency: u64,
@@ -51,8 +51,8 @@ impl Shared {
         }
     }
 
-    /// The budget of a host. One for other settings is replaced, and the new one respects the limits that the
-    /// upstream itself asked for.
+    /// Returns the rate limiter for `host`. If its settings have changed, it is replaced by one that preserves
+    /// any backoff requested by the upstream.
     pub(super) fn budget(&self, host: &Host, settings: &HostSettings) -> Arc<Budget> {
         let HostSettings { rate, concurrency, .. } = *settings;
         let mut budgets = self.budgets.lock().unwrap_or_else(PoisonError::into_inner);

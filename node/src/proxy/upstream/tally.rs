@@ -1,6 +1,7 @@
-//! What this node fetched from each registry and gave to clients in the last week, and how the registry answered.
+//! This node's statistics for each upstream over the last week: bytes fetched, bytes served, and health.
 //!
-//! It is in memory only. Times are in milliseconds since 1970. Nodes send each other a [`HostReport`] as JSON.
+//! They are kept in memory only. Times are in milliseconds since the Unix epoch. Nodes exchange a
+//! [`HostReport`] as JSON.
 
 mod hourly;
 
@@ -18,17 +19,17 @@ use trow_api_spec::Host;
 use super::limit_headers;
 use hourly::Hourly;
 
-/// How far back it goes.
+/// The period that the statistics cover, in milliseconds.
 pub const WEEK: u64 = 7 * 24 * 3_600_000;
-/// Clients can name any host. With more than this, the one that had the least traffic is forgotten.
+/// The maximum number of hosts. Clients can request any host, so the one with the least traffic is evicted.
 const HOSTS_MAX: usize = 128;
-/// The most outages that are kept of a registry.
+/// The maximum number of outages kept per registry.
 const OUTAGES_MAX: usize = 32;
-/// Failures that are closer than this belong to one outage. A tag is asked for every five minutes by default.
+/// The maximum gap between failures of the same outage. By default, a tag is refreshed every five minutes.
 const OUTAGE_PAUSE: u64 = 10 * 60_000;
 const WHY_MAX: usize = 512;
 
-/// The tally of all registries. Cheap to clone; clones are the same.
+/// The statistics of all upstreams. Clones share the same state.
 #[derive(Clone, Default)]
 pub struct Tally(Arc<ArcSwap<HashMap<Host, Arc<HostTally>>>>);
 
@@ -39,42 +40,42 @@ struct HostTally {
     contact: Mutex<Contact>,
 }
 
-/// What one node knows of one registry.
+/// One node's statistics for one registry.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HostReport {
-    /// Bytes that came from it.
+    /// The number of bytes fetched from the registry.
     pub fetched: u64,
-    /// Bytes that went to clients.
+    /// The number of bytes served to clients.
     pub given: u64,
-    /// How it answered.
+    /// The registry's health.
     pub contact: Contact,
 }
 
-/// How a registry answered.
+/// A registry's recent health.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Contact {
-    /// When it was last asked.
+    /// The time of the last request.
     pub asked_at: Option<u64>,
-    /// What went wrong then.
+    /// The failure of the last request, if any.
     pub trouble: Option<Trouble>,
-    /// The rate limit that it named last.
+    /// The most recently reported rate limit.
     pub limit: Option<Limit>,
-    /// Oldest first.
+    /// Recent outages, oldest first.
     pub outages: Vec<Outage>,
 }
 
-/// What is wrong with a registry.
+/// An ongoing failure of a registry.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Trouble {
     pub kind: TroubleKind,
     pub since: u64,
-    /// As clients are told.
+    /// The error message, as returned to clients.
     pub why: String,
 }
 
-/// A rate limit, as a registry named it `at` some time.
+/// A rate limit, as reported by a registry at time `at`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Limit {
     pub at: u64,
@@ -83,7 +84,8 @@ pub struct Limit {
     pub until: Option<u64>,
 }
 
-/// From the first failure of a registry to the last, with the requests for tags that the cache answered in its place.
+/// The period from a registry's first failure to its last, with the number of tag requests served from the
+/// cache in the meantime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outage {
     pub from: u64,
@@ -92,7 +94,7 @@ pub struct Outage {
 }
 
 impl Outage {
-    /// Adds it to `all`, none of which began later. It becomes a part of the last one if it follows that closely.
+    /// Appends the outage to `all`, none of which may start later. Merges it with the last one if they are close.
     pub fn add_to(self, all: &mut Vec<Outage>) {
         match all.last_mut().filter(|last| self.from <= last.to.saturating_add(OUTAGE_PAUSE)) {
             Some(last) => {
@@ -107,7 +109,7 @@ impl Outage {
 }
 
 impl Tally {
-    /// Bytes go to a client. `in_outage` if the cache answers for a tag because the registry fails.
+    /// Counts bytes served to a client. `in_outage` is set if a stale tag was served because the registry failed.
     pub fn given(&self, host: &Host, bytes: u64, in_outage: bool) {
         let (tally, now) = (self.of(host), now());
         tally.given.add(now, bytes);
@@ -116,12 +118,12 @@ impl Tally {
         }
     }
 
-    /// Bytes came from the registry.
+    /// Counts bytes fetched from the registry.
     pub(super) fn fetched(&self, host: &Host, bytes: u64) {
         self.of(host).fetched.add(now(), bytes);
     }
 
-    /// The registry was asked. `headers` are those of its answer, if it gave one.
+    /// Records a request to the registry. `headers` are the response headers, if there was a response.
     pub(super) fn asked(
         &self,
         host: &Host,
@@ -142,7 +144,7 @@ impl Tally {
         contact.limit = headers.and_then(|headers| limit_in(headers, now)).or(contact.limit);
     }
 
-    /// The last week, by host.
+    /// Returns the last week's statistics, by host.
     pub fn report(&self) -> HashMap<String, HostReport> {
         let now = now();
         let is_recent = |at: u64| now.saturating_sub(at) < WEEK;

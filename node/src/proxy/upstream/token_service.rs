@@ -1,8 +1,8 @@
-//! Getting a token from a registry's token service.
+//! Requests tokens from a registry's token service.
 //!
-//! A registry names its token service itself, in a challenge. So credentials are sent to a service only if it has the
-//! registry's own origin, is known to belong to the registry, or is named in the settings (`realms`). Tokens are asked
-//! for pulling one repository and nothing more.
+//! The registry chooses its token service in a challenge. Credentials are therefore sent only to a service that
+//! has the registry's origin, is known to belong to the registry, or is listed in the `realms` setting. Tokens
+//! are scoped to pulling one repository.
 
 use std::time::Duration;
 
@@ -26,11 +26,11 @@ const KNOWN_SERVICES: [(&str, &str); 3] = [
     ("registry.gitlab.com", "gitlab.com"),
     ("registry.digitalocean.com", "api.digitalocean.com"),
 ];
-/// How long a token is valid if the service does not say, as the token specification has it.
+/// The token lifetime if the service does not report one, as defined by the token specification.
 const VALID: Duration = Duration::from_secs(60);
-/// The longest time that is believed.
+/// The upper limit on a reported token lifetime.
 const VALID_MAX: Duration = Duration::from_secs(3600);
-/// The largest answer of a token service, in bytes.
+/// The size limit for a token service's response, in bytes.
 const ANSWER_MAX: usize = 256 << 10;
 
 /// A token, as the value of `Authorization`.
@@ -89,11 +89,11 @@ pub(super) async fn get(
     let mut header = HeaderValue::try_from(format!("Bearer {token}")).map_err(|_| no_token())?;
     header.set_sensitive(true);
     let valid = answer.expires_in.map_or(VALID, Duration::from_secs).min(VALID_MAX);
-    // Replaced a little early: a request that arrives after the token has expired is refused.
+    // Renew slightly early, because a request that arrives after the token has expired is rejected.
     Ok(Token { header, until: asked + valid.mul_f64(0.9) })
 }
 
-/// The URL of the token service, if it may be asked; `has_login` when it will get credentials.
+/// Validates the token service's URL. `has_login` indicates that it will receive credentials.
 fn check_realm(transport: &Transport, realm: &str, has_login: bool) -> Result<Url, UpstreamError> {
     let host = &transport.host;
     let bad = || UpstreamError::bad(host, "uses a token service without an https URL");
@@ -116,7 +116,7 @@ fn check_realm(transport: &Transport, realm: &str, has_login: bool) -> Result<Ur
     Ok(url)
 }
 
-/// Whether the registry's credentials may be sent to this token service.
+/// Returns whether the registry's credentials may be sent to this token service.
 fn may_have_login(transport: &Transport, realm: &Url) -> bool {
     let (endpoint, at) = (&transport.endpoint, host_port(realm));
     let is_known = KNOWN_SERVICES.iter().any(|(registry, service)| {
@@ -133,7 +133,7 @@ fn request(realm: &Url, service: Option<&str>, scope: &str, login: Option<&Login
     parameters.extend(service.map(|service| ("service", service)));
     let (mut method, mut form) = (Method::GET, None);
     match login {
-        // A refresh token is exchanged as OAuth 2 has it.
+        // Exchange the refresh token as defined by OAuth 2.
         Some(Login::Identity(token)) => {
             parameters.extend([
                 ("grant_type", "refresh_token"),
@@ -151,7 +151,7 @@ fn request(realm: &Url, service: Option<&str>, scope: &str, login: Option<&Login
     Request { method, url, headers: HeaderMap::new(), authorization: login.and_then(basic), form }
 }
 
-/// The `Authorization` header for a user and password. None for a refresh token.
+/// Returns the `Authorization` header for a user name and password, or `None` for a refresh token.
 pub(super) fn basic(login: &Login) -> Option<HeaderValue> {
     let Login::Password { user, password } = login else { return None };
     let text = format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));

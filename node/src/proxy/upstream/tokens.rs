@@ -1,7 +1,7 @@
-//! The `Authorization` header for requests to one registry: a password, or a token that is asked for when needed.
+//! Provides the `Authorization` header for one registry: a password, or a token that is fetched on demand.
 //!
-//! Registries say what they want in a challenge. It is remembered, so that later requests have the right header from
-//! the start. Only one token is asked for a repository at a time.
+//! The registry's challenge is cached, so that later requests have the right header from the start. At most
+//! one token request per repository is in flight.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,31 +17,31 @@ use super::error::UpstreamError;
 use super::token_service::{self, Token, basic};
 use super::transport::{Transport, host_port};
 
-/// The most repositories whose tokens are kept.
+/// The maximum number of repositories with cached tokens.
 const TOKENS_MAX: usize = 4096;
-/// What follows a repository's name in the URLs of a registry.
+/// The path segments that can follow a repository name in a registry URL.
 const AFTER_NAME: [&str; 4] = ["/manifests/", "/blobs/", "/tags/", "/referrers/"];
 
 /// The tokens for one registry.
 pub(super) struct Tokens {
     transport: Arc<Transport>,
-    /// The registry's last challenge that could be answered.
+    /// The registry's last challenge that could be satisfied.
     challenge: Mutex<Option<Challenge>>,
-    /// By repository. Those of a registry that this one redirects to have its host in front.
+    /// The tokens by repository. Keys for a redirect target are prefixed with its host.
     tokens: Mutex<HashMap<String, Arc<Slot>>>,
 }
 
-/// The token for a repository, locked while it is asked for.
+/// The token for a repository, locked while it is being fetched.
 type Slot = tokio::sync::Mutex<Option<Token>>;
 
-/// What a token is for.
+/// The parameters of a token lookup.
 struct Wanted<'a> {
-    /// The name by which it is kept.
+    /// The cache key.
     key: &'a str,
-    /// The repository's name at the registry that wants the token.
+    /// The repository's name at the registry that requires the token.
     repository: &'a str,
     challenge: &'a Challenge,
-    /// A token that was refused, and so must not be used again.
+    /// A token that was rejected and must not be reused.
     refused: Option<&'a HeaderValue>,
 }
 
@@ -50,7 +50,7 @@ impl Tokens {
         Tokens { transport, challenge: Mutex::default(), tokens: Mutex::default() }
     }
 
-    /// The header for a request, going by the last challenge.
+    /// Returns the header for a request, based on the last challenge.
     pub(super) async fn header(
         &self,
         name: &UpstreamName,
@@ -63,7 +63,7 @@ impl Tokens {
         }
     }
 
-    /// The header for a request that was answered with a challenge. None if there is no other than `refused`.
+    /// Returns the header that satisfies a challenge, or `None` if there is none other than `refused`.
     pub(super) async fn answer(
         &self,
         name: &UpstreamName,
@@ -75,15 +75,16 @@ impl Tokens {
             Challenge::Basic => login.and_then(basic),
             Challenge::Bearer { .. } => Some(self.token_for(name, login, challenge, refused).await?),
         };
-        // A challenge that this login cannot answer is not remembered. The one before may be right for other repositories.
+        // Do not cache a challenge that this credential cannot satisfy. The previous one may be right for other
+        // repositories.
         if header.is_some() {
             *self.challenge.lock().unwrap_or_else(PoisonError::into_inner) = Some(challenge.clone());
         }
         Ok(header.filter(|header| Some(header) != refused))
     }
 
-    /// The token for another registry, which this one redirected to and which answered at `url` with a challenge.
-    /// Nobody's credentials are used for it: public registries give a token to anybody.
+    /// Returns a token for a redirect target that responded at `url` with a challenge. No credentials are sent,
+    /// because public registries issue anonymous tokens.
     pub(super) async fn for_redirected(
         &self,
         name: &UpstreamName,
@@ -101,7 +102,7 @@ impl Tokens {
         self.challenge.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The token for a repository of this registry.
+    /// Returns the token for a repository in this registry.
     async fn token_for(
         &self,
         name: &UpstreamName,
@@ -152,7 +153,7 @@ impl Tokens {
     }
 }
 
-/// The repository in the scope of a challenge, `repository:<name>:pull`: its name at the registry that wrote it.
+/// Extracts the registry's own name for the repository from a challenge's scope, `repository:<name>:pull`.
 fn scope_repository(challenge: &Challenge) -> Option<&str> {
     let Challenge::Bearer { scope: Some(scope), .. } = challenge else { return None };
     let (repository, _) = scope.strip_prefix("repository:")?.rsplit_once(':')?;
@@ -160,7 +161,7 @@ fn scope_repository(challenge: &Challenge) -> Option<&str> {
     (!repository.is_empty() && repository.bytes().all(plain)).then_some(repository)
 }
 
-/// The repository in the URL of a registry.
+/// Extracts the repository name from a registry URL.
 fn url_repository(url: &Url) -> Option<&str> {
     let (_, path) = url.path().split_once("/v2/")?;
     AFTER_NAME.iter().find_map(|after| path.rsplit_once(after)).map(|(repository, _)| repository)

@@ -1,8 +1,8 @@
-//! Sending requests to one upstream and following its redirects.
+//! Sends requests to one upstream and follows its redirects.
 //!
-//! Every URL is checked before it is asked, also after a redirect. `Authorization` goes to the first origin only, and
-//! not again once a redirect has left it. A redirect to plain HTTP is followed only if the settings say `insecure`. No
-//! message contains the query of a URL, since storage services put signatures there.
+//! Every URL, including a redirect target, is checked before it is requested. `Authorization` is sent only to
+//! the first origin, and never again once a redirect has left it. A redirect to plain HTTP is followed only if
+//! `insecure` is set. Messages never contain a URL's query, because storage services put signatures there.
 
 use std::sync::Arc;
 
@@ -18,10 +18,10 @@ use super::error::{RETRY, UpstreamError};
 use super::meter::{Meter, RequestKind};
 use super::settings::HostSettings;
 
-/// The most redirects that are followed.
+/// The maximum number of redirects to follow.
 const REDIRECTS_MAX: usize = 5;
 
-/// One upstream, as far as sending requests to it goes.
+/// The HTTP transport for one upstream.
 pub(super) struct Transport {
     pub(super) host: Host,
     pub(super) endpoint: Url,
@@ -30,24 +30,24 @@ pub(super) struct Transport {
     pub(super) meter: Arc<Meter>,
 }
 
-/// What is sent.
+/// An outgoing HTTP request.
 pub(super) struct Request {
     pub(super) method: Method,
     pub(super) url: Url,
     pub(super) headers: HeaderMap,
-    /// For the first origin only.
+    /// The `Authorization` header, which is sent only to the first origin.
     pub(super) authorization: Option<HeaderValue>,
-    /// The body, for token services that want a form.
+    /// The form body, for token services that require one.
     pub(super) form: Option<String>,
 }
 
 impl Transport {
-    /// Whether an answer came, after redirects, from another scheme, host or port than this registry's.
+    /// Returns whether redirects led to a response from a scheme, host or port other than this registry's.
     pub(super) fn is_redirected(&self, response: &Response) -> bool {
         response.url().origin() != self.endpoint.origin()
     }
 
-    /// Sends a request and follows redirects. All of it counts as one request.
+    /// Sends a request and follows redirects. The whole chain is counted as one request.
     pub(super) async fn follow(
         &self,
         kind: RequestKind,
@@ -147,13 +147,13 @@ impl Transport {
     }
 }
 
-/// The host of a URL, with its port if it has one, and nothing that could be secret.
+/// Returns a URL's host and explicit port, omitting anything that could be secret.
 pub(super) fn host_port(url: &Url) -> String {
     let host = url.host_str().unwrap_or_default();
     url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"))
 }
 
-/// What a client is told of an error.
+/// Returns the description of an error for clients.
 fn summary(error: &reqwest::Error) -> &'static str {
     let is_tls = || {
         causes(error).any(|cause| cause.is::<rustls::Error>() || cause.to_string().contains("certificate"))
@@ -172,7 +172,7 @@ fn causes<'a>(
     std::iter::successors(Some(error), |error| error.source())
 }
 
-/// The resolver refused the host's addresses, which is among the causes of a failed connection.
+/// Finds the resolver's rejection of a host's addresses among the causes of a failed connection.
 fn forbidden_address(error: &reqwest::Error) -> Option<ForbiddenAddress> {
     causes(error).find_map(|cause| cause.downcast_ref::<ForbiddenAddress>().copied())
 }

@@ -1,8 +1,8 @@
-//! Loop detection: recognizing this cluster's own requests by their `Via` header.
+//! Loop detection: recognizes this cluster's own requests by their `Via` header.
 //!
-//! An upstream may be this cluster itself, under another name or behind a proxy. Then each request would cause
-//! the next one. So requests to upstreams carry a name of this cluster in `Via`, and a client's request that has it
-//! is refused with 508 (Loop Detected).
+//! An upstream may be this cluster itself, under another name or behind a proxy, in which case each request
+//! would cause another. Upstream requests therefore carry a name for this cluster in `Via`, and a client
+//! request that contains it is rejected with 508 (Loop Detected).
 
 use http::header::VIA;
 use http::{HeaderMap, HeaderValue};
@@ -16,7 +16,7 @@ pub struct ViaName {
 }
 
 impl ViaName {
-    /// Derived from `cluster`, any text that only this cluster has. The name does not reveal it.
+    /// Derives the name from `cluster`, which can be any text unique to this cluster. The name does not reveal it.
     pub fn of(cluster: &str) -> ViaName {
         let digest = Digest::sha256(format!("trow via {cluster}").as_bytes()).hex();
         let name = format!("trow-{}", &digest[..16]);
@@ -30,7 +30,7 @@ impl ViaName {
         headers.insert(VIA, self.header.clone());
     }
 
-    /// Whether a request with these headers was made by this cluster, or because of a request of this cluster.
+    /// Returns whether a request with these headers originated from this cluster, directly or indirectly.
     pub fn is_in(&self, headers: &HeaderMap) -> bool {
         let values = headers.get_all(VIA).iter().filter_map(|value| value.to_str().ok());
         values.flat_map(|value| value.split(',')).any(|hop| hop.split_whitespace().nth(1) == Some(&self.name))

@@ -1,4 +1,4 @@
-//! Platforms, and choosing the images of an index by them.
+//! Image platforms, and selection of an index's images by platform.
 
 use std::fmt;
 
@@ -9,9 +9,9 @@ use trow_raft_types::Digest;
 /// The platforms for which images are pulled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Platforms {
-    /// All that an index has.
+    /// All platforms in an index.
     All,
-    /// These.
+    /// Only the listed platforms.
     These(Vec<Platform>),
 }
 
@@ -22,7 +22,7 @@ pub(super) struct Child {
 }
 
 impl Platforms {
-    /// Those of `children` that are for these platforms. One without a platform is for all.
+    /// Returns the `children` that match these platforms. A child without a platform always matches.
     pub(super) fn choose(&self, children: &[Child]) -> Vec<Digest> {
         let wanted = |child: &&Child| match (self, &child.platform) {
             (Platforms::All, _) | (_, None) => true,
@@ -46,7 +46,7 @@ impl fmt::Display for Platforms {
     }
 }
 
-/// The entries of an index; none if it is not one.
+/// Parses the entries of an index, or returns `None` if it is invalid.
 pub(super) fn children(index: &[u8]) -> Option<Vec<Child>> {
     #[derive(Deserialize)]
     struct Index {

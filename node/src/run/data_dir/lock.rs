@@ -1,7 +1,7 @@
-//! The lock on the data directory: the file `LOCK`, which holds the id of the process that has it.
+//! The lock on the data directory: the file `LOCK`, which contains the ID of the owning process.
 //!
-//! A process that was killed keeps its files until its last thread has ended, which may wait for the disk. So a lock is
-//! waited for if its holder is ending, or may be.
+//! A killed process keeps its files open until its last thread exits, which may wait for the disk. The lock is
+//! therefore waited for if its owner is, or may be, exiting.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::Write as _;
@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use super::{DataDirError, io_error};
 
-/// How long a process that is ending is waited for.
+/// The time to wait for an exiting process.
 const ENDING: Duration = Duration::from_secs(10);
-/// How long a process is waited for that has not written its id yet.
+/// The time to wait for a process that has not written its ID yet.
 const UNNAMED: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(50);
 
@@ -34,28 +34,29 @@ pub(super) fn lock(dir: &Path) -> Result<File, DataDirError> {
         }
         std::thread::sleep(RETRY);
     }
-    // For the error message of another process. It does no harm if it cannot be written, as on a full disk.
+    // The ID is only for another process's error message, so a failure, as on a full disk, is harmless.
     if let Err(error) = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id())) {
         tracing::debug!(cause = %error, "failed to write the process ID to the lock file");
     }
     Ok(file)
 }
 
-/// How long to wait for the process that has the lock.
+/// Returns how long to wait for the process that owns the lock.
 fn patience(holder: Option<u32>) -> Duration {
     let Some(pid) = holder else { return UNNAMED };
     if pid == std::process::id() {
-        // A process of another container, which has the same id there. It cannot be seen from here.
+        // The owner has the same ID in another container, and is not visible from here.
         return ENDING;
     }
     match fs::read_to_string(format!("/proc/{pid}/status")) {
         Ok(status) if !is_ending(&status) => Duration::ZERO,
-        // It is ending, or has left the list of processes already.
+        // The process is exiting, or is no longer in the process table.
         _ => ENDING,
     }
 }
 
-/// Whether the process with this `/proc/<pid>/status` was killed. Its first thread has ended then, or is about to.
+/// Returns whether the process with this `/proc/<pid>/status` was killed: its main thread has exited or is
+/// about to.
 fn is_ending(status: &str) -> bool {
     /// The bit of SIGKILL.
     const KILL: u64 = 1 << 8;

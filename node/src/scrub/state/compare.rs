@@ -1,7 +1,8 @@
-//! Gathers what the voters say of their states, and says it of this one.
+//! Collects the voters' reports on their metadata, and serves this node's.
 //!
-//! There are two questions. Whether the rows are whole takes long to answer; hashes are asked of all at one moment, so
-//! that they have an index in common. Versions without a scrub answer neither, and count like silent voters.
+//! There are two requests. Verifying the rows takes a long time. The hashes are requested from all voters at the
+//! same moment, so that they have a log index in common. Versions without a scrub support neither request, and
+//! count as unreachable.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,18 +25,18 @@ use crate::blobs::peers::wire::Fault;
 use crate::blobs::peers::{LONG, PeerBlobs, PeerError};
 use crate::blobs::repair::Limit;
 
-/// How long it is tried to get the statements of enough voters at one index, and the pause in between.
+/// How long to retry until enough voters report at the same index, and the delay between attempts.
 const PATIENCE: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(250);
-/// How long a node waits to catch up before it gives its hashes.
+/// How long a node waits to catch up before it returns its hashes.
 const CATCH_UP: Duration = Duration::from_secs(2);
 
-/// What a comparison found.
+/// The result of a comparison.
 pub(super) struct Finding {
     pub judgement: Judgement,
-    /// What is wrong with this node's own rows.
+    /// The corruption in this node's own rows, if any.
     pub damage: Option<String>,
-    /// Which state it is about; see [`Metadata::installed`].
+    /// Identifies the metadata that was compared. See [`Metadata::snapshot_installs`].
     pub installs: u64,
 }
 
@@ -51,7 +52,7 @@ impl Comparison {
         Comparison { metadata, peers, rows: OwnRows::new(limit) }
     }
 
-    /// Compares this node's state with the voters'. Rows that were read within `max_age` are not read again.
+    /// Compares this node's metadata with the voters'. Rows verified within `max_age` are not read again.
     pub(super) async fn compare(&self, max_age: Duration) -> Finding {
         let (began, mut give_up) = (Instant::now(), None);
         loop {
@@ -64,7 +65,7 @@ impl Comparison {
         }
     }
 
-    /// Also returns whether asking again would be of no use.
+    /// Runs one comparison. Also returns whether the result is final, so that a retry would not help.
     async fn once(&self, max_age: Duration) -> (Finding, bool) {
         let (me, voters) = (self.metadata.id(), self.metadata.voters());
         let others: Vec<NodeId> = voters.iter().copied().filter(|node| *node != me).collect();
@@ -76,7 +77,7 @@ impl Comparison {
         let may_vote =
             voters.len() - cannot_vote.count() - usize::from(damage.is_some() && voters.contains(&me));
 
-        // A node that is cut off may not know who the voters are by now.
+        // A partitioned node may have an outdated list of voters.
         let is_current = self.metadata.confirm(CATCH_UP).await.is_ok() && self.metadata.voters() == voters;
         let from = *self.metadata.applied().borrow();
         let hashes = self.ask(&others, &format!("/scrub/hashes/{from}"), 2 * CATCH_UP).await;
@@ -106,7 +107,7 @@ impl Comparison {
             .await
     }
 
-    /// Answers the two questions.
+    /// Returns the routes for the two requests.
     pub(super) fn router(&self) -> Router {
         Router::new()
             .route("/scrub/whole/{max_age_ms}", get(whole))
@@ -120,7 +121,7 @@ async fn whole(State(here): State<Comparison>, Path(max_age_ms): Path<u64>) -> J
 }
 
 async fn hashes(State(here): State<Comparison>, Path(from): Path<u64>) -> Json<BTreeMap<u64, u64>> {
-    // If it does not catch up, it has none to give.
+    // A node that does not catch up has no hashes to return.
     let _ = timeout(CATCH_UP, here.metadata.applied().wait_for(|applied| *applied >= from)).await;
     Json(here.metadata.state_hashes(from))
 }

@@ -1,14 +1,14 @@
-//! Whether a node's state is that of a majority. Pure.
+//! Decides whether a node's metadata matches the majority's, without side effects.
 
 use std::collections::BTreeMap;
 
 use trow_raft_types::NodeId;
 
-/// What a node says of its state.
+/// A node's report on its metadata.
 #[derive(Clone, Debug)]
 pub(super) struct Statement {
     pub node: NodeId,
-    /// Whether all its rows can be read and add up to its hash.
+    /// Whether all its rows are readable and match its state hash.
     pub is_whole: bool,
     /// State hashes by log index.
     pub hashes: BTreeMap<u64, u64>,
@@ -16,17 +16,18 @@ pub(super) struct Statement {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Judgement {
-    /// It is whole, and a majority has the same.
+    /// The node's metadata is intact and matches a majority's.
     Agrees,
-    /// These voters are a majority with whole and equal states at `index`, and it is damaged or another.
+    /// These voters form a majority with intact, identical metadata at `index`. The node's is corrupt or differs.
     Differs { index: u64, majority: Vec<NodeId> },
-    /// There is no such majority, and some state is damaged or differs.
+    /// There is no such majority, and some node's metadata is corrupt or differs.
     Split,
-    /// There is no such majority, and nothing was seen to be wrong.
+    /// There is no such majority, but no corruption or difference was observed.
     TooFew,
 }
 
-/// `votes` are the statements of those of the `voters` that answered, with `own` if this node is one.
+/// Compares `own` with `votes`, the reports of the voters that responded, including `own` if this node is one.
+/// `voters` is the total number of voters.
 pub(super) fn judge(own: &Statement, votes: &[Statement], voters: usize) -> Judgement {
     let mut is_split = !own.is_whole || votes.iter().any(|vote| !vote.is_whole);
     for (&index, own_hash) in own.hashes.iter().rev() {

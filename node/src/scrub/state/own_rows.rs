@@ -1,4 +1,4 @@
-//! Reading this node's rows, once for all who ask at about the same time.
+//! Verifies this node's metadata rows, sharing one verification among concurrent callers.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,16 +8,16 @@ use trow_raft_consensus::Metadata;
 
 use crate::blobs::repair::Limit;
 
-/// What a reading found.
+/// The result of a verification.
 #[derive(Clone)]
 pub(super) struct Reading {
     pub damage: Option<String>,
-    /// How often the state had been replaced before. The reading says nothing about a later one.
+    /// The number of snapshots installed before. The result does not apply after a later install.
     pub installs: u64,
     ended: Instant,
 }
 
-/// The last reading. Clones share it.
+/// Verifies the rows and caches the last result. Clones share it.
 #[derive(Clone)]
 pub(super) struct OwnRows {
     last: Arc<Mutex<Option<Reading>>>,
@@ -25,12 +25,12 @@ pub(super) struct OwnRows {
 }
 
 impl OwnRows {
-    /// Reads no faster than `limit` allows.
+    /// Creates a verifier that reads at the rate of `limit`.
     pub(super) fn new(limit: Arc<Limit>) -> OwnRows {
         OwnRows { last: Arc::default(), limit }
     }
 
-    /// A reading of the present state that ended at most `max_age` before this call.
+    /// Returns a verification of the current metadata that ended at most `max_age` before this call.
     pub(super) async fn read(&self, metadata: &Metadata, max_age: Duration) -> Reading {
         let asked = Instant::now();
         let mut last = self.last.clone().lock_owned().await;
@@ -41,12 +41,12 @@ impl OwnRows {
         if let Some(reading) = last.clone().filter(counts) {
             return reading;
         }
-        // In a task, so that a peer that gives up and asks again does not begin a second reading beside this one.
+        // Run in a task, so that a peer that times out and retries does not start a second, concurrent verification.
         let (metadata, limit) = (metadata.clone(), self.limit.clone());
         let reading = tokio::spawn(async move {
             let pace = |bytes| limit.take(bytes);
             let damage = match metadata.verify_state(pace).await {
-                // What a second reading does not find was not on the disk.
+                // Corruption that a second read does not find was not on the disk.
                 Some(_) => metadata.verify_state(pace).await,
                 None => None,
             };
@@ -54,7 +54,7 @@ impl OwnRows {
         });
         match reading.await {
             Ok(reading) => reading,
-            // The runtime ends.
+            // The runtime is shutting down.
             Err(_) => std::future::pending().await,
         }
     }

@@ -1,4 +1,4 @@
-//! Keeps clients away from a state that is known to be wrong. Other nodes are answered as before.
+//! Rejects client requests while the metadata is known to be wrong. Peer requests are still served.
 
 use std::sync::atomic::Ordering;
 
@@ -12,16 +12,16 @@ use super::StateScrub;
 
 const WHY: &str = "this node's metadata differs from the majority's, so it rejects client requests: use another \
     node, and see `trow cluster status`";
-/// Where an administrator finds out more.
+/// The endpoints that remain available for diagnosis.
 const STILL_ANSWERED: [&str; 2] = ["/-/trow/v1/status", "/-/trow/v1/scrub"];
 
 impl StateScrub {
-    /// Why this node answers no client, if it does not.
+    /// Returns the reason why this node rejects client requests, if it does.
     pub fn refusal(&self) -> Option<String> {
         self.refuses.load(Ordering::Relaxed).then(|| WHY.to_owned())
     }
 
-    /// Has `router` answer 503 while there is a [refusal](StateScrub::refusal).
+    /// Makes `router` return 503 while there is a [rejection reason](StateScrub::rejection_reason).
     pub fn guard(&self, router: Router) -> Router {
         let refuses = self.refuses.clone();
         router.layer(MapRequestLayer::new(move |mut request: Request| {

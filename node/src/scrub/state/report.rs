@@ -1,11 +1,11 @@
-//! What a check of the state found, and how that is said.
+//! The result of a metadata check, and its description for operators.
 
 use trow_api_admin::types::scrub::{StateReport, Verdict};
 
 use super::compare::Finding;
 use super::judge::Judgement;
 
-/// The report that follows this one.
+/// Returns the report that follows this one, given the result of a new comparison.
 pub(super) fn after(previous: StateReport, found: &Finding, was_fetched: bool) -> StateReport {
     let (verdict, why) = match found.judgement {
         Judgement::Agrees => (Verdict::Sound, String::new()),
@@ -13,7 +13,7 @@ pub(super) fn after(previous: StateReport, found: &Finding, was_fetched: bool) -
             let verdict = if was_fetched { Verdict::DiffersAgain } else { Verdict::Differs };
             (verdict, format!("state hash mismatch at log index {index}"))
         }
-        // Only a majority takes back what a majority said.
+        // Only a majority can reverse a majority's decision.
         _ if previous.refuses_clients() => return previous,
         Judgement::Split => {
             (Verdict::NoMajority, "the metadata of other voters is corrupt or differs".to_owned())

@@ -1,6 +1,6 @@
-//! `access`: gets and sets the access document, explains its decisions, and voids tokens.
+//! `access`: gets and sets the access policy, explains its decisions and revokes tokens.
 //!
-//! A document is checked before it is set, so the last good one stays in force.
+//! A policy is validated before it is set, so an invalid one never replaces the policy in effect.
 
 use std::sync::Arc;
 
@@ -28,14 +28,14 @@ use crate::blobs::store::blocking;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SetQuery {
-    /// The revision that must be replaced; any, if it is missing.
+    /// The expected current revision. If absent, any revision is replaced.
     revision: Option<u64>,
-    /// Also if nobody but the admin token could change it afterwards.
+    /// Sets the policy even if only the admin token could change it afterwards.
     #[serde(default)]
     force: bool,
 }
 
-/// Answers the paths below `access`.
+/// Handles the routes under `access`.
 pub(super) async fn answer(
     auth: &Auth,
     prefixes: &Prefixes,
@@ -54,7 +54,7 @@ pub(super) async fn answer(
     }
 }
 
-/// The document; before the first is set, what the settings amount to.
+/// Returns the access policy or, if none is set, the default derived from the configuration.
 async fn get(auth: &Auth, prefixes: &Prefixes) -> Result<PolicyDocument, AdminError> {
     let (view, stale) = read_or_stale(&auth.parts().metadata).await;
     let (rules, accounts) = (&auth.parts().rules, auth.accounts()?);
@@ -120,7 +120,7 @@ async fn set(
     Ok(changed(PolicySetDocument { revision, converted: false, warnings, log_id }, &applied))
 }
 
-/// Refuses to replace the `current` document by one without administrators, if it has any.
+/// Rejects a policy without administrators if the `current` policy has any.
 fn check_lockout(current: &str, accounts: &Accounts, caller: &Caller, force: bool) -> Result<(), AdminError> {
     let current = AccessPolicy::parse(current).unwrap_or_default();
     let Some(line) = Validator::new(&current, accounts).administrator_line() else { return Ok(()) };

@@ -1,4 +1,4 @@
-//! `GET audit`: the trails of all members, one JSON object a line; or counted, or a page of the newest lines.
+//! `GET audit`: the audit logs of all members, as an NDJSON stream, as counts or as a page of recent records.
 
 mod counts;
 mod newest;
@@ -26,19 +26,19 @@ use crate::audit::query::Query;
 use counts::CountBy;
 use scan::Scan;
 
-/// How far back a query goes that does not say.
+/// The default for `since`.
 const SINCE: &str = "24h";
-/// How often the members are asked for whoever follows.
+/// The interval at which members are polled in follow mode.
 const FOLLOW_EVERY: Duration = Duration::from_millis(500);
-/// After so long without a line an empty one is sent, so that clients and proxies go on waiting.
+/// The idle time after which an empty line is sent, so that clients and proxies do not time out.
 const QUIET: Duration = Duration::from_secs(15);
 
-/// Answers queries.
+/// The handler for audit log queries.
 #[derive(Clone)]
 pub struct AuditQueries {
-    /// Whom it asks.
+    /// The members' audit logs.
     pub trails: Trails,
-    /// Ends the answers that follow the trail, which would keep the node from stopping.
+    /// Ends responses in follow mode, which would otherwise block shutdown.
     pub closing: CancellationToken,
     /// `audit.pulls`.
     pub records_pulls: bool,
@@ -62,7 +62,7 @@ impl AuditQueries {
             tokio::select! {
                 () = pieces.closed() => {}
                 sent = send(query, follower, &pieces) => if let Err(error) = sent {
-                    // It breaks the connection, so that nobody takes the part for the whole.
+                    // The error aborts the connection, so the client cannot mistake a partial response for a complete one.
                     let _ = pieces.send(Err(error)).await;
                 },
             }
@@ -94,14 +94,14 @@ async fn send(
         }
         let Some((auth, head, closing)) = &follower else { return Ok(()) };
         let is_closing = tokio::time::timeout(FOLLOW_EVERY, closing.cancelled()).await.is_ok();
-        // A right that is taken away must not last as long as a connection does.
+        // Authorize again, so that a revocation also applies to open connections.
         if is_closing || auth.require(ClusterPermission::Audit, head, &auth.client(head)).await.is_err() {
             return Ok(());
         }
     }
 }
 
-/// In which form the lines are wanted.
+/// The requested response format.
 #[derive(Debug, PartialEq)]
 enum Shape {
     Lines { follow: bool },

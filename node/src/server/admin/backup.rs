@@ -1,7 +1,7 @@
-//! `backups…` and `blobs/<digest>/bytes`: what `trow backup` reads.
+//! `backups…` and `blobs/<digest>/bytes`: the endpoints that `trow backup` uses.
 //!
-//! A backup takes a hold first and the metadata after it, so no blob that this names is reclaimed. Below the feature level
-//! that has holds it goes without one, and fails if it takes so long that a blob goes.
+//! A backup takes a hold before it reads the metadata, so no blob in that metadata is garbage-collected.
+//! Below the feature level that supports holds, it runs without one and fails if a blob is collected meanwhile.
 
 use std::io::{self, BufWriter, Write};
 use std::time::Duration;
@@ -25,14 +25,14 @@ use super::error::AdminError;
 use super::metadata::{CONFIRM_FOR_CHANGE, change};
 use crate::blobs::ClusterBlobs;
 
-/// How often a stream of metadata looks at its hold while the client takes nothing.
+/// The interval at which a metadata stream checks its hold while the client is not reading.
 const LOOK: Duration = Duration::from_millis(200);
 const PIECE: usize = 256 << 10;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct BytesQuery {
-    /// The first byte.
+    /// The offset of the first byte.
     #[serde(default)]
     from: u64,
 }
@@ -66,7 +66,7 @@ pub(super) async fn list_holds(metadata: &Metadata) -> Result<HoldsDocument, Adm
     Ok(HoldsDocument { holds: holds.into_iter().map(hold).collect() })
 }
 
-/// Records that a backup is complete and on its disk. Below the feature level that stores it, nothing is recorded.
+/// Records that a backup is complete and durable. Does nothing below the required feature level.
 pub(super) async fn record_success(
     metadata: &Metadata,
     actor: &str,
@@ -114,7 +114,7 @@ fn holds(metadata: &Metadata, backup: BackupId) -> bool {
         || metadata.local().backups().is_ok_and(|all| all.contains(&backup))
 }
 
-/// The metadata with everything that was acknowledged so far. The body breaks off when the hold ends.
+/// Streams the metadata, including all acknowledged writes. The body is aborted if the hold ends.
 pub(super) async fn rows(metadata: &Metadata, id: BackupId) -> Result<Response, AdminError> {
     let view = metadata.read_for_backup(CONFIRM_FOR_CHANGE).await?;
     if !holds(metadata, id) {
@@ -136,7 +136,7 @@ pub(super) async fn rows(metadata: &Metadata, id: BackupId) -> Result<Response, 
     Ok(Body::from_stream(ReceiverStream::new(body)).into_response())
 }
 
-/// Passes bytes from a thread that may block to the body of a reply.
+/// Forwards bytes from a blocking thread to a response body.
 struct Sender {
     pieces: mpsc::Sender<io::Result<Bytes>>,
     metadata: Metadata,
@@ -161,7 +161,7 @@ impl Write for Sender {
     }
 }
 
-/// The bytes of a blob, whether or not a repository still links it.
+/// Streams a blob, whether or not a repository still links it.
 pub(super) async fn bytes(
     metadata: &Metadata,
     blobs: &ClusterBlobs,

@@ -1,4 +1,4 @@
-//! `GET blobs/<digest>`: where a blob should be, and which nodes have it.
+//! `GET blobs/<digest>`: a blob's owners and the nodes that store a replica.
 
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -47,7 +47,7 @@ pub(super) async fn locate(
     })
 }
 
-/// Milliseconds since 1970 as RFC 3339, to the second.
+/// Formats Unix milliseconds as RFC 3339, truncated to seconds.
 pub(super) fn rfc3339(ms: u64) -> Option<String> {
     let seconds = i64::try_from(ms / 1000).ok()?;
     OffsetDateTime::from_unix_timestamp(seconds).ok()?.format(&Rfc3339).ok()

@@ -1,8 +1,8 @@
-//! `GET repos`, `images`, `image` and `search`: what is in this registry, for whoever may pull it.
+//! `GET repos`, `images`, `image` and `search`: browsing the registry, for callers with pull permission.
 //!
-//! - **Invariant:** no name or figure in an answer comes from a repository that the caller does not see. Only
-//!   `signed_by` goes by the digest alone, as the policy does.
-//! - Nothing is read or counted unless somebody asks.
+//! - **Invariant:** no name or statistic in a response comes from a repository that is hidden from the
+//!   caller. Only `signed_by` depends on the digest alone, as in the image policy.
+//! - All reads and counts happen on demand.
 
 mod count;
 mod image;
@@ -37,21 +37,21 @@ use super::{Admin, json};
 use crate::blobs::store::blocking;
 pub use sizes::Sizes;
 
-/// The paths whose GET is answered here.
+/// The paths whose GET requests this module handles.
 pub(super) const PATHS: [&str; 4] = ["repos", "images", "image", "search"];
-/// How many entries a page has by default, and at most.
+/// The default and maximum page size.
 const PAGE: usize = 50;
 const PAGE_MAX: usize = 500;
-/// The longest text that is looked for, in bytes.
+/// The maximum length of a search string or pattern, in bytes.
 const TEXT_MAX: usize = 1024;
-/// Once no leader has been found for this long, nobody waits for one.
+/// Requests stop waiting for a leader once there has been none for this long.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// How many threads read at once. Anonymous callers can ask, and must leave the processors to pulls.
+/// The maximum number of concurrent reader threads. Anonymous callers can browse, and must not starve pulls.
 const READERS: usize = 2;
-/// How many requests of callers without a name are worked on at once. Others never wait behind more of them.
+/// The maximum number of concurrent anonymous requests. Other callers never queue behind more than these.
 const STRANGERS: usize = 4;
 
-/// What is kept between requests. Cheap to clone.
+/// The caches and limits shared by browse requests. Cheap to clone.
 #[derive(Clone)]
 pub struct Browse {
     metadata: Metadata,
@@ -64,43 +64,43 @@ pub struct Browse {
     pulls: pulls::SharedPulls,
 }
 
-/// A caller who looks at repositories.
+/// A caller that browses repositories.
 #[derive(Clone)]
 struct Viewer {
     rights: Permissions,
     sees_all: bool,
 }
 
-/// Why a request is not answered.
+/// The reason that a browse request failed.
 enum Refused {
-    /// The caller does not see this repository; or none at all.
+    /// The repository is hidden from the caller. `None` if all repositories are.
     Hidden(Option<RepoName>),
-    /// It may only pull from this one.
+    /// The caller may pull from the repository, but not list its untagged images.
     Untagged(RepoName),
     Failed(AdminError),
 }
 
 impl Browse {
-    /// `may_delete` is `registry.delete`.
+    /// Creates the shared state. `may_delete` is `registry.delete`.
     pub fn new(metadata: Metadata, may_delete: bool) -> Browse {
         let (listings, counter, pulls) = Default::default();
         let [readers, strangers] = [READERS, STRANGERS].map(|count| Arc::new(Semaphore::new(count)));
         Browse { metadata, may_delete, readers, strangers, listings, counter, pulls }
     }
 
-    /// The sizes of all repositories; none while the first count runs. With `again`, a count that is less than five minutes
-    /// old is repeated too.
+    /// Returns the sizes of all repositories, or `None` during the first count. `again` forces a recount even if
+    /// the last count is less than five minutes old.
     pub async fn sizes(&self, again: bool) -> Option<Sizes> {
         let count = self.counter.get(&self.metadata, again).await?;
         Some(blocking(move || Sizes::of(&count)).await)
     }
 
-    /// Waits until this node has all that was acknowledged. Returns whether no quorum confirms that.
+    /// Waits until this node has applied all acknowledged writes. Returns true if no quorum confirmed that.
     async fn is_stale(&self) -> bool {
         self.metadata.confirm_if_quorum(CONFIRM, PATIENCE).await.is_err()
     }
 
-    /// Reads this node's state in a thread that may block.
+    /// Runs `read` on the local metadata in a blocking thread.
     async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&View) -> Result<T, StateError> + Send + 'static,
@@ -132,7 +132,7 @@ impl Viewer {
         if self.sees(repo) { Ok(()) } else { Err(Refused::Hidden(Some(repo.clone()))) }
     }
 
-    /// The repositories that it sees, in byte order.
+    /// Returns the repositories visible to the caller, in byte order.
     fn repos(&self, view: &View) -> Result<Vec<RepoName>, StateError> {
         let mut found = Vec::new();
         for prefix in if self.sees_all { vec![String::new()] } else { self.rights.pull_prefixes() } {
@@ -152,7 +152,7 @@ impl<E: Into<AdminError>> From<E> for Refused {
     }
 }
 
-/// Answers a GET of one of [`PATHS`].
+/// Handles a GET request for one of [`PATHS`].
 pub(super) async fn serve(admin: &Admin, path: &str, head: &Parts) -> Response {
     let client = admin.auth.client(head);
     let viewer = match admin.auth.identify(head, &client).await {
@@ -190,8 +190,8 @@ async fn answer(admin: &Admin, viewer: &Viewer, path: &str, head: &Parts) -> Res
     })
 }
 
-/// Whether the caller is told the digests of images without a tag. `/v2` lists none, so removing a tag hides what was
-/// pushed by mistake from those who only pull.
+/// Returns whether the caller may see the digests of untagged images. `/v2` does not list them, so removing
+/// a tag hides an accidental push from pull-only users.
 pub fn sees_untagged(rights: &Permissions, repo: &RepoName) -> bool {
     let may_change = [Verb::Create, Verb::Delete].into_iter().any(|verb| rights.may(verb, repo));
     may_change || rights.decide_cluster(ClusterPermission::View).is_some()
@@ -201,7 +201,7 @@ fn page_size(n: Option<usize>) -> usize {
     n.unwrap_or(PAGE).clamp(1, PAGE_MAX)
 }
 
-/// Refuses a text to look for that is too long. `name` is its parameter.
+/// Rejects a search string that is too long. `name` is the query parameter.
 fn check_length(name: &str, text: &str) -> Result<(), AdminError> {
     match text.len() <= TEXT_MAX {
         true => Ok(()),
@@ -215,7 +215,7 @@ fn unknown_cursor() -> AdminError {
     )
 }
 
-/// The first `n` of `all` in an order, and whether there are more. The rest is not sorted.
+/// Returns the first `n` items in `order`, and whether there are more. Avoids sorting the rest.
 fn first_of<T>(mut all: Vec<T>, n: usize, order: &dyn Fn(&T, &T) -> std::cmp::Ordering) -> (Vec<T>, bool) {
     let has_more = all.len() > n;
     if has_more {

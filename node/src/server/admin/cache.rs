@@ -1,7 +1,7 @@
-//! `cache` and `cache/pins`: what is cached of upstream registries, and what is pinned or dropped.
+//! `cache` and `cache/pins`: lists, pins and purges images in the pull-through cache.
 //!
-//! Each reply is bounded and says where the next request goes on. Files are not deleted here: each node does that by itself
-//! when no manifest lists them any more.
+//! Responses are bounded and carry a cursor for the next request. No files are deleted here: each node deletes
+//! a blob itself once no manifest references it.
 
 mod list;
 mod names;
@@ -31,7 +31,7 @@ struct PinQuery {
     image: String,
 }
 
-/// Pins an image, whether it is cached already or not.
+/// Pins an image, whether or not it is cached yet.
 pub(super) async fn pin(metadata: &Metadata, actor: &str, uri: &Uri) -> Result<Response, AdminError> {
     let image = image(&query::<PinQuery>(uri)?.image)?;
     set_pin(metadata, actor, &image, true).await

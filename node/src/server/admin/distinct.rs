@@ -1,22 +1,22 @@
-//! Counts how many different blobs several members have, without sending all digests.
+//! Counts the distinct blobs across members without transferring all digests.
 //!
-//! Each blob has a number, 64 bits of its digest. A member sends how many blobs it has, and the lowest of their numbers as a
-//! sample (a KMV sketch). If every member sends all its numbers, the count is exact. Otherwise the density of the numbers that
-//! are known completely gives an estimate, which is wrong by a few percent.
+//! Each blob is identified by 64 bits of its digest. A member sends its blob count and its lowest values (a
+//! KMV sketch). If every sketch is complete, the count is exact. Otherwise it is estimated from the density of
+//! the range that all sketches cover, with an error of a few percent.
 
 use std::collections::BTreeSet;
 
-/// The most numbers that a member sends: 8 KiB, for an error of about 3 percent.
+/// The maximum number of values in a sketch: 8 KiB, for an error of about 3 percent.
 pub const SAMPLE: usize = 1024;
 
-/// How many different blobs there are. Each member gives its count and its sample.
+/// Estimates the number of distinct blobs from each member's count and sketch.
 pub fn distinct<'a>(members: impl Iterator<Item = (u64, &'a [u64])> + Clone) -> u64 {
-    // Up to this number the member has sent all of its numbers.
+    // The member's sketch is complete up to this value.
     let complete_to = |(count, sample): (u64, &[u64])| {
         let has_all = sample.len() as u64 >= count;
         if has_all { u64::MAX } else { sample.last().copied().unwrap_or(u64::MAX) }
     };
-    // A member of an earlier version sends no numbers. Its blobs count as if no other member had them.
+    // A member of an earlier version sends no sketch. Its blobs are assumed to be unique.
     let without_sample = members.clone().filter(|(_, sample)| sample.is_empty());
     let without_sample = without_sample.fold(0_u64, |sum, (count, _)| sum.saturating_add(count));
     let limit = members.clone().map(complete_to).min().unwrap_or(u64::MAX);
@@ -27,7 +27,7 @@ pub fn distinct<'a>(members: impl Iterator<Item = (u64, &'a [u64])> + Clone) -> 
     } else {
         u64::try_from(u128::from(seen) * (1 << 64) / (u128::from(limit) + 1)).unwrap_or(u64::MAX)
     };
-    // There are at most as many as all copies, and at least as many as one member has.
+    // The result is at least the largest count and at most the sum of all counts.
     let counts = members.filter(|(_, sample)| !sample.is_empty()).map(|(count, _)| count);
     let (most, sum) =
         counts.fold((0, 0_u64), |(most, sum), count| (count.max(most), sum.saturating_add(count)));

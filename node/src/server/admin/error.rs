@@ -1,4 +1,4 @@
-//! Errors of the administration, and how they are answered.
+//! Admin API errors and their HTTP responses.
 
 use axum::Json;
 use axum::response::{IntoResponse, Response};
@@ -11,43 +11,43 @@ use trow_raft_types::Rejection;
 use crate::reclaim::steps::ReclaimError;
 use crate::recovery::RecoveryError;
 
-/// Also what the command line says if a node answers 503 without a message.
+/// The message for quorum loss. The CLI also prints it for a 503 response without a message.
 pub const NO_QUORUM: &str = "the cluster has no quorum: see `trow cluster status` for the nodes to start";
 
-/// The error code of each wrong place in a policy. The place is the error's detail.
+/// The error code for each error in a policy. The error's `detail` holds its location.
 pub const POLICY_INVALID: &str = "POLICY_INVALID";
 
-/// Why an administrator's request was not done.
+/// The reason that an admin request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum AdminError {
-    /// Nothing is at this path.
+    /// The path does not exist.
     #[error("path not found")]
     NoSuchPath,
-    /// Something is, and takes other methods.
+    /// The path does not support the method.
     #[error("method not allowed for this path")]
     Method,
-    /// The request is wrong.
+    /// The request is invalid.
     #[error("{0}")]
     BadRequest(String),
-    /// The caller may not.
+    /// The caller lacks permission.
     #[error("{0}")]
     Denied(String),
-    /// It names something that does not exist.
+    /// The requested object does not exist.
     #[error("{0}")]
     NotFound(String),
-    /// The cluster cannot do it as it is now.
+    /// The request conflicts with the current state of the cluster.
     #[error("{0}")]
     Conflict(String),
     /// The request is too large.
     #[error("{0}")]
     TooLarge(String),
-    /// These mistakes are in a policy.
+    /// The policy has these errors.
     #[error("the policy has {} error(s)", .0.len())]
     Policy(Vec<Invalid>),
-    /// It may succeed later.
+    /// A temporary failure. A retry may succeed.
     #[error("{0}")]
     Unavailable(String),
-    /// The state cannot be read.
+    /// The metadata store cannot be read.
     #[error("failed to read the metadata store")]
     State(#[from] trow_raft_state::StateError),
 }
@@ -125,7 +125,7 @@ impl IntoResponse for AdminError {
     }
 }
 
-/// The answer to a policy that is refused, with an error for each wrong place.
+/// Builds the response to an invalid policy, with one entry per error.
 fn invalid_policy(invalid: &[Invalid]) -> Response {
     let errors: Vec<serde_json::Value> = invalid
         .iter()

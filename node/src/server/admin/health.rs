@@ -1,11 +1,11 @@
-//! `GET health`: whether the cluster is healthy or settled now.
+//! `GET health`: whether the cluster is currently healthy or settled.
 //!
-//! Healthy means that every member has applied the log and reports no problem, every voter is ready, no restore is running
-//! and no blob is lost. Settled adds that every blob has its replicas.
+//! Healthy means that every member has applied the log and reports no problem, every voter is ready, no
+//! restore is running and no blob is lost. Settled adds that every blob has its replicas.
 //!
-//! The answer covers everything that was acknowledged before the request, because it starts from a confirmed read and asks
-//! every member about the log index of that read or a later one. "Settled" is about what was acknowledged up to a given index:
-//! in a registry that is always pushed to, some copies are always on their way.
+//! The response covers all writes acknowledged before the request: it starts from a confirmed read and checks
+//! every member at that log index or later. "Settled" covers writes up to a given index only, because a
+//! registry with continuous pushes always has replicas in flight.
 
 use std::collections::BTreeSet;
 
@@ -22,24 +22,24 @@ use super::status::is_settled;
 use super::survey::{ASK, MemberReport, Question, Survey};
 use crate::cluster::peers::PeerStatus;
 
-/// How long copies that are on their way are waited for before the answer is no.
+/// How long to wait for in-flight replicas before reporting failure.
 const WAIT: Duration = Duration::from_secs(1);
-/// How often the members are asked again meanwhile.
+/// The interval at which members are polled during that wait.
 const POLL: Duration = Duration::from_millis(100);
 
 /// The query of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct HealthQuery {
     settled: bool,
-    /// The log index up to which everything must be settled; the present one, if it is missing.
+    /// The log index up to which writes must be settled. Defaults to the current index.
     since: Option<u64>,
 }
 
-/// Why a condition is not met.
+/// The reason that a condition is not met.
 #[derive(Debug, PartialEq, Eq)]
 struct Problem {
     why: String,
-    /// Whether it is likely to be over in a moment, such as copies that are on their way.
+    /// Whether the problem is likely to resolve shortly, as with in-flight replicas.
     is_brief: bool,
 }
 
@@ -53,7 +53,7 @@ impl Problem {
     }
 }
 
-/// Answers whether the condition in the query is met.
+/// Checks the condition in the query.
 pub(super) async fn get(
     metadata: &Metadata,
     survey: &Survey,
@@ -64,13 +64,13 @@ pub(super) async fn get(
     })?;
     let index = metadata.read(CONFIRM).await?.applied()?;
     let since = since.map_or(index, |since| since.min(index));
-    // A member that is only a moment behind is healthy, so it gets that moment.
+    // A member that lags only slightly is healthy, so let it catch up.
     metadata.wait_applied_everywhere(index, SPREAD).await;
     let question = if settled { Question::Counts } else { Question::Alive };
     let end = Instant::now() + WAIT;
     let problem = loop {
         let answers = survey(question, ASK).await;
-        // Checked in the latest state, in which no partition may be about to move.
+        // Check the latest metadata, in which no partition may be about to move.
         let problem = problem(&metadata.local(), &metadata.voters(), settled, index, since, &answers)?;
         match problem {
             Some(Problem { is_brief: true, .. }) if Instant::now() < end => sleep(POLL).await,
@@ -185,12 +185,12 @@ fn unsettled(
             return Ok(Some(problem));
         }
     }
-    // A member that counts its copies also counts blobs that are away. One of an earlier version does not.
+    // Replica counts include blobs that are not on their owners, but members of earlier versions report none.
     let away = if all_count { 0 } else { view.away_count()? };
     Ok((away > 0).then(|| Problem::brief(counted(away, "blob is misplaced", "blobs are misplaced"))))
 }
 
-/// What is wrong with the copies on a member, among the blobs that were acknowledged up to `since`.
+/// Checks a member's replicas of the blobs acknowledged up to `since`.
 fn copies(name: &str, report: &PeerStatus, index: u64, since: u64) -> Option<Problem> {
     let (missing, strays) = match (&report.counts, &report.audit) {
         (Some(counts), _) if counts.uncounted > 0 => {

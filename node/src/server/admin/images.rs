@@ -1,4 +1,4 @@
-//! Administration of this registry's own images: deleting, undo, retention and reclaiming.
+//! Management of pushed images: deletion, undelete, retention and garbage collection.
 
 mod delete;
 mod gc;
@@ -27,7 +27,7 @@ use crate::reclaim::{Meter, Settings, untagged};
 pub(super) use delete::first_immutable;
 pub(super) use target::unknown;
 
-/// Answers the paths below `gc`, `images` and `retention`. Cheap to clone.
+/// The handler for the routes under `gc`, `images` and `retention`. Cheap to clone.
 #[derive(Clone)]
 pub struct Images {
     metadata: Metadata,
@@ -38,17 +38,17 @@ pub struct Images {
 }
 
 impl Images {
-    /// With the settings of this node.
+    /// Creates the handler with this node's settings.
     pub fn new(metadata: Metadata, settings: Settings, meter: Meter, files: AskMembers) -> Images {
         Images { metadata, settings, meter, files, untagged: CachedCount::new(untagged::count) }
     }
 
-    /// This node's `gc.grace`.
+    /// Returns this node's `gc.grace`.
     pub(super) fn grace(&self) -> std::time::Duration {
         self.settings.grace
     }
 
-    /// What untagged manifests hold; None while that is being counted.
+    /// Returns the data referenced by untagged manifests, or `None` while it is being counted.
     pub(super) async fn untagged(&self) -> Option<Untagged> {
         self.untagged.get(&self.metadata, SPREAD).await
     }

@@ -1,4 +1,4 @@
-//! `GET lost`: the blobs that no member has, and every image that needs one of them.
+//! `GET lost`: the blobs with no replica on any member, and the images that reference them.
 
 use trow_api_admin::types::recovery::{LostBlob, LostDocument};
 use trow_raft_consensus::Metadata;

@@ -9,7 +9,7 @@ use super::error::AdminError;
 use super::metadata::{CONFIRM_FOR_CHANGE, SPREAD, change, changed};
 use super::survey::{ASK, Question, Survey};
 
-/// Lets a member leave: first it loses its partitions, then its membership.
+/// Drains a member: its partitions are reassigned, then it leaves the cluster.
 pub(super) async fn drain(metadata: &Metadata, actor: &str, node: &str) -> Result<Response, AdminError> {
     let member = find(metadata, node).await?;
     if let Some(why) = nobody_takes_over(&member, &metadata.local().members()?) {
@@ -19,7 +19,7 @@ pub(super) async fn drain(metadata: &Metadata, actor: &str, node: &str) -> Resul
     change_member(metadata, actor, &member, command).await
 }
 
-/// Removes a member at once and for good.
+/// Removes a member immediately and permanently.
 pub(super) async fn remove(
     metadata: &Metadata,
     actor: &str,
@@ -31,7 +31,7 @@ pub(super) async fn remove(
     change_member(metadata, actor, &member, Command::RemoveMember { node: member.id }).await
 }
 
-/// Refuses to remove `member` if the remaining voters that answer would be no quorum.
+/// Rejects removing `member` if the remaining reachable voters would not form a quorum.
 async fn check_quorum_without(
     metadata: &Metadata,
     survey: &Survey,
@@ -49,7 +49,7 @@ async fn check_quorum_without(
     }
     let up = stay.iter().filter(|voter| answered(voter)).count();
     if up * 2 > stay.len() {
-        // A removed leader stops before it has changed the voters, so the next one is elected by those of now.
+        // A removed leader stops before it changes the voter set, so the current set must elect its successor.
         if metadata.leadership().leader == Some(member.id) && up * 2 <= stay.len() + 1 {
             return Err(AdminError::Conflict(format!(
                 "{0} is the leader, and too few other nodes remain to elect a new one: use `trow cluster drain {0}` instead",
@@ -90,19 +90,19 @@ async fn change_member(
     Ok(changed(body, &applied))
 }
 
-/// The member with this name or id.
+/// Returns the member with this name or ID.
 async fn find(metadata: &Metadata, node: &str) -> Result<Member, AdminError> {
     let view = metadata.read(CONFIRM_FOR_CHANGE).await?;
     let members = view.members()?;
     let id = node.parse::<NodeId>().ok();
-    // A name that looks like an id is found too, unless another member has that id.
+    // A name that looks like an ID also matches, unless another member has that ID.
     let found = members.iter().find(|member| Some(member.id) == id);
     let found = found.or_else(|| members.iter().find(|member| member.name == node)).cloned();
     found.ok_or_else(|| AdminError::NotFound(format!("{node:?} is not the name or ID of a node")))
 }
 
-/// Why `leaver` cannot be drained, if it cannot. Without another member to move its blobs to, the drain would never end, and a
-/// drain cannot be undone.
+/// Returns the reason that `leaver` cannot be drained, if any. Without another member to take its blobs, the
+/// drain would never finish, and it cannot be undone.
 pub fn nobody_takes_over(leaver: &Member, members: &[Member]) -> Option<String> {
     let mut others = members.iter().filter(|member| member.id != leaver.id).peekable();
     let (alone, is_leaving) = (others.peek().is_none(), leaver.state == MemberState::Draining);

@@ -1,4 +1,4 @@
-//! Reads and changes the cluster's metadata on behalf of an administrator.
+//! Metadata reads and writes for admin requests.
 
 use std::time::Duration;
 
@@ -14,12 +14,12 @@ use crate::problems::member_name;
 
 /// How long a read waits for a quorum.
 pub(super) const CONFIRM: Duration = Duration::from_secs(2);
-/// How long the read before a change waits for a quorum, as other writes do.
+/// How long the read before a write waits for a quorum. This matches other writes.
 pub(super) const CONFIRM_FOR_CHANGE: Duration = Duration::from_secs(5);
-/// How long a change waits until every reachable member knows it.
+/// How long a write waits for every reachable member to apply it.
 pub(super) const SPREAD: Duration = Duration::from_secs(1);
 
-/// The metadata, and whether it is stale because no quorum confirmed it.
+/// Returns a view of the metadata, and whether it is stale because no quorum confirmed it.
 pub(super) async fn read_or_stale(metadata: &Metadata) -> (View, bool) {
     match metadata.read(CONFIRM).await {
         Ok(view) => (view, false),
@@ -27,7 +27,7 @@ pub(super) async fn read_or_stale(metadata: &Metadata) -> (View, bool) {
     }
 }
 
-/// Commits a command in the name of `actor`.
+/// Commits a command on behalf of `actor`.
 pub(super) async fn change(
     metadata: &Metadata,
     actor: &str,
@@ -36,7 +36,7 @@ pub(super) async fn change(
     accepted(metadata.propose(actor, command).await?)
 }
 
-/// Waits for the members to apply a change of access. Returns a warning that names the members it missed.
+/// Waits for the members to apply an access change. Returns a warning that names any that did not.
 pub(super) async fn propagate_access(metadata: &Metadata, index: u64) -> Option<String> {
     let missed = metadata.wait_applied_everywhere(index, SPREAD).await;
     let names: Vec<String> = missed.into_iter().map(|id| member_name(metadata, id)).collect();
@@ -49,7 +49,7 @@ pub(super) async fn propagate_access(metadata: &Metadata, index: u64) -> Option<
     })
 }
 
-/// Turns a refusal by the state into an error.
+/// Converts a rejected command into an error.
 pub(super) fn accepted(applied: Applied) -> Result<Applied, AdminError> {
     match applied.outcome {
         Outcome::Done => Ok(applied),
@@ -57,7 +57,7 @@ pub(super) fn accepted(applied: Applied) -> Result<Applied, AdminError> {
     }
 }
 
-/// The reply to a change, which names its log entry.
+/// Builds the response to a write, with its log index in the `trow-log-id` header.
 pub(super) fn changed(body: impl serde::Serialize, applied: &Applied) -> Response {
     let mut response = Json(body).into_response();
     response.headers_mut().insert("trow-log-id", HeaderValue::from(applied.index));

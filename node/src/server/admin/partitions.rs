@@ -1,4 +1,4 @@
-//! `GET partitions`: which node has which partition, as this node knows it. No other node is asked.
+//! `GET partitions`: partition placement according to the local metadata. No peers are queried.
 
 use trow_api_admin::types::cluster::{
     COPYING, HAS, MISSING, NOT_ITS_OWN, NodePartitionsDocument, PlacementDocument,

@@ -1,7 +1,7 @@
-//! `policy`: gets and sets the policy for images, and explains its decisions.
+//! `policy`: gets and sets the image policy, and explains its decisions.
 //!
-//! A policy is parsed before it is set, so that every node can read it. An answer that no quorum confirmed is marked as stale.
-//! Where the policy comes from an object in Kubernetes, it is not set here.
+//! A policy is parsed before it is set, so that every node can read it. A response that no quorum confirmed is
+//! marked as stale. A policy that a Kubernetes object manages cannot be set here.
 
 mod explain;
 
@@ -23,40 +23,40 @@ use super::metadata::{SPREAD, accepted, changed, read_or_stale};
 use super::request;
 pub(super) use explain::explain;
 
-/// Where the policy comes from.
+/// The source of the image policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// Whoever sets it here.
+    /// The admin API.
     Commands,
-    /// An object in Kubernetes.
+    /// A Kubernetes object.
     Object {
-        /// Its name.
+        /// The object's name.
         object: String,
-        /// The command that changes it.
+        /// The command that edits the object.
         edit: String,
     },
-    /// One of the two; it cannot be found out now.
+    /// The source cannot currently be determined.
     Unknown {
-        /// The object, if there is one.
+        /// The name of the object that may exist.
         object: String,
-        /// The command that changes it.
+        /// The command that edits the object.
         edit: String,
-        /// Why nobody knows.
+        /// The reason that the lookup failed.
         why: String,
     },
 }
 
-/// Finds that out.
+/// Determines the source of the image policy.
 pub type AskOrigin = Arc<dyn Fn() -> BoxFuture<'static, Origin> + Send + Sync>;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SetQuery {
-    /// The revision that must be replaced; any, if it is missing.
+    /// The expected current revision. If absent, any revision is replaced.
     revision: Option<u64>,
 }
 
-/// The present policy.
+/// Returns the current policy.
 pub(super) async fn get(metadata: &Metadata, explainer: &Explainer) -> Result<PolicyDocument, AdminError> {
     let (view, stale) = read_or_stale(metadata).await;
     let Some(row) = view.policy()? else {
@@ -94,11 +94,11 @@ pub(super) async fn set(
     Ok(changed(PolicySetDocument { revision: log_id, converted, warnings, log_id }, &applied))
 }
 
-/// Makes `document`, which was read as `policy`, the policy of the cluster on behalf of `actor`, if the present one has the
-/// revision `base`. Returns what is odd about it, too, once every node that can be reached decides by it.
+/// Sets `document`, parsed as `policy`, on behalf of `actor` if the current revision is `base`. Waits for all
+/// reachable nodes to apply it, and returns the result with any warnings.
 ///
 /// # Errors
-/// The policy was not set, or nobody knows whether it was.
+/// Fails if the policy was not set, or the outcome is unknown.
 pub async fn change(
     metadata: &Metadata,
     explainer: &Explainer,
@@ -108,7 +108,7 @@ pub async fn change(
     policy: &Policy,
 ) -> Result<(Applied, Vec<String>), AdminError> {
     check_level(metadata, policy)?;
-    // Before it is set, so that an error means that it was not set.
+    // Compute warnings first, so that an error means that the policy was not set.
     let warnings = explainer.warnings(policy)?;
     let command = Command::SetPolicy { base, document: document.into() };
     let applied = metadata.propose(actor, command).await.map_err(not_set)?;
@@ -122,8 +122,8 @@ pub async fn change(
     Ok((applied, warnings))
 }
 
-/// Refuses to set a policy that comes from an object. A warning says that it may come from one: an API server that does not
-/// answer must keep nobody from opening a policy.
+/// Rejects the change if a Kubernetes object manages the policy. Only warns if that is unknown, because an
+/// unreachable API server must not prevent relaxing the policy.
 fn may_be_set_here(origin: Origin) -> Result<Option<String>, AdminError> {
     match origin {
         Origin::Commands => Ok(None),
@@ -138,17 +138,17 @@ fn may_be_set_here(origin: Origin) -> Result<Option<String>, AdminError> {
     }
 }
 
-/// Refuses a policy that a node of the cluster may be too old to read: that node would deny every image.
+/// Rejects a policy that a member may be too old to parse, since that member would deny every image.
 ///
 /// # Errors
-/// It needs a higher feature level: when there will be one.
+/// Fails if the policy requires a higher feature level. The message says when that will be active.
 pub fn check_level(metadata: &Metadata, policy: &Policy) -> Result<(), AdminError> {
     metadata.check_level(policy.level()).map_err(|error| {
         AdminError::Conflict(format!("the policy was not set, because `match` uses a selector: {error}"))
     })
 }
 
-/// The error when a policy was not set, or nobody knows whether it was.
+/// Maps a failed or indeterminate proposal to an error.
 fn not_set(error: ProposeError) -> AdminError {
     let unavailable = AdminError::Unavailable;
     match error {

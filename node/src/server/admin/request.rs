@@ -1,4 +1,4 @@
-//! Reads the queries and bodies of administrators' requests.
+//! Parsers for the paths, query strings and bodies of admin requests.
 
 use axum::body::Body;
 use axum::extract::Query;
@@ -8,13 +8,13 @@ use serde::de::DeserializeOwned;
 
 use super::error::AdminError;
 
-/// Reads the whole query into `T`.
+/// Deserializes the query string.
 pub(super) fn query<T: DeserializeOwned>(uri: &Uri) -> Result<T, AdminError> {
     let read = Query::<T>::try_from_uri(uri);
     read.map(|Query(query)| query).map_err(|error| AdminError::BadRequest(error.body_text()))
 }
 
-/// Reads a body of text with at most `limit` bytes. `what` names it in the error.
+/// Reads a UTF-8 body of at most `limit` bytes. `what` names it in the error.
 pub(super) async fn text(body: Body, what: &str, limit: usize) -> Result<String, AdminError> {
     let bad = |why: String| AdminError::BadRequest(format!("invalid request: {why}"));
     let (mut pieces, mut bytes) = (body.into_data_stream(), Vec::new());
@@ -28,15 +28,15 @@ pub(super) async fn text(body: Body, what: &str, limit: usize) -> Result<String,
     String::from_utf8(bytes).map_err(|_| bad("not valid UTF-8".to_owned()))
 }
 
-/// Reads a small body of JSON into `T`.
+/// Deserializes a small JSON body.
 pub(super) async fn json<T: DeserializeOwned>(body: Body) -> Result<T, AdminError> {
     let text = text(body, "the request", 64 << 10).await?;
-    // No body asks for all defaults.
+    // An empty body selects all defaults.
     serde_json::from_str(if text.is_empty() { "{}" } else { &text })
         .map_err(|error| AdminError::BadRequest(format!("invalid request: {error}")))
 }
 
-/// Reads a segment of the path into `T`.
+/// Parses a path segment.
 pub(super) fn parsed<T: std::str::FromStr<Err: std::fmt::Display>>(segment: &str) -> Result<T, AdminError> {
     segment.parse().map_err(|error| AdminError::BadRequest(format!("{segment:?}: {error}")))
 }

@@ -1,4 +1,4 @@
-//! `robots`: creates, lists, rotates and deletes robots. A secret is in one reply and nowhere else.
+//! `robots`: creates, lists, rotates and deletes robot accounts. A secret appears in one response only.
 
 use std::str::FromStr;
 use std::sync::Arc;
@@ -21,14 +21,14 @@ use super::error::AdminError;
 use super::metadata::{CONFIRM_FOR_CHANGE, accepted, changed, propagate_access, read_or_stale};
 use super::{json, request};
 
-/// How long the secret before a rotation stays valid, unless the request says otherwise.
+/// The default time for which the previous secret remains valid after a rotation.
 const OVERLAP: Duration = Duration::from_secs(24 * 3600);
-/// The longest time that can be chosen.
+/// The maximum lifetime or overlap.
 const TIME_MAX: Duration = Duration::from_secs(100 * 366 * 24 * 3600);
-/// Most groups of one robot.
+/// The maximum number of groups per robot account.
 const GROUPS_MAX: usize = 64;
 
-/// A robot's name without its prefix. It is read with or without.
+/// A robot account name without its prefix. The prefix is optional when parsing.
 struct RobotName(String);
 
 impl FromStr for RobotName {
@@ -42,7 +42,7 @@ impl FromStr for RobotName {
     }
 }
 
-/// Answers the paths below `robots`.
+/// Handles the routes under `robots`.
 pub(super) async fn answer(
     auth: &Auth,
     actor: &str,
@@ -113,7 +113,7 @@ async fn rotate(
     let robot = Robot {
         groups: asked.groups.map_or(Ok(old.groups), groups)?,
         secret: RobotSecret { hash, expires_at: life.map(|life| now() + life) },
-        // Without an overlap it is gone at once, whatever the clocks of other nodes say.
+        // With no overlap, drop the old secret immediately, regardless of other nodes' clocks.
         previous: (overlap != Some(0)).then_some(RobotSecret { expires_at: Some(until), ..old.secret }),
         secret_lifetime: life,
         ..old
@@ -121,7 +121,7 @@ async fn rotate(
     put(auth, actor, (name, row.revision), robot, secret).await
 }
 
-/// Stores the robot in place of the one with the revision `base`.
+/// Stores the robot account if its current revision is `base`.
 async fn put(
     auth: &Auth,
     actor: &str,
@@ -195,7 +195,7 @@ fn life(text: &str) -> Result<Option<u64>, AdminError> {
 }
 
 fn milliseconds(field: &str, text: &str) -> Result<u64, AdminError> {
-    // Refuse `6m`: somebody who means months would get six minutes.
+    // Reject `6m`: a user who means months would get six minutes.
     let time = humantime::parse_duration(text)
         .ok()
         .filter(|time| *time <= TIME_MAX && !text.trim_end().ends_with('m'));

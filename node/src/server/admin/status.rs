@@ -26,26 +26,26 @@ use super::error::AdminError;
 use super::metadata::CONFIRM;
 use super::survey::{ASK, BlobsIn, MemberReport, Question};
 
-/// For so long a status is given to all who ask for a shared one.
+/// The time for which a shared status is cached.
 const SHARED: Duration = Duration::from_secs(2);
 
-/// The shared status, and when it was finished. Cheap to clone.
+/// The shared status and the time when it was completed. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct LastStatus(Arc<Mutex<Option<(Instant, StatusDocument)>>>);
 
 #[derive(Deserialize)]
 pub(super) struct StatusQuery {
-    /// Whether an answer that others got a moment ago will do. Scripts that look after a change need a new one.
+    /// Whether a cached status is acceptable. Scripts that verify a change need a fresh one.
     #[serde(default)]
     shared: bool,
 }
 
-/// The status. However many ask for a shared one, the members are asked once in [`SHARED`].
+/// Returns the status. Shared requests query the members at most once per [`CACHE_TTL`].
 pub(super) async fn get(admin: &Admin, query: StatusQuery) -> Result<StatusDocument, AdminError> {
     if !query.shared {
         return ask(admin).await;
     }
-    // Those who come meanwhile wait for this answer.
+    // Concurrent requests wait on the lock and reuse this result.
     let mut last = admin.last_status.0.lock().await;
     if let Some((_, status)) = last.as_ref().filter(|(made, _)| made.elapsed() < SHARED) {
         return Ok(status.clone());
@@ -55,7 +55,7 @@ pub(super) async fn get(admin: &Admin, query: StatusQuery) -> Result<StatusDocum
     Ok(status)
 }
 
-/// Asks all members, and puts their answers together with the state.
+/// Queries all members and combines their reports with the metadata.
 async fn ask(admin: &Admin) -> Result<StatusDocument, AdminError> {
     let Admin { metadata, survey, blobs_in, stateful_set, .. } = admin;
     let asked_at = SystemTime::now();
@@ -78,7 +78,7 @@ async fn ask(admin: &Admin) -> Result<StatusDocument, AdminError> {
         stateful_set: stateful_set(),
         asked_at,
     };
-    // It reads the rows of all partitions, which takes a while.
+    // Reading the rows of all partitions is slow, so it runs in a blocking thread.
     let document = tokio::task::spawn_blocking(move || cluster.document()).await;
     match document {
         Ok(document) => Ok(document?),
@@ -86,13 +86,12 @@ async fn ask(admin: &Admin) -> Result<StatusDocument, AdminError> {
     }
 }
 
-/// Whether a partition has all its copies where they belong: it has owners, all of them are complete, and no other node is
-/// needed as a source.
+/// Returns whether a partition is fully replicated: it has owners, all are ready, and no sources remain.
 pub fn is_settled(partition: &Partition) -> bool {
     !partition.owners.is_empty() && partition.is_ready() && partition.sources.is_empty()
 }
 
-/// What the state and the members say.
+/// The metadata and member reports from which the status is built.
 struct ClusterView {
     quorum: bool,
     view: View,
@@ -161,13 +160,13 @@ impl ClusterView {
         Ok(status)
     }
 
-    /// Whether a member answers.
+    /// Returns whether a member is reachable.
     fn is_live(&self, node: NodeId) -> bool {
         node == self.me || self.answers.get(&node).is_some_and(|answer| answer.known().is_some())
     }
 
-    /// How many more nodes may fail, whichever they are, with a quorum and a copy of every blob left. A blob is on at least
-    /// `durable` nodes.
+    /// Returns how many arbitrary further node failures would leave a quorum and a replica of every blob. Each
+    /// blob is on at least `durable` nodes.
     fn spare(&self, durable: usize, partitions: &[Partition]) -> u64 {
         let lacks_nothing = |node: NodeId| self.answers.get(&node).and_then(MemberReport::missing) == Some(0);
         let copies = |partition: &Partition| {
@@ -247,10 +246,10 @@ impl ClusterView {
         }
     }
 
-    /// How many blobs have too few copies, and whether everything is counted. Those are all blobs of partitions with an
-    /// owner that is down, and the blobs that the other members lack.
+    /// Returns the number of under-replicated blobs, and whether the count is complete. It includes all blobs of
+    /// partitions with an unreachable owner, and the blobs that the other members lack.
     ///
-    /// A blob that two owners lack is counted twice, because owners report numbers and not digests.
+    /// A blob that two owners lack is counted twice, because owners report counts rather than digests.
     fn under_replicated(
         &self,
         members: &[Member],

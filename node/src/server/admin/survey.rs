@@ -1,4 +1,4 @@
-//! What the members are asked, and their answers.
+//! Status queries to cluster members, and their responses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,51 +8,51 @@ use trow_raft_types::{Digest, NodeId, PartitionId};
 
 use crate::cluster::peers::{PeerAudit, PeerStatus};
 
-/// How long the members are waited for.
+/// The timeout for member responses.
 pub(super) const ASK: Duration = Duration::from_secs(1);
-/// What members are asked.
+/// The data that a survey requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Question {
-    /// Whether they are alive.
+    /// Liveness only.
     Alive,
-    /// Also which copies their stores lack or should not have, and what they have cached.
+    /// Liveness, missing and misplaced replicas, and cached blobs.
     Counts,
 }
 
-/// Asks every member, this node included, within the given time.
+/// Queries every member, including this node, with the given timeout.
 pub type Survey = Arc<dyn Fn(Question, Duration) -> BoxFuture<'static, Vec<MemberReport>> + Send + Sync>;
 
-/// Tells whether a member has answered a moment ago, without asking it.
+/// Returns whether a member responded recently, without contacting it.
 pub type IsHeard = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
 
-/// Tells how many durable blobs a partition has; `None` while they are not counted.
+/// Returns the number of durable blobs in a partition, or `None` until they are counted.
 pub type BlobsIn = Arc<dyn Fn(PartitionId) -> Option<u64> + Send + Sync>;
 
-/// Asks every member which of these blobs are on its disk, in order. Members that do not answer soon are left out.
+/// Queries which of these blobs each member stores, in order. Omits members that time out.
 pub type Holds = Arc<dyn Fn(Vec<Digest>) -> BoxFuture<'static, Vec<(NodeId, Vec<bool>)>> + Send + Sync>;
 
-/// The answer of one member, which may be this node.
+/// The response of one member, which may be this node.
 #[derive(Clone, Debug)]
 pub struct MemberReport {
     /// The member.
     pub node: NodeId,
-    /// Its status, if it answered in time.
+    /// The member's status, if it responded in time.
     pub report: Option<PeerStatus>,
-    /// Its last status, if it is only late with its answer.
+    /// The member's previous status, if its response is merely late.
     pub late: Option<PeerStatus>,
-    /// How long it has been silent; `None` if it was never heard.
+    /// The time since the last contact. `None` if the member was never seen.
     pub silent_for: Option<Duration>,
-    /// How long it has been silent at least: for a member that was never heard, since this node started.
+    /// A lower bound on the time without contact. For a member never seen, the time since this node started.
     pub quiet_for: Duration,
 }
 
 impl MemberReport {
-    /// Its status now or a moment ago; `None` if it is down.
+    /// Returns the current or a recent status, or `None` if the member is down.
     pub fn known(&self) -> Option<&PeerStatus> {
         self.report.as_ref().or(self.late.as_ref())
     }
 
-    /// How many copies it lacks; `None` if it has not counted them, or is down.
+    /// Returns the number of missing replicas, or `None` if the member is down or still counting.
     pub fn missing(&self) -> Option<u64> {
         let known = self.known()?;
         match &known.counts {
@@ -61,7 +61,7 @@ impl MemberReport {
         }
     }
 
-    /// How many blobs only its cache knows, and the sample of them, see [`super::distinct`].
+    /// Returns the number of cache-only blobs and their sketch. See [`super::distinct`].
     pub fn cached(&self) -> (u64, &[u64]) {
         self.audit().map_or((0, &[]), |audit| (audit.cached, audit.cached_least.as_slice()))
     }

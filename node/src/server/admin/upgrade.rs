@@ -10,7 +10,7 @@ use trow_raft_types::{Member, Outcome, Rejection};
 use super::error::AdminError;
 use super::metadata::CONFIRM_FOR_CHANGE;
 
-/// How long the leader may take to raise the level. It looks four times a second.
+/// The timeout for the leader to raise the level. It checks four times per second.
 const RISE: Duration = Duration::from_secs(10);
 
 /// Asks the leader to raise the level to the highest that every member supports, and waits until it has.
@@ -27,7 +27,7 @@ pub(super) async fn finish(metadata: &Metadata, actor: &str) -> Result<UpgradeDo
         drop(view);
         match metadata.propose(actor, command).await?.outcome {
             Outcome::Done => return risen(metadata, level).await,
-            // The leader was faster, and wrote something of its own.
+            // The leader wrote a concurrent update. Retry.
             Outcome::Rejected(Rejection::RevisionDiffers { .. }) => {}
             Outcome::Rejected(refusal) => return Err(refusal.into()),
         }
@@ -57,7 +57,7 @@ async fn risen(metadata: &Metadata, wanted: u32) -> Result<UpgradeDocument, Admi
     }
 }
 
-/// Which members have to be upgraded before the level can rise above `level`, if others are already.
+/// Returns a message that names the members keeping the feature level at `level`, if others are upgraded.
 fn held_back(members: &[Member], level: u32) -> Option<String> {
     let highest = members.iter().map(|member| member.max_level).max()?;
     let lagging = members.iter().filter(|member| member.max_level < highest);

@@ -1,4 +1,4 @@
-//! `GET usage` and `POST usage`: what fills the disks, and for how long there is room.
+//! `GET usage` and `POST usage`: disk usage and a capacity forecast.
 
 use std::time::Duration;
 
@@ -14,15 +14,15 @@ use crate::blobs::store::{blocking, headroom};
 use crate::observed::Disk;
 use crate::reclaim::Settings;
 
-/// How many repositories are named.
+/// The number of repositories listed.
 const REPOS: usize = 20;
-/// How long a count is waited for.
+/// The timeout for a count.
 const COUNT: Duration = Duration::from_secs(1);
 const DAY: u64 = 24 * 3_600_000;
-/// Growth is averaged over so many days.
+/// The number of days over which growth is averaged.
 const GROWTH_DAYS: u64 = 30;
 
-/// What is kept between requests. Cheap to clone.
+/// The state shared by usage requests. Cheap to clone.
 #[derive(Clone)]
 pub struct Usage {
     settings: Settings,
@@ -30,13 +30,13 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// With the settings of this node.
+    /// Creates the state with this node's settings.
     pub fn new(settings: Settings) -> Usage {
         Usage { settings, grew_per_day: CachedCount::new(grew_per_day) }
     }
 }
 
-/// Asks all members for their disks. With `again` the repositories are counted again, however recent the last count is.
+/// Queries the disk usage of all members. `again` forces a recount of the repositories.
 pub(super) async fn get(admin: &Admin, again: bool) -> Result<UsageDocument, AdminError> {
     let Usage { settings, grew_per_day } = &admin.usage;
     let ((view, stale), disks, sizes, untagged, grew_per_day) = tokio::join!(
@@ -82,7 +82,8 @@ fn node_usage(node: String, disk: Disk) -> NodeUsageDocument {
     NodeUsageDocument { node, total, free, pushed, cached, uploads, unknown, other }
 }
 
-/// A node gets the share of what is new that it has of all `bytes`. The cache gives way to pushes.
+/// Estimates the days until a disk is full. A node's share of new data equals its share of all `bytes`.
+/// Cached blobs count as free space, because pushes evict them.
 fn room_for_days(disk: &Disk, bytes: u64, grew_per_day: u64) -> Option<u64> {
     let room = disk.free.saturating_add(disk.cached).saturating_sub(headroom(disk.total));
     let per_day =
@@ -90,7 +91,8 @@ fn room_for_days(disk: &Disk, bytes: u64, grew_per_day: u64) -> Option<u64> {
     room.checked_div(per_day as u64)
 }
 
-/// The state has no history of its size, but each link has its time. Reads all links, and blocks.
+/// Computes daily growth from link timestamps, since the metadata has no size history. Reads all links, and
+/// blocks.
 pub(super) fn grew_per_day(view: &View) -> Result<Option<u64>, StateError> {
     let now = view.time()?;
     let span = now.min(GROWTH_DAYS * DAY);
@@ -101,7 +103,7 @@ pub(super) fn grew_per_day(view: &View) -> Result<Option<u64>, StateError> {
     Ok(Some((u128::from(bytes) * u128::from(DAY) / u128::from(span)) as u64))
 }
 
-/// The bytes of the blobs that no repository had before this state time.
+/// Returns the size of the blobs that no repository linked before the cluster time `since`.
 fn bytes_since(view: &View, since: u64) -> Result<u64, StateError> {
     let mut bytes = 0;
     for repo in view.repos(None, usize::MAX)? {
@@ -115,7 +117,7 @@ fn bytes_since(view: &View, since: u64) -> Result<u64, StateError> {
     Ok(bytes)
 }
 
-/// A blob that is new in all its repositories counts in the first of them.
+/// Returns whether the blob is new in all its repositories and `repo` is the first, so that it counts once.
 fn counts_in(view: &View, repo: &RepoName, blob: &Digest, since: u64) -> Result<bool, StateError> {
     let repos = view.repos_of(blob)?;
     if repos.first() != Some(repo) {

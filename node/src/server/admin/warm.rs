@@ -1,4 +1,4 @@
-//! `POST cache/warm`: pulls images into the cache, and reports the progress line by line.
+//! `POST cache/warm`: prefetches images into the cache and streams the progress.
 
 use std::convert::Infallible;
 
@@ -13,12 +13,12 @@ use trow_api_spec::UpstreamImage;
 use super::error::AdminError;
 use crate::proxy::warm::{Platforms, Warmer};
 
-/// The largest request, in bytes.
+/// The maximum request size in bytes.
 const REQUEST: usize = 1 << 20;
-/// The most images in a request.
+/// The maximum number of images per request.
 const IMAGES: usize = 1000;
 
-/// Pulls images into the cluster. The reply has one JSON object a line, and ends when all is done.
+/// Prefetches images. The response is an NDJSON stream that ends when all are done.
 pub(super) async fn warm(warmer: &Warmer, body: Body) -> Result<Response, AdminError> {
     let bad = AdminError::BadRequest;
     let body = axum::body::to_bytes(body, REQUEST).await;

@@ -1,4 +1,4 @@
-//! `webhook/ca`: the certificates that callers of the webhook must trust.
+//! `webhook/ca`: the CA bundle that clients of the admission webhook must trust.
 
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -9,13 +9,13 @@ use super::error::AdminError;
 use super::metadata::{CONFIRM, SPREAD, read_or_stale};
 use crate::server::webhook_tls::{Bundle, Trust, TrustError, WebhookCaError};
 
-/// The bundle. Without a quorum it is the last one that this node knows.
+/// Returns the CA bundle. Without a quorum, returns the last one known to this node.
 pub(super) async fn ca(metadata: &Metadata, trust: &Trust) -> Result<WebhookCaDocument, AdminError> {
     let (view, _stale) = read_or_stale(metadata).await;
     Ok(document(trust.bundle(&view)?))
 }
 
-/// Replaces all authorities by a new one, and returns the new bundle.
+/// Replaces all CAs with a new one, and returns the new bundle.
 pub(super) async fn replace_ca(
     metadata: &Metadata,
     actor: &str,

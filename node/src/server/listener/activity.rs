@@ -9,8 +9,9 @@ use tokio::time::Instant;
 use super::framing::Position;
 use super::limits::Limits;
 
-/// The most requests that a client may cancel before their answer begins. Each answer makes up for one. HTTP/2 limits only the
-/// open streams, and a cancelled one is not open, so without this limit a client could start any number of requests.
+/// The maximum number of requests that a client may cancel before their response starts. Each response
+/// offsets one. HTTP/2 limits only open streams, so without this limit a client could start any number of
+/// requests by cancelling them.
 const CANCELLED_MAX: usize = 500;
 
 /// Shared by the stream, the requests and the timers of one connection.
@@ -26,27 +27,27 @@ struct Inner {
 #[derive(Debug)]
 struct State {
     position: Position,
-    /// When the head began that is being read.
+    /// The time when the current request head started.
     head_since: Option<Instant>,
-    /// Requests that have not been answered to the last byte.
+    /// The number of requests whose response is not complete.
     in_flight: usize,
-    /// Those of them whose answer has begun.
+    /// The number of in-flight requests whose response has started.
     answering: usize,
-    /// Requests that were cancelled, minus those that were answered.
+    /// Cancelled requests minus responses started.
     cancelled: usize,
-    /// The head of at least one request was read to its end.
+    /// Whether at least one complete request head was read.
     served: bool,
     /// When bytes were last read or written, or a request ended.
     progress: Instant,
 }
 
-/// What to do with the connection now.
+/// The action to take on a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Due {
     Nothing,
-    /// It is idle: close it gracefully.
+    /// The connection is idle: close it gracefully.
     Finish,
-    /// The client has stalled: close it at once.
+    /// The client has stalled: close the connection immediately.
     Abort,
 }
 
@@ -65,7 +66,7 @@ impl Activity {
         Activity(Arc::new(Inner { state, http2, flooded }))
     }
 
-    // Nothing panics while it holds the lock, so the content is usable even if the lock is poisoned.
+    // Nothing panics while holding the lock, so the state is usable even if it is poisoned.
     fn lock(&self) -> MutexGuard<'_, State> {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -74,7 +75,7 @@ impl Activity {
         self.0.http2.load(Ordering::Relaxed)
     }
 
-    /// Notes that bytes were read, and where in a request the last one was.
+    /// Records a read that ended at `position` in the request.
     pub(super) fn read(&self, position: Position) {
         let now = Instant::now();
         if position == Position::Opaque {
@@ -94,7 +95,7 @@ impl Activity {
         self.lock().progress = Instant::now();
     }
 
-    /// Notes a request, which is under way until the returned value is dropped.
+    /// Records a request, which is in flight until the guard is dropped.
     pub(super) fn begin(&self) -> RequestGuard {
         let mut state = self.lock();
         state.in_flight += 1;
@@ -107,12 +108,12 @@ impl Activity {
         self.0.flooded.notified().await;
     }
 
-    /// Whether nothing was read or written for as long as a body may stand still.
+    /// Returns whether nothing was read or written for the stall timeout.
     pub(super) fn stands_still(&self, limits: &Limits) -> bool {
         Instant::now().saturating_duration_since(self.lock().progress) >= limits.stall
     }
 
-    /// What to do now. `draining` is set while the listener closes: since when, and how long a connection must be quiet.
+    /// Returns the action to take. During shutdown, `draining` holds its start time and the required idle time.
     pub(super) fn due(&self, limits: &Limits, draining: Option<(Instant, std::time::Duration)>) -> Due {
         let (now, state) = (Instant::now(), self.lock());
         let passed = |since: Instant, limit| now.saturating_duration_since(since) >= limit;
@@ -120,7 +121,7 @@ impl Activity {
             return if passed(state.progress, limits.stall) { Due::Abort } else { Due::Nothing };
         }
         if state.in_flight > 0 {
-            // A handler is at work, or waits for the body, whose time is limited elsewhere.
+            // A handler is running, or is waiting for the body, which has its own timeout.
             return Due::Nothing;
         }
         if let Some(since) = state.head_since {
@@ -135,14 +136,14 @@ impl Activity {
     }
 }
 
-/// Counts one request as long as it lives.
+/// Counts a request as in flight until dropped.
 pub(super) struct RequestGuard {
     activity: Activity,
     answering: bool,
 }
 
 impl RequestGuard {
-    /// Notes that the answer begins.
+    /// Records that the response has started.
     pub(super) fn answer(&mut self) {
         if !self.answering {
             self.answering = true;

@@ -1,4 +1,4 @@
-//! Wrappers for bodies: a timeout for requests, and tracking for answers.
+//! Body wrappers: a timeout for requests and in-flight tracking for responses.
 
 use std::io;
 use std::pin::Pin;
@@ -12,7 +12,7 @@ use tokio::time::{Sleep, sleep};
 
 use super::activity::RequestGuard;
 
-/// A request's body. It fails when nothing arrives for `stall`. Only the time in which somebody reads it counts.
+/// A request body that fails if no data arrives for `stall`. The timer runs only while the body is polled.
 pub(super) struct TimedBody {
     body: Incoming,
     stall: Duration,
@@ -57,7 +57,7 @@ impl Body for TimedBody {
     }
 }
 
-/// An answer's body. Its request counts as under way until the last byte is handed over.
+/// A response body that keeps its request in flight until the last byte is handed over.
 pub(super) struct GuardedBody {
     body: axum::body::Body,
     _request: RequestGuard,

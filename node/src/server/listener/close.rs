@@ -1,8 +1,9 @@
-//! Closes a listening socket without cutting off clients.
+//! Closes a listening socket without resetting client connections.
 //!
-//! When a socket closes, the kernel resets the connections that it has made and that were not accepted yet. A client cannot
-//! tell that from a request that failed. So first a filter drops the packets that would begin a connection. Their senders try
-//! again after a second, and are refused then. After that all connections that were made are accepted, and the socket closes.
+//! When a socket closes, the kernel resets established connections that were not accepted yet, which a client
+//! cannot distinguish from a failed request. A socket filter therefore drops new SYN packets first. Their
+//! senders retry after a second and are then refused. All established connections are accepted before the
+//! socket closes.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,9 +12,9 @@ use socket2::{SockFilter, SockRef};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, timeout_at};
 
-/// A TCP handshake that has begun is over after this long, unless a packet is lost.
+/// The time for a started TCP handshake to complete, unless a packet is lost.
 const SETTLE: Duration = Duration::from_millis(100);
-/// The pause after an accept that failed.
+/// The delay after a failed accept.
 const RETRY: Duration = Duration::from_millis(5);
 
 /// A filter in classic BPF over the TCP header: loads the byte with the flags, keeps SYN and ACK, and drops the segment if
@@ -32,12 +33,12 @@ const RETURN: u16 = 0x06;
 const SYN: u8 = 0x02;
 const ACK: u8 = 0x10;
 
-/// Closes `listener`. `take` gets all connections that were made before.
+/// Closes `listener`, and passes all established connections to `take`.
 pub(super) async fn close(listener: TcpListener, mut take: impl FnMut(TcpStream, SocketAddr)) {
     let until = match SockRef::from(&listener).attach_filter(&DROP_NEW_CONNECTIONS) {
         Ok(()) => Instant::now() + SETTLE,
         Err(error) => {
-            // Some sandboxes have no filters. Then only the connections are accepted that exist now.
+            // Some sandboxes do not support socket filters. Accept only the connections that already exist.
             tracing::debug!(cause = %error, "failed to block new connections before closing the listener");
             Instant::now()
         }
@@ -45,7 +46,7 @@ pub(super) async fn close(listener: TcpListener, mut take: impl FnMut(TcpStream,
     while let Ok(accepted) = timeout_at(until, listener.accept()).await {
         match accepted {
             Ok((tcp, from)) => take(tcp, from),
-            // The client has left, or there is no free file descriptor. The next connection may still be accepted.
+            // The client disconnected, or no file descriptor is free. The next accept may still succeed.
             Err(_) => tokio::time::sleep(RETRY).await,
         }
     }

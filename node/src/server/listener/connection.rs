@@ -1,4 +1,4 @@
-//! One connection of a client, from its first byte to its last.
+//! Serves one client connection.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -26,17 +26,17 @@ use super::limits::Limits;
 use super::refusal::Refusals;
 use super::stream::ClientStream;
 
-/// During shutdown, an idle connection is closed only after this long, since the client may have sent another
-/// request already. A busy client is told in its next answer instead.
+/// During shutdown, an idle connection is closed only after this long, since another request may already be
+/// in transit. A busy client is notified in its next response instead.
 const QUIET: Duration = Duration::from_millis(500);
-/// For HTTP/1.1: the most bytes that are read at once, and buffered for the client.
+/// The HTTP/1.1 read and write buffer size.
 const BUFFER: usize = 256 << 10;
-/// For HTTP/2: streams at once, bytes in flight to this node, and bytes buffered for the client.
+/// HTTP/2 limits: concurrent streams, receive windows and the send buffer.
 const STREAMS: u32 = 200;
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 4 << 20;
 const SEND_BUFFER: usize = 256 << 10;
-/// For HTTP/2: how often a silent client is pinged.
+/// The HTTP/2 keep-alive ping interval.
 const PING: Duration = Duration::from_secs(20);
 
 /// A connection before it is served.
@@ -44,7 +44,7 @@ pub(super) struct Connection {
     pub(super) router: Router,
     pub(super) from: SocketAddr,
     pub(super) limits: Arc<Limits>,
-    /// The listener closes.
+    /// Cancelled when graceful shutdown starts.
     pub(super) closing: CancellationToken,
 }
 
@@ -70,12 +70,12 @@ impl Connection {
 
         let short = limits.head_time.min(limits.idle).min(limits.stall) / 4;
         let (mut draining, mut finishing) = (None, false);
-        // One future for all turns of the loop, so that no notification is missed.
+        // Reuse one future across iterations, so that no notification is missed.
         let mut flooded = pin!(activity.flooded());
         loop {
             let tick = if draining.is_some() { QUIET.min(short) / 5 } else { short };
             tokio::select! {
-                // A request that has arrived must be read before the connection counts as quiet.
+                // A request that has arrived must be read before the connection counts as idle.
                 biased;
                 ended = connection.as_mut() => {
                     if let Err(error) = ended {
@@ -92,15 +92,15 @@ impl Connection {
                 }
                 () = sleep(tick) => {}
             }
-            // With HTTP/2 the client can be told at any time that the connection closes. With HTTP/1.1 only the head of an
-            // answer can say so; after an answer that began earlier, the client may send another request.
+            // HTTP/2 can announce the close at any time. HTTP/1.1 can do so only in response headers, so the client
+            // may send another request after a response that started earlier.
             let tell_now = draining.is_some() && activity.is_http2();
             match activity.due(&limits, draining) {
                 Due::Abort => {
                     tracing::debug!(%from, "closed idle client connection");
                     return;
                 }
-                // The connection was told to finish, but its last answer has stalled for too long.
+                // Graceful shutdown has started, but the last response has stalled for too long.
                 Due::Finish if finishing && (draining.is_none() || activity.stands_still(&limits)) => return,
                 Due::Finish => {
                     finishing = true;
@@ -118,7 +118,7 @@ impl Connection {
 
 fn builder(limits: &Limits) -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
-    // hyper's own time limit for heads includes idle time, so the time is limited here instead.
+    // hyper's header timeout includes idle time, so this module enforces its own.
     builder
         .http1()
         .timer(TokioTimer::new())
@@ -127,9 +127,9 @@ fn builder(limits: &Limits) -> auto::Builder<TokioExecutor> {
         .http2()
         .timer(TokioTimer::new())
         .max_concurrent_streams(STREAMS)
-        // Streams that were cancelled before they were accepted. After a pause of some seconds all waiting streams may be of
-        // that kind. With h2's default of 20 the node would then close the connections of its peers, and break off the
-        // transfer of a snapshot.
+        // This limits streams that were reset before they were accepted. After a pause of a few seconds, all
+        // pending streams may be reset. With h2's default of 20, the node would then close peer connections and
+        // abort a snapshot transfer.
         .max_pending_accept_reset_streams(STREAMS as usize)
         .max_header_list_size(u32::try_from(limits.head_bytes).unwrap_or(u32::MAX))
         .initial_stream_window_size(STREAM_WINDOW)
@@ -140,7 +140,7 @@ fn builder(limits: &Limits) -> auto::Builder<TokioExecutor> {
     builder
 }
 
-/// During shutdown, tells the client in the answer that the connection closes.
+/// Adds `Connection: close` to an HTTP/1 response during shutdown.
 fn mark_last(
     mut reply: Response<GuardedBody>,
     version: Version,

@@ -1,22 +1,22 @@
-//! Finds where requests begin and end in the bytes of an HTTP/1.1 connection, and refuses heads that are ambiguous.
+//! Tracks request boundaries on an HTTP/1.1 connection, and rejects ambiguous request heads.
 //!
-//! A request may have both `Content-Length` and `Transfer-Encoding`, or two `Content-Length`. hyper accepts that, as RFC 9112
-//! section 6.3 allows, but a proxy in front of this node may read it differently and see another request in the body (request
-//! smuggling). Such a request is refused here, on the raw bytes, because hyper drops the header before anybody can see it.
+//! A request may have both `Content-Length` and `Transfer-Encoding`, or two `Content-Length` headers. hyper
+//! accepts that, as RFC 9112 section 6.3 allows, but a proxy in front of this node may find another request in
+//! the body (request smuggling). The check runs on the raw bytes, because hyper drops the header before a
+//! handler can see it.
 //!
-//! Also refused are transfer encodings other than `chunked`, a head without exactly one `Host` (section 3.2), and a head that
-//! is too large. A first byte that no method has is refused at once, without waiting for the end of the head: a client that
-//! speaks TLS to a plain listener waits for an answer before it sends more, and tries plain HTTP when it gets one.
+//! Also rejected are transfer encodings other than `chunked`, a head without exactly one `Host` (section 3.2)
+//! and an oversized head. A first byte that cannot start a method is rejected immediately: a client that speaks
+//! TLS to a plain listener waits for a response before it sends more, and then falls back to plain HTTP.
 //!
-//! Everything else that is wrong is left to hyper, which answers with a bare 400 or 431. Bytes that make no sense are not
-//! followed any more.
+//! All other errors are left to hyper, which returns a bare 400 or 431. Tracking stops at unparsable input.
 
-/// What HTTP/2 begins with.
+/// The start of the HTTP/2 connection preface.
 const HTTP2: &[u8] = b"PRI ";
-/// Most heads have fewer bytes.
+/// The initial buffer capacity, which fits most heads.
 const USUAL_HEAD: usize = 1024;
 
-/// Where in a request a connection is.
+/// The position of a connection within a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Position {
     /// Between requests.
@@ -25,36 +25,36 @@ pub(super) enum Position {
     Head,
     /// In a request's body.
     Body,
-    /// Not known, because it is HTTP/2 or makes no sense.
+    /// Unknown, because the input is HTTP/2 or unparsable.
     Opaque,
 }
 
-/// A head that has to be refused.
+/// A request head that must be rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct BadHead {
-    /// The offset in the given bytes at which it begins, or goes on.
+    /// The offset in the given bytes at which the head starts or continues.
     pub(super) from: usize,
     pub(super) why: HeadProblem,
     /// The head, as far as it was read.
     pub(super) head: Vec<u8>,
 }
 
-/// What is wrong with a head.
+/// The reason that a head is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HeadProblem {
     /// More than one length.
     Lengths,
-    /// A transfer encoding that is not `chunked`, once.
+    /// A transfer encoding other than a single `chunked`.
     Encoding,
     /// Not exactly one `Host`.
     Host,
-    /// The first byte is one that no method has.
+    /// The first byte cannot start a method.
     Method,
-    /// More bytes than a head may have.
+    /// The head exceeds the size limit.
     TooLarge,
 }
 
-/// Follows the bytes of one connection.
+/// The framing state of one connection.
 #[derive(Debug)]
 pub(super) struct Framing {
     state: State,
@@ -101,15 +101,15 @@ impl Framing {
         }
     }
 
-    /// How many of the last bytes belong to a head that has not ended yet.
+    /// Returns the number of trailing bytes that belong to an incomplete head.
     pub(super) fn unfinished(&self) -> usize {
         self.head.len()
     }
 
-    /// Reads the next bytes. Not to be called again after an error.
+    /// Consumes the next bytes. Must not be called again after an error.
     pub(super) fn follow(&mut self, bytes: &[u8]) -> Result<(), BadHead> {
         let mut at = 0;
-        // Where the present head begins in these bytes.
+        // The offset at which the current head starts in these bytes.
         let mut head_from = 0;
         while at < bytes.len() {
             if self.head.is_empty() {
@@ -146,7 +146,7 @@ impl Framing {
         Ok(())
     }
 
-    /// How many of these bytes only make the present line of a head longer.
+    /// Returns the number of leading bytes that only extend the current line of the head.
     fn plain(&self, bytes: &[u8]) -> usize {
         if self.head.len() < HTTP2.len() {
             return 0;
@@ -214,12 +214,12 @@ impl Framing {
     }
 }
 
-/// Whether a token such as a method may have `byte` (RFC 9110 section 5.6.2).
+/// Returns whether `byte` is valid in a token, such as a method (RFC 9110 section 5.6.2).
 fn is_token(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte)
 }
 
-/// What comes after a head, which ends with a newline.
+/// Validates a complete head, which ends with a newline, and returns the next state.
 fn after_head(head: &[u8]) -> Result<State, HeadProblem> {
     let mut from = 0;
     let mut lines =
@@ -250,7 +250,7 @@ fn after_head(head: &[u8]) -> Result<State, HeadProblem> {
     }
 }
 
-/// A header line's name and value.
+/// Splits a header line into its name and value.
 pub(super) fn header(line: &[u8]) -> Option<(&[u8], &[u8])> {
     let colon = line.iter().position(|byte| *byte == b':')?;
     Some((line[..colon].trim_ascii(), line[colon + 1..].trim_ascii()))

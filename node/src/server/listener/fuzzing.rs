@@ -1,11 +1,11 @@
-//! Heads of requests for [`crate::fuzzing`].
+//! The request framing target for [`crate::fuzzing`].
 
 use super::framing::{BadHead, Framing, HeadProblem, Position};
 
 /// A small limit, so that some heads exceed it.
 const HEAD_MAX: usize = 512;
 
-/// Bytes of a connection that come in pieces of `piece` are understood in the same way as in one piece.
+/// Asserts that input parses the same way whole and in chunks of `piece` bytes.
 pub(crate) fn heads(bytes: &[u8], piece: usize) -> bool {
     let (mut whole, mut pieces) = (Framing::new(HEAD_MAX), Framing::new(HEAD_MAX));
     let one = whole.follow(bytes);
@@ -35,7 +35,7 @@ pub(crate) fn heads(bytes: &[u8], piece: usize) -> bool {
     }
 }
 
-/// The reason for a refusal is true.
+/// Asserts that the reason for a rejection matches the head.
 fn is_bad(bad: &BadHead) {
     let head = bad.head.to_ascii_lowercase();
     let has = |name: &[u8]| head.windows(name.len()).any(|part| part == name);

@@ -1,24 +1,23 @@
-//! What connections of clients may cost.
+//! Resource limits and timeouts for client connections.
 
 use std::time::Duration;
 
 /// Limits of a listener.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// The largest head of a request, in bytes, at least 8 KiB. Above it the answer is 431.
+    /// The maximum size of a request head in bytes, at least 8 KiB. Larger heads receive 431.
     pub head_bytes: usize,
-    /// The longest that a client may take for a request's head, for TLS, and until its first request.
+    /// The timeout for a request head, for the TLS handshake and for the first request.
     pub head_time: Duration,
     /// A connection without a request is closed after this long.
     pub idle: Duration,
-    /// A body without progress is given up after this long.
+    /// A body that makes no progress is aborted after this long.
     pub stall: Duration,
-    /// The most connections at once. Others wait to be accepted.
+    /// The maximum number of concurrent connections. Further ones wait to be accepted.
     pub connections: usize,
-    /// How long new clients are still accepted after the listener was told to close. Load balancers and DNS need a moment to
-    /// send them elsewhere.
+    /// How long new clients are still accepted after shutdown starts, while load balancers and DNS update.
     pub notice: Duration,
-    /// How long requests that are under way may go on after the listener has closed.
+    /// How long in-flight requests may continue after the listener has closed.
     pub drain: Duration,
 }
 

@@ -1,7 +1,8 @@
-//! Answers heads that `framing.rs` refuses.
+//! Responds to request heads that `framing.rs` rejects.
 //!
-//! The reply has to come after those to earlier requests, and to look like all other replies of this node. So the bad head is
-//! replaced by another request, which the router answers with the error. Its path is random, so that no client can send it.
+//! The error must follow the responses to earlier requests, and look like any other response from this node.
+//! The invalid head is therefore replaced with a synthetic request, for which the router returns the error.
+//! Its path is random, so that no client can forge it.
 
 use http::{HeaderMap, HeaderValue, Request, Uri};
 use trow_api_oci::http::middleware::RejectedRequest;
@@ -10,10 +11,10 @@ use trow_api_spec::Problem;
 
 use super::framing::{BadHead, HeadProblem, header};
 
-/// Makes the replacement for a bad head, and recognizes it. Each connection has its own.
+/// Creates and recognizes the synthetic request for an invalid head. Each connection has its own.
 #[derive(Clone, Debug)]
 pub(super) struct Refusals {
-    /// Random.
+    /// The random path of the synthetic request.
     path: String,
 }
 
@@ -22,7 +23,7 @@ impl Refusals {
         Refusals { path: format!("/{}", RequestId::random()) }
     }
 
-    /// The replacement for a bad head. It is the last request of its connection.
+    /// Returns the synthetic request that replaces an invalid head. It is the last on its connection.
     pub(super) fn replacement(&self, bad: &BadHead) -> Vec<u8> {
         let method = if bad.head.starts_with(b"HEAD ") { "HEAD" } else { "GET" };
         let sent = bad.head.split(|byte| *byte == b'\n').skip(1).filter_map(header);

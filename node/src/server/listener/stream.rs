@@ -1,8 +1,8 @@
-//! The stream of a client's connection, between the socket and hyper.
+//! The stream between a client's socket and hyper.
 //!
-//! It notes progress, and passes a request's head on only when it is whole. A head that has to be refused is replaced by a
-//! request that [`Refusals`](super::refusal) recognizes, and nothing after it is read. At the end the stream is closed in a
-//! way that lets the client read the last answer.
+//! It records activity, and forwards a request head only once it is complete. An invalid head is replaced with
+//! a request that [`HeadRejector`] recognizes, and nothing after it is read. A lingering close lets the client
+//! read the last response.
 
 use std::io;
 use std::pin::Pin;
@@ -15,18 +15,18 @@ use super::activity::Activity;
 use super::framing::{Framing, Position};
 use super::refusal::Refusals;
 
-/// How long the socket is read after the last answer. If it was closed while the client still sends, the kernel would reset the
-/// connection, and the client might lose the answer.
+/// How long the socket is drained after the last response. Closing it while the client is still sending would
+/// reset the connection, and the client might lose the response.
 const LINGER: Duration = Duration::from_secs(2);
 
-/// A stream `S` of a client.
+/// A wrapper around a client's stream `S`.
 pub(super) struct ClientStream<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> {
     // None only while this is being dropped.
     stream: Option<S>,
     framing: Framing,
     activity: Activity,
     refusals: Refusals,
-    /// A head that is not whole yet.
+    /// The buffered bytes of an incomplete head.
     head: Vec<u8>,
     /// Bytes to deliver before more is read, from `delivered` on.
     ready: Vec<u8>,
@@ -50,7 +50,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> ClientStream<S> {
         }
     }
 
-    /// Delivers the bytes that are ready. False if there are none.
+    /// Copies pending bytes into `buf`. Returns false if there are none.
     fn deliver(&mut self, buf: &mut ReadBuf<'_>) -> bool {
         let rest = &self.ready[self.delivered..];
         if rest.is_empty() {
@@ -65,7 +65,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> ClientStream<S> {
         true
     }
 
-    /// Checks what was read into `buf` after `before`, and leaves there what may be delivered.
+    /// Validates the bytes in `buf` after `before`, and leaves only those that may be delivered.
     fn take_in(&mut self, buf: &mut ReadBuf<'_>, before: usize) {
         let fresh = &buf.filled()[before..];
         let followed = self.framing.follow(fresh);
@@ -73,7 +73,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> ClientStream<S> {
         let kept = self.head.len();
         let accepted = match &followed {
             Ok(()) => (kept + fresh.len()).saturating_sub(self.framing.unfinished()),
-            // The bad head goes on from the bytes that were kept.
+            // The invalid head started in the buffered bytes.
             Err(bad) if bad.from == 0 => 0,
             Err(bad) => kept + bad.from,
         };
@@ -112,7 +112,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> AsyncRead for ClientStr
                 return Poll::Ready(Ok(()));
             }
             if this.refused {
-                // The answer closes the connection. If the stream ended here, the answer would be cut off.
+                // The response closes the connection. Returning EOF here would truncate it.
                 return Poll::Pending;
             }
             let Some(stream) = &mut this.stream else { return Poll::Ready(Err(gone())) };

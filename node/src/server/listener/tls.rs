@@ -1,4 +1,4 @@
-//! TLS on a listener, and how long the verification of a client's certificate stays valid.
+//! TLS for a listener, and the invalidation of verified client certificates.
 
 use std::sync::Arc;
 
@@ -6,12 +6,12 @@ use arc_swap::ArcSwap;
 use rustls::ServerConfig;
 use tokio_util::sync::CancellationToken;
 
-/// How connections are secured.
+/// The TLS settings of a listener.
 #[derive(Clone)]
 pub struct Tls {
     /// The configuration for handshakes.
     pub config: Arc<ServerConfig>,
-    /// Ends connections when clients have to be verified anew.
+    /// Closes connections when clients must be verified again.
     pub epoch: Epoch,
 }
 
@@ -22,19 +22,18 @@ impl From<Arc<ServerConfig>> for Tls {
     }
 }
 
-/// A time in which the same rules decide which clients are accepted. When it ends the next one begins.
+/// A period in which the same rules verify clients. Ending one epoch starts the next.
 #[derive(Clone, Debug, Default)]
 pub struct Epoch(Arc<ArcSwap<CancellationToken>>);
 
 impl Epoch {
-    /// Ends all connections that were opened until now; requests that are under way on them are finished. The new rules must
-    /// be in force before.
+    /// Closes all existing connections after their in-flight requests. The new rules must already be in effect.
     pub fn end(&self) {
         self.0.swap(Arc::default()).cancel();
     }
 
-    /// Cancelled when the present epoch ends. To be asked for before a handshake, so that an end in the middle of it is
-    /// noticed.
+    /// Returns a token that is cancelled when the current epoch ends. Call this before a handshake, to detect an
+    /// end during it.
     pub(super) fn ended(&self) -> CancellationToken {
         CancellationToken::clone(&self.0.load())
     }

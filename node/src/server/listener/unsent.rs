@@ -1,20 +1,19 @@
-//! Waits until clients have what was sent to them.
+//! Waits for the kernel to flush the send buffers of closed connections.
 //!
-//! An answer is written when the kernel has taken its last byte, and a slow client may read it minutes later. The kernel goes on
-//! sending when the process has ended, but in a container the network goes with the process. So a node that stops waits as long
-//! as the kernel has bytes for clients of connections that are closed already.
+//! A response counts as written once the kernel has its last byte, but a slow client may read it minutes later.
+//! The kernel keeps sending after the process exits, but a container's network is removed with the process. A
+//! stopping node therefore waits while closed connections still have unsent bytes.
 
 use std::fs;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-/// How often the kernel is asked.
 const LOOK: Duration = Duration::from_millis(100);
 /// States of a socket that is closed on this side, as in Linux' `tcp_states.h`: FIN_WAIT1, LAST_ACK and CLOSING.
 const CLOSED_HERE: [&str; 3] = ["04", "09", "0B"];
 
-/// Waits until nothing is left to send from `port`, for `limit` at most, and as long as some of it gets through every `stall`.
+/// Waits up to `limit` until `port` has no unsent bytes. Gives up after `stall` without progress.
 pub(super) async fn sent(port: u16, limit: Duration, stall: Duration) {
     let end = Instant::now() + limit;
     let (mut left, mut since) = (unsent(port), Instant::now());
@@ -30,7 +29,7 @@ pub(super) async fn sent(port: u16, limit: Duration, stall: Duration) {
     }
 }
 
-/// The bytes that the kernel still has for the clients of closed connections. None, if it does not say.
+/// Returns the unsent bytes of closed connections on `port`, or 0 if the kernel does not report them.
 fn unsent(port: u16) -> u64 {
     let tables = ["/proc/self/net/tcp", "/proc/self/net/tcp6"];
     tables
@@ -40,7 +39,7 @@ fn unsent(port: u16) -> u64 {
         .sum()
 }
 
-/// The same in a table as `proc(5)` describes it.
+/// Sums the unsent bytes in a socket table in the format of `proc(5)`.
 fn unsent_in(table: &str, port: u16) -> u64 {
     let port = format!("{port:04X}");
     let waiting = table.lines().skip(1).filter_map(|line| {

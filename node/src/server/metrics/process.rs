@@ -1,6 +1,6 @@
-//! Metrics of the process, under the names that Prometheus' own client libraries use.
+//! Process metrics, named as in the official Prometheus client libraries.
 //!
-//! They are read from `/proc` at each scrape. What cannot be read is left out, as in those libraries.
+//! They are read from `/proc` at each scrape. As in those libraries, unreadable values are omitted.
 
 use std::fmt;
 use std::fs;
@@ -13,17 +13,17 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
-/// The unit of processor time in `/proc`, whatever the kernel was built with.
+/// The unit of CPU time in `/proc`, regardless of the kernel's tick rate.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// Reads the process' figures at each scrape.
+/// Collects the process metrics at each scrape.
 #[derive(Debug)]
 pub struct ProcessMetrics {
     started: f64,
 }
 
 impl ProcessMetrics {
-    /// For this process. The time of the first call counts as its start.
+    /// Creates the collector. The first call sets the process start time.
     pub fn new() -> Self {
         static STARTED: OnceLock<f64> = OnceLock::new();
         let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();

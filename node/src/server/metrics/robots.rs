@@ -1,4 +1,4 @@
-//! When the secrets of robots end.
+//! Expiry metrics for robot account secrets.
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
@@ -7,7 +7,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use trow_api_policy::access::ROBOT_PREFIX;
 use trow_raft_consensus::Metadata;
 
-/// Reads the robots at each scrape. Those that never expire are left out.
+/// Collects secret expiry times at each scrape. Omits secrets that never expire.
 pub struct RobotMetrics(pub Metadata);
 
 impl std::fmt::Debug for RobotMetrics {

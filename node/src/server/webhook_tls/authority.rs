@@ -1,11 +1,11 @@
-//! The webhook's certificate authorities: which one signs, and which are published to callers.
+//! Rotation of the webhook's CAs: which one signs, and which are published to clients.
 //!
-//! An authority is valid for a year. 90 days before its end ([`SUCCESSION`]) a successor is made and published beside it. 30
-//! days before its end ([`RETIREMENT`]) the successor starts to sign. So a caller that fetches the bundle at least every 60
-//! days always trusts the webhook.
+//! A CA is valid for a year. 90 days before it expires ([`SUCCESSION`]), a successor is created and published
+//! alongside it. 30 days before it expires ([`RETIREMENT`]), the successor starts to sign. A client that
+//! fetches the bundle at least every 60 days therefore always trusts the webhook.
 //!
-//! A node whose clock is wrong may find no valid authority and make one. That one signs only after those that callers have
-//! already. Everything here depends only on its arguments; the time is one of them.
+//! A node with a wrong clock may find no valid CA and create one. That CA signs only after those that clients
+//! already have. The current time is always passed as an argument.
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 use rustls_pki_types::CertificateDer;
@@ -13,31 +13,31 @@ use rustls_pki_types::pem::PemObject as _;
 use serde::{Deserialize, Serialize};
 use time::{Duration, OffsetDateTime};
 
-/// How long an authority is valid.
+/// The validity period of a CA.
 pub(super) const VALIDITY: Duration = Duration::days(365);
-/// A successor is made when the last authority ends in less than this.
+/// A successor is created when the latest CA expires within this time.
 pub(super) const SUCCESSION: Duration = Duration::days(90);
-/// An authority that ends in less than this does not sign any more, if there is another one.
+/// A CA that expires within this time stops signing, if another is available.
 pub(super) const RETIREMENT: Duration = Duration::days(30);
-/// An authority is valid from this long before it was made, because clocks differ.
+/// A CA's validity is backdated by this much, to allow for clock skew.
 pub(super) const BACKDATE: Duration = Duration::DAY;
-/// How many authorities are kept: the one that signs, its successor, and some that nodes with wrong clocks have made.
+/// The maximum number of CAs: the signing one, its successor and some created by nodes with wrong clocks.
 const KEPT: usize = 8;
 
-/// The authorities cannot be read or made.
+/// An error in parsing or generating a CA.
 #[derive(Debug, thiserror::Error)]
 pub enum AuthorityError {
-    /// The sealed data is something else.
+    /// The decrypted data is invalid.
     #[error(
         "failed to parse the stored certificate authorities ({0}): run the same version as the other nodes"
     )]
     Unreadable(String),
-    /// No certificate can be made.
+    /// Certificate generation failed.
     #[error("issue a certificate: {0}")]
     Make(#[from] rcgen::Error),
 }
 
-/// One authority with its private key.
+/// A CA with its private key.
 pub(super) struct Authority {
     pem: String,
     der: CertificateDer<'static>,
@@ -46,11 +46,11 @@ pub(super) struct Authority {
     pub(super) to: OffsetDateTime,
 }
 
-/// All authorities, in the order in which they were agreed on.
+/// All CAs, in commit order.
 #[derive(Default)]
 pub(super) struct Authorities(Vec<Authority>);
 
-/// The form that is sealed.
+/// The serialized form, before encryption.
 #[derive(Serialize, Deserialize)]
 struct Plain {
     authorities: Vec<PlainAuthority>,
@@ -67,7 +67,7 @@ impl Authority {
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let mut params = CertificateParams::default();
         params.distinguished_name = rcgen::DistinguishedName::new();
-        // Each has its own name, so that a verifier need not try all keys.
+        // A unique name saves verifiers from trying every key.
         let name = format!("Trow webhook CA {}", now.unix_timestamp());
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -94,25 +94,25 @@ impl Authority {
         self.from <= now && now < self.to
     }
 
-    /// For signing certificates.
+    /// Returns the issuer for signing certificates.
     pub(super) fn issuer(&self) -> Result<Issuer<'_, &KeyPair>, AuthorityError> {
         Ok(Issuer::from_ca_cert_der(&self.der, &self.key)?)
     }
 
-    /// Its certificate.
+    /// Returns the CA certificate.
     pub(super) fn certificate(&self) -> &CertificateDer<'static> {
         &self.der
     }
 }
 
 impl Authorities {
-    /// Whether another authority has to be made, because none is valid for as long as [`SUCCESSION`].
+    /// Returns whether a new CA is needed, because none remains valid for [`SUCCESSION`].
     pub(super) fn is_due(&self, now: OffsetDateTime) -> bool {
         !self.0.iter().any(|one| one.is_valid(now) && one.to - now > SUCCESSION)
     }
 
-    /// Adds a new authority. Those that have ended, or are not valid yet, stay for a while: nodes with other clocks may have
-    /// made them, and it is not known which clock is right.
+    /// Adds a new CA. Expired and not yet valid CAs are kept for a while: nodes with different clocks may have
+    /// created them, and it is unknown which clock is right.
     pub(super) fn with_another(mut self, now: OffsetDateTime) -> Result<Authorities, AuthorityError> {
         self.0.push(Authority::make(now)?);
         while self.0.len() > KEPT {
@@ -122,32 +122,32 @@ impl Authorities {
         Ok(self)
     }
 
-    /// The authority that signs: the first agreed one that does not expire soon, since callers have had it
-    /// the longest. Choosing by expiry would let an authority from a node with a slow clock sign at once.
+    /// Returns the signing CA: the first committed one that does not expire soon, since clients have had it the
+    /// longest. Choosing by expiry would let a CA from a node with a slow clock sign immediately.
     pub(super) fn signing(&self, now: OffsetDateTime) -> Option<&Authority> {
         let valid = || self.0.iter().filter(|one| one.is_valid(now));
         valid().find(|one| one.to - now > RETIREMENT).or_else(|| valid().max_by_key(|one| one.to))
     }
 
-    /// The authorities that callers must trust, in the order in which they were agreed on. Those that are not valid yet are
-    /// included, so that callers have them when they become valid.
+    /// Returns the CAs that clients must trust, in commit order. Includes CAs that are not valid yet, so that
+    /// clients have them in time.
     pub(super) fn published(&self, now: OffsetDateTime) -> impl Iterator<Item = &Authority> {
         self.0.iter().filter(move |one| now < one.to)
     }
 
-    /// When another authority takes over signing, if there is one.
+    /// Returns the time when a successor starts to sign, if there is one.
     pub(super) fn hands_over(&self, now: OffsetDateTime) -> Option<OffsetDateTime> {
         let signing = self.signing(now)?;
         let is_next = |one: &Authority| one.is_valid(now) && one.to > signing.to;
         self.0.iter().any(is_next).then(|| signing.to - RETIREMENT)
     }
 
-    /// The bundle: the certificates that callers must trust, in PEM.
+    /// Returns the published CA certificates in PEM format.
     pub(super) fn bundle(&self, now: OffsetDateTime) -> String {
         self.published(now).map(|one| one.pem.as_str()).collect()
     }
 
-    /// Writes them with their private keys, to be sealed.
+    /// Serializes the CAs with their private keys, for encryption.
     pub(super) fn encode(&self) -> Vec<u8> {
         let authorities = self
             .0
@@ -157,12 +157,12 @@ impl Authorities {
         serde_json::to_vec(&plain).expect("text is always JSON")
     }
 
-    /// Reads what [`Authorities::encode`] wrote.
+    /// Parses the output of [`Authorities::encode`].
     ///
     /// # Errors
-    /// It is something else.
+    /// Fails if the data is invalid.
     pub(super) fn decode(bytes: &[u8]) -> Result<Authorities, AuthorityError> {
-        // The error of serde might quote a key.
+        // Discard serde's error, which might quote a key.
         let unreadable = |why: &str| AuthorityError::Unreadable(why.to_owned());
         let plain: Plain = serde_json::from_slice(bytes).map_err(|_| unreadable("invalid JSON"))?;
         let read = plain.authorities.into_iter().map(|one| {

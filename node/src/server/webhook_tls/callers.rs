@@ -1,8 +1,8 @@
-//! Who may call the webhook: callers whose certificate is signed by `webhook.client_ca`, and has one of
-//! `webhook.client_names` if there are any.
+//! Client authentication for the webhook. A client certificate must be signed by `webhook.client_ca`, and
+//! match one of `webhook.client_names` if any are set.
 //!
-//! Others fail in the handshake. The file is read again when it changes. Connections of callers that were verified by the old
-//! CAs end then, after the request that is under way. A file that cannot be used leaves the old CAs in place.
+//! Other clients fail the handshake. The file is reloaded when it changes, and existing connections then close
+//! after their in-flight request. An invalid file leaves the previous CAs in effect.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,24 +17,24 @@ use crate::server::listener::Epoch;
 use crate::tls::client_certificate::{ClientCas, ClientVerifier};
 use crate::watch::{self, Content};
 
-/// The certificate is signed by the right CA, and has none of the names.
+/// The certificate is signed by a trusted CA, but matches no allowed name.
 #[derive(Debug, thiserror::Error)]
 #[error("the client certificate does not match webhook.client_names")]
 struct OtherName;
 
-/// Checks that the file at `path` holds CAs.
+/// Checks that the file at `path` contains CA certificates.
 ///
 /// # Errors
-/// It does not: why.
+/// Returns the reason that it is unusable.
 pub fn check(path: &Path) -> Result<(), String> {
     cas(path, &watch::read(path)).map(drop)
 }
 
-/// Verifies callers by the CAs in the file at `path`, which is read again when it changes, until `closing`. Each change ends
+/// Returns a verifier for the CAs in `path`, and reloads them on change until `closing`. Each reload ends
 /// the epoch.
 ///
 /// # Errors
-/// The file holds no CAs.
+/// Fails if the file contains no CA certificates.
 pub(super) fn verifier(
     path: PathBuf,
     names: Vec<String>,
@@ -72,7 +72,7 @@ fn cas(path: &Path, content: &Content) -> Result<ClientCas, String> {
     ClientCas::of(roots).map_err(|error| bad(&format!("cannot be used: {error}")))
 }
 
-/// Checks that the certificate has one of the names. If there are none, any name will do.
+/// Checks that the certificate matches one of `names`. An empty list allows any name.
 fn check_name(certificate: &CertificateDer<'_>, names: &[String]) -> Result<(), Error> {
     if names.is_empty() || has_one(certificate, names) {
         return Ok(());
@@ -80,7 +80,7 @@ fn check_name(certificate: &CertificateDer<'_>, names: &[String]) -> Result<(), 
     Err(Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::new(OtherName)))))
 }
 
-/// Whether one of the names is the only common name, or among the DNS names and URIs.
+/// Returns whether one of `names` is the sole common name, or a DNS or URI subject alternative name.
 fn has_one(certificate: &CertificateDer<'_>, names: &[String]) -> bool {
     let Ok((_, certificate)) = x509_parser::parse_x509_certificate(certificate) else { return false };
     let common: Vec<_> = certificate.subject().iter_common_name().map(|name| name.as_str()).collect();

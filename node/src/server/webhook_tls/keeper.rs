@@ -1,7 +1,7 @@
-//! Keeps this node's certificate for the webhook: finds or makes the cluster's authority, has a certificate signed by it, and
-//! renews both in time.
+//! Maintains this node's webhook certificate: loads or creates the cluster's CA, issues a certificate from it
+//! and renews both before they expire.
 //!
-//! What this node cannot open is left as it is, and logged.
+//! A CA that this node cannot decrypt is left unchanged, and the error is logged.
 
 use std::net::IpAddr;
 
@@ -15,21 +15,21 @@ use super::keyring::{Keyring, NAME, StoredAuthorities, WebhookCaError};
 use super::leaf::{Leaf, Names};
 use super::served::ServedCertificate;
 
-/// How often the state is checked: before there is a certificate, and after.
+/// The poll intervals before and after a certificate is available.
 const SOON: std::time::Duration = std::time::Duration::from_millis(100);
 const POLL: std::time::Duration = std::time::Duration::from_secs(1);
-/// How many checks in a row may fail for lack of a leader before that is logged.
+/// The number of consecutive failures for lack of a leader before one is logged.
 const PATIENCE: u32 = 3;
-/// The same for a feature level that is too low. A new cluster starts at level 1, and rises once all members have joined.
+/// The same limit for a low feature level. A new cluster stays at level 1 until all members have joined.
 const LEVEL_PATIENCE: u32 = 100;
-/// How often it is logged that callers need a new bundle.
+/// The interval between warnings that clients need a new CA bundle.
 const REMIND: time::Duration = time::Duration::DAY;
-/// The names in this node's certificate, beside those of the members.
+/// The subject names of this node's certificate, in addition to the member names.
 #[derive(Clone, Debug)]
 pub struct ServerNames {
     /// `<service>.<namespace>`.
     pub service: String,
-    /// Further names.
+    /// Additional host names.
     pub hostnames: Vec<String>,
     /// This node's name.
     pub node: String,
@@ -49,17 +49,17 @@ impl ServerNames {
     }
 }
 
-/// Keeps the [`ServedCertificate`].
+/// Renews the [`ServedCertificate`].
 pub(super) struct Keeper {
     pub(super) keyring: Keyring,
     pub(super) names: ServerNames,
     pub(super) served: ServedCertificate,
-    /// The authorities that were opened last, so that they are not opened again at each check.
+    /// The last decrypted CAs, cached between checks.
     pub(super) stored: Option<StoredAuthorities>,
 }
 
 impl Keeper {
-    /// Checks once, and does what is due at `now`.
+    /// Creates a CA and renews the certificate if either is due at `now`.
     pub(super) async fn check(&mut self, now: OffsetDateTime) -> Result<(), WebhookCaError> {
         let stored = self.read()?;
         let made = if stored.authorities.is_due(now) { self.make(now).await } else { Ok(()) };
@@ -67,7 +67,7 @@ impl Keeper {
         made
     }
 
-    /// Reads the authorities from the state, unless they are the ones that are known.
+    /// Reads the CAs from the metadata, unless the cached ones are current.
     fn read(&mut self) -> Result<&StoredAuthorities, WebhookCaError> {
         let view = (self.keyring.agreed.view)()?;
         let index = view.sealed(NAME)?.map_or(0, |row| row.index);
@@ -76,7 +76,7 @@ impl Keeper {
         Ok(self.stored.insert(stored))
     }
 
-    /// Makes another authority, unless another node is faster, and reads what is agreed then.
+    /// Creates a CA, unless another node does so first, and reads the committed result.
     async fn make(&mut self, now: OffsetDateTime) -> Result<(), WebhookCaError> {
         let stored = self.keyring.read(&(self.keyring.agreed.view)()?)?;
         let (base, with_another) = (stored.index, stored.authorities.with_another(now)?);
@@ -86,7 +86,7 @@ impl Keeper {
         self.read().map(drop)
     }
 
-    /// Makes a new certificate if one is due. Nothing happens without an authority that can sign it.
+    /// Issues a new certificate if one is due. Does nothing without a signing CA.
     fn renew_leaf(&mut self, now: OffsetDateTime) -> Result<(), WebhookCaError> {
         let names = self.names.all(&(self.keyring.agreed.view)()?)?;
         let Some(authority) = self.stored.as_ref().and_then(|stored| stored.authorities.signing(now)) else {
@@ -100,12 +100,12 @@ impl Keeper {
         Ok(())
     }
 
-    /// When a successor takes over from the authority that signs now, if there is one.
+    /// Returns the time when a successor replaces the signing CA, if there is one.
     pub(super) fn hands_over(&self, now: OffsetDateTime) -> Option<OffsetDateTime> {
         self.stored.as_ref()?.authorities.hands_over(now)
     }
 
-    /// Checks again and again until `closing`.
+    /// Checks periodically until `closing`.
     pub(super) async fn run(mut self, closing: CancellationToken) {
         let (mut failures, mut reminded) = (Failures::default(), None::<OffsetDateTime>);
         loop {
@@ -130,11 +130,11 @@ impl Keeper {
     }
 }
 
-/// Checks that failed one after another. The same error is logged once.
+/// Consecutive failed checks. A repeated error is logged once.
 #[derive(Default)]
 struct Failures {
     count: u32,
-    /// Waiting a little longer is not likely to help.
+    /// Whether the failures are unlikely to resolve shortly.
     are_lasting: bool,
     logged: Option<String>,
 }
@@ -146,7 +146,7 @@ impl Failures {
                 *self = Failures::default();
                 return;
             }
-            // The node is still becoming a member, which is logged there.
+            // The node is still joining, which is logged elsewhere.
             Err(WebhookCaError::NoCluster) => return,
             Err(error) => error,
         };
@@ -164,7 +164,7 @@ impl Failures {
     }
 }
 
-/// After how many failed checks in a row the error is unlikely to go away by itself.
+/// Returns the number of consecutive failures after which `error` counts as persistent.
 fn patience(error: &WebhookCaError) -> u32 {
     use ProposeError::{Busy, Level, NoLeader, Unknown};
     match error {

@@ -1,6 +1,6 @@
-//! The webhook's certificate authorities in the cluster's state, where they are sealed.
+//! Stores the webhook's CAs, encrypted, in the metadata.
 //!
-//! When several nodes make an authority at once, one is agreed on, and all go on with that one.
+//! If several nodes create a CA concurrently, one is committed and all nodes use it.
 
 use std::sync::Arc;
 
@@ -18,40 +18,40 @@ use crate::cluster::sealed::{SealError, Sealer};
 /// The name of the sealed row.
 pub(super) const NAME: &str = "webhook-ca";
 
-/// There is no authority, or none that can be used.
+/// An error in loading or creating the webhook CA.
 #[derive(Debug, thiserror::Error)]
 pub enum WebhookCaError {
-    /// This node belongs to no cluster yet.
+    /// This node has not joined a cluster yet.
     #[error("this node is not a member of a cluster yet")]
     NoCluster,
-    /// This node's state cannot be read.
+    /// The metadata store cannot be read.
     #[error("failed to read the metadata store")]
     State(#[from] StateError),
-    /// The row in the state cannot be opened.
+    /// The stored row cannot be decrypted.
     #[error("this node cannot load the webhook CA: {0}")]
     Sealed(#[from] SealError),
-    /// The row holds something else.
+    /// The stored CA is invalid.
     #[error("failed to load the webhook CA: {0}")]
     Authority(#[from] AuthorityError),
-    /// No certificate can be made from it.
+    /// The CA cannot issue a certificate.
     #[error(transparent)]
     Leaf(#[from] LeafError),
     /// The change cannot be committed now.
     #[error("failed to create the webhook CA: {0}")]
     Propose(#[from] ProposeError),
-    /// The state refuses it.
+    /// The state machine rejected the change.
     #[error("failed to create the webhook CA: {0}")]
     Refused(Rejection),
 }
 
-/// The authorities in the state.
+/// The CAs stored in the metadata.
 pub(super) struct StoredAuthorities {
     pub(super) authorities: Authorities,
-    /// The log entry that put them there; 0 if there are none.
+    /// The log index at which they were stored, or 0 if there are none.
     pub(super) index: u64,
 }
 
-/// Reads the authorities from the state, and replaces them there.
+/// Reads and replaces the CAs in the metadata.
 #[derive(Clone)]
 pub(super) struct Keyring {
     pub(super) agreed: AgreedState,
@@ -64,7 +64,7 @@ impl Keyring {
         Ok(Sealer::new(&self.cluster, id, NAME))
     }
 
-    /// The authorities in `view`; an empty list if there are none.
+    /// Returns the CAs in `view`, which may be none.
     pub(super) fn read(&self, view: &View) -> Result<StoredAuthorities, WebhookCaError> {
         let sealer = self.sealer(view)?;
         let Some(row) = view.sealed(NAME)? else {
@@ -74,11 +74,11 @@ impl Keyring {
         Ok(StoredAuthorities { authorities, index: row.index })
     }
 
-    /// Replaces all authorities by a new one, also if they cannot be opened. Callers that trust only the old ones refuse the
-    /// webhook from then on. Returns the log entry, or `None` if another node was faster.
+    /// Replaces all CAs with a new one, even if they cannot be decrypted. Clients that trust only the old CAs then
+    /// reject the webhook. Returns the log index, or `None` after a concurrent change.
     ///
     /// # Errors
-    /// It cannot be agreed on.
+    /// Fails if the change cannot be committed.
     pub(super) async fn replace(
         &self,
         actor: &str,
@@ -88,8 +88,8 @@ impl Keyring {
         self.put(actor, &Authorities::default().with_another(now)?, base).await
     }
 
-    /// Puts `authorities` in the place of those from the log entry `base`. Returns the new log entry, or `None` if another
-    /// node has replaced them meanwhile.
+    /// Stores `authorities` if the current ones are from log index `base`. Returns the new log index, or `None`
+    /// after a concurrent change.
     pub(super) async fn put(
         &self,
         actor: &str,

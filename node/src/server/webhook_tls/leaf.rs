@@ -1,6 +1,6 @@
-//! A certificate for this node, signed by the cluster's authority for the webhook.
+//! This node's server certificate, issued by the cluster's webhook CA.
 //!
-//! It ends no later than the authority. Its key is new each time, and only in memory.
+//! It expires no later than the CA. Each certificate has a new key, which is kept only in memory.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,13 +15,13 @@ use super::authority::{Authority, AuthorityError, BACKDATE};
 /// How long a certificate is valid. It is renewed after two thirds of this.
 pub(super) const VALIDITY: Duration = Duration::days(90);
 
-/// No certificate can be made.
+/// An error in issuing a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum LeafError {
     /// The authority cannot sign.
     #[error(transparent)]
     Authority(#[from] AuthorityError),
-    /// A name does not fit into a certificate.
+    /// A name is not valid in a certificate.
     #[error("issue the webhook certificate: {0}")]
     Make(#[from] rcgen::Error),
     /// The key cannot be used for TLS.
@@ -29,12 +29,12 @@ pub enum LeafError {
     Tls(#[from] rustls::Error),
 }
 
-/// The names by which callers reach this node.
+/// The names by which clients reach this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Names(BTreeSet<String>);
 
 impl Names {
-    /// Those of `given` that fit into a certificate, without their ports.
+    /// Strips ports from `given`, and keeps the names that are valid in a certificate.
     pub(super) fn of(given: impl IntoIterator<Item = String>) -> Names {
         let name = |text: String| match text.rsplit_once(':') {
             Some((host, port)) if port.parse::<u16>().is_ok() && !host.contains(':') => host.to_owned(),
@@ -54,16 +54,14 @@ pub(super) struct Leaf {
     pub(super) certified: Arc<CertifiedKey>,
     names: Names,
     signed_by: CertificateDer<'static>,
-    /// From when it is valid.
     from: OffsetDateTime,
     /// When it has to be renewed.
     renew_at: OffsetDateTime,
-    /// Until when it is valid.
     pub(super) to: OffsetDateTime,
 }
 
 impl Leaf {
-    /// Makes a certificate for `names` that `authority` signs.
+    /// Issues a certificate for `names`, signed by `authority`.
     pub(super) fn mint(names: &Names, authority: &Authority, now: OffsetDateTime) -> Result<Leaf, LeafError> {
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         // IP addresses are recognized, and all others become DNS names.
@@ -93,7 +91,7 @@ impl Leaf {
         &self.names.0
     }
 
-    /// Whether a new one is needed. That is also so if this one was made while the clock was ahead.
+    /// Returns whether the certificate must be renewed, including if it was issued while the clock was ahead.
     pub(super) fn is_due(&self, names: &Names, authority: &Authority, now: OffsetDateTime) -> bool {
         now >= self.renew_at
             || now < self.from

@@ -1,4 +1,4 @@
-//! The certificate that this node presents to callers of the webhook, as it is at each moment.
+//! The certificate that this node currently presents to webhook clients.
 
 use std::fmt;
 use std::sync::Arc;
@@ -24,24 +24,24 @@ pub(super) struct ServedCertificate(Arc<Inner>);
 #[derive(Debug, Default)]
 struct Inner {
     leaf: ArcSwapOption<Leaf>,
-    /// When the authority ends that signed the certificate.
+    /// The expiry of the issuing CA, in Unix seconds.
     authority_ends: AtomicI64,
     looked: AtomicBool,
 }
 
 impl ServedCertificate {
-    /// The present certificate.
+    /// Returns the current certificate.
     pub(super) fn leaf(&self) -> Option<Arc<Leaf>> {
         self.0.leaf.load_full()
     }
 
-    /// From now on `leaf` is presented, whose authority ends at `authority_ends`.
+    /// Starts to serve `leaf`, whose CA expires at `authority_ends`.
     pub(super) fn replace(&self, leaf: Leaf, authority_ends: OffsetDateTime) {
         self.0.authority_ends.store(authority_ends.unix_timestamp(), Ordering::Relaxed);
         self.0.leaf.store(Some(Arc::new(leaf)));
     }
 
-    /// Whether the first attempt to get a certificate is over, successful or not.
+    /// Returns whether the first attempt to obtain a certificate has finished, successfully or not.
     pub(super) fn has_looked(&self) -> bool {
         self.0.looked.load(Ordering::Relaxed)
     }
@@ -50,7 +50,7 @@ impl ServedCertificate {
         self.0.looked.store(true, Ordering::Relaxed);
     }
 
-    /// Registers the metrics of when the certificate and its authority end.
+    /// Registers the expiry metrics of the certificate and its CA.
     pub(super) fn register(&self, registry: &mut Registry) {
         registry.register_collector(Box::new(self.clone()));
     }

@@ -1,4 +1,4 @@
-//! The certificates that callers of the webhook must trust, for administrators.
+//! Provides the webhook's CA bundle to the admin API.
 
 use std::sync::Arc;
 
@@ -20,32 +20,32 @@ use crate::cluster::directory::ClusterDir;
 use crate::tls::files::CertificateFiles;
 use crate::watch;
 
-/// The certificates that callers must trust.
+/// The CA certificates that webhook clients must trust.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bundle {
-    /// All of them.
+    /// All certificates in PEM format.
     pub pem: String,
-    /// The name of each, and from when to when it is valid, in seconds since 1970.
+    /// The subject of each certificate, and the start and end of its validity in Unix seconds.
     pub certificates: Vec<(String, i64, i64)>,
     /// Whether they come from the files that `webhook.tls` names.
     pub files: bool,
 }
 
-/// There is no bundle, or it cannot be replaced.
+/// An error in reading or replacing the CA bundle.
 #[derive(Debug, thiserror::Error)]
 pub enum TrustError {
-    /// No node has had a webhook so far.
+    /// The webhook is not enabled.
     #[error("the webhook is disabled: set webhook.listen on the nodes")]
     NoWebhook,
-    /// The authority is being made.
+    /// The CA has not been created yet.
     #[error("the webhook CA has not been created yet: try again shortly")]
     NotYet,
-    /// The certificate comes from files, which do not hold its CA.
+    /// The certificate comes from files that do not contain its CA.
     #[error(
         "the webhook uses the certificate in webhook.tls.cert, {0}: put the CA that signed it into caBundle"
     )]
     Files(String),
-    /// Somebody else replaced it at the same time.
+    /// The CA was replaced concurrently.
     #[error("another CA was created concurrently: print it with `trow webhook ca`")]
     Outrun,
     /// The cluster's own authority cannot be used.
@@ -53,17 +53,18 @@ pub enum TrustError {
     Authority(#[from] WebhookCaError),
 }
 
-/// Gives the bundle, and replaces the authority.
+/// Reads the CA bundle and replaces the CA.
 #[derive(Clone)]
 pub struct Trust {
     keyring: Keyring,
-    /// Whether this node has a webhook.
+    /// Whether the webhook is enabled on this node.
     listens: bool,
     tls: Option<CertificateFiles>,
 }
 
 impl Trust {
-    /// `listens` says whether this node has a webhook, and `tls` names its files, if it does not use the cluster's authority.
+    /// Creates the handle. `listens` is whether the webhook is enabled, and `tls` names its certificate files if
+    /// it does not use the cluster's CA.
     pub fn new(
         agreed: AgreedState,
         cluster: Arc<ClusterDir>,
@@ -73,10 +74,10 @@ impl Trust {
         Trust { keyring: Keyring { agreed, cluster }, listens, tls }
     }
 
-    /// The certificates that callers must trust now, by the state in `view`.
+    /// Returns the current CA bundle according to `view`.
     ///
     /// # Errors
-    /// There are none, or this node does not have them.
+    /// Fails if there is no CA, or this node cannot load it.
     pub fn bundle(&self, view: &View) -> Result<Bundle, TrustError> {
         if let Some(tls) = self.tls.as_ref().filter(|_| self.listens) {
             return of_files(tls);
@@ -92,10 +93,10 @@ impl Trust {
         }
     }
 
-    /// Replaces all authorities by a new one, on behalf of `actor`. Returns the log entry.
+    /// Replaces all CAs with a new one on behalf of `actor`. Returns the log index.
     ///
     /// # Errors
-    /// The webhook does not use the cluster's authority, or nothing can be agreed on.
+    /// Fails if the webhook does not use the cluster's CA, or the change cannot be committed.
     pub async fn replace(&self, actor: &str) -> Result<u64, TrustError> {
         match (&self.tls, self.listens) {
             (Some(tls), true) => Err(TrustError::Files(tls.cert.display().to_string())),
@@ -107,8 +108,8 @@ impl Trust {
     }
 }
 
-/// The bundle for a certificate from files. Its CA is known if it follows the certificate in the file, or if the certificate
-/// signs itself.
+/// Returns the bundle for a certificate file. The CA is known if it is last in the chain, or the certificate
+/// is self-signed.
 pub(super) fn of_files(tls: &CertificateFiles) -> Result<Bundle, TrustError> {
     let unknown = || TrustError::Files(tls.cert.display().to_string());
     let bytes = watch::read(&tls.cert).map_err(|_| unknown())?;

@@ -1,4 +1,4 @@
-//! Warns before a certificate expires, and shows when it does in the metrics.
+//! Warns before a certificate expires, and exports its expiry time as a metric.
 
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -12,12 +12,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::tls::files::CertificateOf;
 
-/// How many seconds before its end the warnings begin.
+/// How long before expiry the warnings start, in seconds.
 const SOON: i64 = 14 * 24 * 3600;
 /// How often the warning is repeated.
 const REMIND: Duration = Duration::from_secs(24 * 3600);
 
-/// From when to when a certificate is valid, in seconds since 1970.
+/// A certificate's validity period, in seconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Expiry {
     from: i64,
@@ -25,14 +25,14 @@ pub(super) struct Expiry {
 }
 
 impl Expiry {
-    /// Reads a certificate in DER.
+    /// Parses the validity of a DER certificate.
     pub(super) fn of(certificate: &[u8]) -> Option<Self> {
         let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
         let validity = parsed.validity();
         Some(Expiry { from: validity.not_before.timestamp(), to: validity.not_after.timestamp() })
     }
 
-    /// What is wrong at `now`, if anything is.
+    /// Returns the problem with the certificate's validity at `now`, if any.
     fn problem(self, now: i64) -> Option<&'static str> {
         match self {
             Expiry { to, .. } if to <= now => Some("has expired"),
@@ -42,7 +42,7 @@ impl Expiry {
         }
     }
 
-    /// Logs what is wrong now.
+    /// Logs a warning if the certificate has expired, expires soon or is not valid yet.
     pub(super) fn warn(self, of: CertificateOf) {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         if let Some(problem) = self.problem(i64::try_from(now.as_secs()).unwrap_or(i64::MAX)) {
@@ -60,7 +60,7 @@ impl fmt::Display for Expiry {
     }
 }
 
-/// Warns now and once a day until `closing`.
+/// Checks the validity now and once a day, until `closing` is cancelled.
 pub(super) async fn remind(closing: CancellationToken, of: CertificateOf, expiry: impl Fn() -> Expiry) {
     loop {
         expiry().warn(of);
@@ -71,7 +71,7 @@ pub(super) async fn remind(closing: CancellationToken, of: CertificateOf, expiry
     }
 }
 
-/// The metric of when the webhook's certificate expires.
+/// The name of the metric with the webhook certificate's expiry time.
 pub const WEBHOOK_EXPIRY: &str = "trow_webhook_certificate_expiry_timestamp_seconds";
 
 /// Registers `trow_tls_certificate_expiry_timestamp_seconds`, or [`WEBHOOK_EXPIRY`].

@@ -1,27 +1,27 @@
-//! The error that nodes answer each other with, and its HTTP statuses.
+//! The error that nodes return to each other, and its HTTP status codes.
 
 use serde::{Deserialize, Serialize};
 
-/// Why a node did not do what it was asked. It is the body of every reply that is not 2xx.
+/// The reason why a node failed a request. It is the body of every non-2xx response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[serde(tag = "fault", rename_all = "snake_case")]
 pub enum Fault {
-    /// There is no such session, or no longer; or no such blob.
+    /// The session or blob does not exist.
     #[error("not found on the node")]
     Unknown,
-    /// The session has another home by now, or the ticket is from before the last takeover.
+    /// The session has a new coordinator, or the ticket predates the last takeover.
     #[error("another node has taken over the upload (term {term})")]
     Stale {
         /// The session's term.
         term: u64,
     },
-    /// The body does not begin where the content ends.
+    /// The body does not start at the current end of the upload.
     #[error("the upload continues at offset {have}")]
     OutOfOrder {
-        /// Bytes that are there.
+        /// The number of bytes received so far.
         have: u64,
     },
-    /// The content is not what the digest names.
+    /// The content does not match the digest.
     #[error("the content does not match the digest")]
     DigestMismatch,
     /// The disk is full.
@@ -30,55 +30,55 @@ pub enum Fault {
     /// Too many sessions or staged bytes.
     #[error("too many uploads on this node")]
     TooMany,
-    /// The sender of the body broke off; what arrived is kept.
+    /// The sender interrupted the body. The data received so far is kept.
     #[error("the body was interrupted: {why}")]
     BrokeOff {
-        /// For the log.
+        /// The cause, for logging.
         why: String,
     },
-    /// An upstream did not give what was asked for, or was not asked.
+    /// The upstream did not provide the content, or was not contacted.
     #[error("{why}")]
     Upstream {
-        /// Which of these.
+        /// The kind of failure.
         said: UpstreamSaid,
-        /// For the client.
+        /// The message for the client.
         why: String,
-        /// When to ask again, in ms.
+        /// The delay before a retry, in milliseconds.
         retry: u64,
     },
-    /// The node cannot do it now; trying again may help.
+    /// A temporary failure. A retry may succeed.
     #[error("{why}")]
     Unavailable {
-        /// For the log.
+        /// The cause, for logging.
         why: String,
     },
 }
 
-/// Why nothing came from an upstream.
+/// The reason why an upstream provided no content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UpstreamSaid {
-    /// It does not have it.
+    /// The upstream does not have the content.
     NotFound,
-    /// `upstream.offline` is set, so that no upstream is asked.
+    /// `upstream.offline` is set, so no upstream is contacted.
     Offline,
-    /// The settings forbid to ask it.
+    /// The configuration does not allow this upstream.
     Denied,
-    /// It does not answer now.
+    /// The upstream is unavailable.
     Unavailable,
-    /// It sent something else than was asked for.
+    /// The upstream returned something other than the requested content.
     Bad,
-    /// It is fetched with credentials, and the asker did not say that it knows of that.
+    /// The repository is fetched with credentials, and the request did not set `for_user`.
     LoginNeeded,
 }
 
 impl Fault {
-    /// [`Fault::Unavailable`] for this reason.
+    /// Creates a [`Fault::Unavailable`] with this reason.
     pub fn unavailable(why: impl std::fmt::Display) -> Fault {
         Fault::Unavailable { why: why.to_string() }
     }
 
-    /// The status of the reply.
+    /// Returns the HTTP status of the response.
     pub fn status(&self) -> http::StatusCode {
         use http::StatusCode;
         match self {
@@ -88,7 +88,7 @@ impl Fault {
             Fault::DigestMismatch | Fault::BrokeOff { .. } => StatusCode::BAD_REQUEST,
             Fault::NoSpace => StatusCode::INSUFFICIENT_STORAGE,
             Fault::TooMany => StatusCode::TOO_MANY_REQUESTS,
-            // Never 404, which says that a path or what it names is not there.
+            // Never 404, which means that the path or the resource does not exist on the peer.
             Fault::Upstream { .. } => StatusCode::BAD_GATEWAY,
             Fault::Unavailable { .. } => StatusCode::SERVICE_UNAVAILABLE,
         }

@@ -1,6 +1,6 @@
-//! The forms of questions and answers about manifests, lists and blobs of upstream registries.
+//! Requests and responses about the manifests, lists and blobs of upstream registries.
 //!
-//! A manifest or a list travels as one line of JSON that describes it, with its bytes behind.
+//! A manifest or list is sent as one line of JSON that describes it, followed by its content.
 
 use std::collections::BTreeSet;
 
@@ -10,32 +10,32 @@ use serde::{Deserialize, Serialize};
 use trow_raft_types::limits::MANIFEST_MAX;
 use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
-/// The registries that a node ever had credentials for, as it tells the others.
+/// The registries that a node has ever had credentials for, as reported to its peers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownLogins {
     /// Whether the node knows the whole history.
     pub is_known: bool,
-    /// Each a registry or a path below one, with or without wildcards.
+    /// Registries or paths within them, possibly with wildcards.
     pub places: BTreeSet<String>,
 }
 
-/// The longest line before a manifest's or a list's bytes.
+/// The maximum length of the JSON line that precedes a manifest or list.
 const LINE_MAX: usize = 64 << 10;
-/// The largest reply with a manifest or a list, in bytes.
+/// The maximum size of a response with a manifest or list, in bytes.
 pub const PULLED_MAX: usize = LINE_MAX + MANIFEST_MAX;
 
-/// `POST /cache/manifest`: ask the upstream for a manifest.
+/// `POST /cache/manifest`: fetches a manifest from the upstream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AskManifest {
-    /// The repository, as it is named here.
+    /// The repository's local name.
     pub repo: RepoName,
     /// Its tag or digest.
     pub reference: TagOrDigest,
-    /// Only what it is, without its bytes.
+    /// Return only the description, without the content.
     pub head: bool,
-    /// The asker has the bytes of the manifest with this digest.
+    /// The digest of a manifest whose content the sender already has.
     pub have: Option<Digest>,
-    /// The asker knows that the repository is for known users only. An older build does not say so.
+    /// The sender knows that the repository requires authentication. Earlier versions omit this.
     #[serde(default)]
     pub for_user: bool,
 }
@@ -68,31 +68,31 @@ impl From<TagOrDigest> for Reference {
     }
 }
 
-/// What a node found out about a manifest.
+/// The description of a manifest in a response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManifestAnswer {
     /// The manifest's digest.
     pub digest: Digest,
-    /// As the upstream sent it.
+    /// The media type that the upstream sent.
     pub media_type: String,
-    /// In bytes.
+    /// The size in bytes.
     pub size: u64,
     /// The log index of the entry that recorded it, or that was applied.
     pub index: u64,
-    /// Why it may be old, if so.
+    /// The reason why the manifest may be stale, if any.
     pub stale: Option<String>,
-    /// Its bytes follow.
+    /// Whether the content follows.
     pub follows: bool,
 }
 
 impl ManifestAnswer {
-    /// As the body of a reply.
+    /// Encodes the description and `bytes` as a response body.
     pub fn write(&self, bytes: &[u8]) -> Vec<u8> {
         with_line(self, bytes)
     }
 
-    /// Reads the body of a reply; `None` when it is not as [`ManifestAnswer::write`] makes it. The caller must
-    /// verify the digest.
+    /// Decodes a body written by [`ManifestResponse::write`], or returns `None` if it is malformed. The caller
+    /// must verify the digest.
     pub fn read(body: &Bytes) -> Option<(ManifestAnswer, Bytes)> {
         let (told, bytes): (ManifestAnswer, Bytes) = line_of(body)?;
         let whole = if told.follows { bytes.len() as u64 == told.size } else { bytes.is_empty() };
@@ -101,7 +101,7 @@ impl ManifestAnswer {
 }
 
 fn with_line(line: &impl Serialize, bytes: &[u8]) -> Vec<u8> {
-    // Our own types of strings and numbers always serialise, and without a line break.
+    // These types contain only strings and numbers, so they always serialize, and to a single line.
     let mut body = serde_json::to_vec(line).unwrap_or_default();
     body.push(b'\n');
     body.extend_from_slice(bytes);
@@ -113,14 +113,14 @@ fn line_of<T: DeserializeOwned>(body: &Bytes) -> Option<(T, Bytes)> {
     Some((serde_json::from_slice(&body[..end]).ok()?, body.slice(end + 1..)))
 }
 
-/// `POST /cache/list`: ask the upstream for a list.
+/// `POST /cache/list`: fetches a list from the upstream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AskList {
-    /// The repository, as it is named here.
+    /// The repository's local name.
     pub repo: RepoName,
-    /// Which list.
+    /// The requested list.
     pub list: List,
-    /// The asker knows that the repository is for known users only. An older build does not say so.
+    /// The sender knows that the repository requires authentication. Earlier versions omit this.
     #[serde(default)]
     pub for_user: bool,
 }
@@ -131,30 +131,30 @@ pub struct AskList {
 pub enum List {
     /// Its tags.
     Tags {
-        /// At most so many.
+        /// The maximum number of tags.
         n: Option<usize>,
-        /// Those after this one.
+        /// The tag after which the page starts.
         last: Option<String>,
     },
-    /// What refers to a manifest.
+    /// The referrers of a manifest.
     Referrers {
-        /// Which manifest.
+        /// The digest of the manifest.
         subject: Digest,
-        /// Of this type alone.
+        /// The artifact type to filter by.
         artifact_type: Option<String>,
     },
-    /// The same, continued where an earlier answer ended. An older build does not know this question.
+    /// A further page of referrers. Earlier versions do not support this request.
     ReferrersFrom {
-        /// Which manifest.
+        /// The digest of the manifest.
         subject: Digest,
-        /// Of this type alone.
+        /// The artifact type to filter by.
         artifact_type: Option<String>,
-        /// `next` of that answer.
+        /// The `next` value of the previous response.
         last: String,
     },
 }
 
-/// What a node found out about a list.
+/// The description of a list in a response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListAnswer {
     /// Its length in bytes.
@@ -163,58 +163,58 @@ pub struct ListAnswer {
     pub next: Option<String>,
     /// The upstream applied the filter itself.
     pub filtered: bool,
-    /// Why it may be old or incomplete, if so.
+    /// The reason why the list may be stale or incomplete, if any.
     pub stale: Option<String>,
 }
 
 impl ListAnswer {
-    /// As the body of a reply.
+    /// Encodes the description and `json` as a response body.
     pub fn write(&self, json: &[u8]) -> Vec<u8> {
         with_line(self, json)
     }
 
-    /// Reads the body of a reply; `None` when it is not as [`ListAnswer::write`] makes it.
+    /// Decodes a body written by [`ListResponse::write`], or returns `None` if it is malformed.
     pub fn read(body: &Bytes) -> Option<(ListAnswer, Bytes)> {
         line_of(body).filter(|(told, json): &(ListAnswer, Bytes)| json.len() as u64 == told.size)
     }
 }
 
-/// `POST /cache/lists`: does a manifest of the repository that the node served lately list the blob?
+/// `POST /cache/lists`: asks whether a manifest of the repository that the node served recently lists the blob.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AskListedSize {
-    /// The repository, as it is named here.
+    /// The repository's local name.
     pub repo: RepoName,
-    /// Which blob.
+    /// The blob's digest.
     pub blob: Digest,
-    /// The asker knows that the repository is for known users only. An older build does not say so.
+    /// The sender knows that the repository requires authentication. Earlier versions omit this.
     #[serde(default)]
     pub for_user: bool,
 }
 
-/// The answer.
+/// The response to a [`ListedSizeRequest`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedSizeAnswer {
-    /// The size that it says, in bytes.
+    /// The size that the manifest lists, in bytes.
     pub size: Option<u64>,
 }
 
-/// `POST /cache/has`: which of these blobs are on the node's disk, cached ones included?
+/// `POST /cache/has`: asks which of these blobs are on the node's disk, including cached ones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AskHas {
     /// At most [`super::CONFIRM_MAX`].
     pub digests: Vec<Digest>,
-    /// Count only blobs that may be given to readers of this upstream's repository. Without it all count.
+    /// If set, only blobs that may be served to readers of this upstream repository count.
     #[serde(default)]
     pub repo: Option<RepoName>,
-    /// The asker knows that the repository is for known users only. An older build does not say so.
+    /// The sender knows that the repository requires authentication. Earlier versions omit this.
     #[serde(default)]
     pub for_user: bool,
 }
 
-/// The answer, in the same order.
+/// The response to a [`HasRequest`], in the order of its digests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Has {
-    /// Without a promise that they stay.
+    /// Whether each blob is present. The node does not promise to keep it.
     pub has: Vec<bool>,
 }
 

@@ -14,11 +14,11 @@ pub(super) struct Rows {
 
 pub(super) struct Row {
     pub(super) size: u64,
-    /// When it was last read, in ms since 1970.
+    /// The last access time, in milliseconds since the Unix epoch.
     pub(super) accessed: u64,
-    /// What the index on disk says about that.
+    /// The access time in the index on disk.
     pub(super) indexed: u64,
-    /// The upstream's repository that the bytes came from, if that is known.
+    /// The upstream repository that the blob came from, if known.
     pub(super) origin: Option<RepoName>,
 }
 
@@ -29,7 +29,7 @@ impl Rows {
         self.bytes = self.bytes - before + size;
     }
 
-    /// True if it was there.
+    /// Removes a row and returns whether it existed.
     pub(super) fn remove(&mut self, digest: &Digest) -> bool {
         let Some(row) = self.rows.remove(digest) else { return false };
         self.bytes -= row.size;
@@ -44,7 +44,7 @@ impl Rows {
         self.rows.get_mut(digest)
     }
 
-    /// Notes an access. True if the index is out of date by at least `delay` and should be updated.
+    /// Records an access. Returns whether the index is stale by at least `delay` and should be updated.
     pub(super) fn touch(&mut self, digest: &Digest, now: u64, delay: u64) -> bool {
         let Some(row) = self.rows.get_mut(digest) else { return false };
         row.accessed = row.accessed.max(now);
@@ -85,7 +85,7 @@ impl Rows {
     }
 
     pub(super) fn oldest(&self, count: usize, filter: impl Fn(&CachedBlob) -> bool) -> Vec<CachedBlob> {
-        // The newest of the oldest so far is on top. So the heap never has more than `count` entries and one.
+        // A max-heap of the oldest blobs so far, so it never exceeds `count + 1` entries.
         let mut heap: BinaryHeap<(u64, Digest, u64)> = BinaryHeap::new();
         for (digest, row) in &self.rows {
             if heap.len() == count && heap.peek().is_none_or(|(newest, ..)| *newest <= row.accessed) {

@@ -1,4 +1,4 @@
-//! The file of a blob that is still arriving.
+//! The temporary file of a staged blob.
 
 use std::fs::{self, File};
 use std::io::{self, IoSlice, Write as _};
@@ -11,11 +11,11 @@ use bytes::Bytes;
 use crate::blobs::store::blocking;
 use crate::blobs::store::error::StoreError;
 
-/// Removes the file when it is dropped, unless it was renamed.
+/// A staged file, which is deleted on drop unless it was renamed.
 pub(super) struct StagedFile {
     pub(super) path: PathBuf,
-    /// Open from the first byte to the last fsync. If the kernel fails to write bytes back in between, only who had the
-    /// file open then gets the error.
+    /// Kept open from the first write to the last fsync, because the kernel reports a write-back error only to
+    /// descriptors that were open at the time.
     pub(super) file: Arc<File>,
 }
 
@@ -30,13 +30,13 @@ impl StagedFile {
         StagedReader { file: Arc::clone(&self.file), path: self.path.clone() }
     }
 
-    /// Says that the file has another name now, so that there is nothing to remove.
+    /// Marks the file as renamed, so that it is not deleted on drop.
     pub(super) fn was_renamed(mut self) {
         self.path = PathBuf::new();
     }
 }
 
-/// Appends all `pieces` in as few calls as can be. Blocks.
+/// Appends all `pieces` with as few system calls as possible. Blocks.
 pub(super) fn append(mut file: &File, pieces: &[Bytes]) -> io::Result<()> {
     let mut slices: Vec<IoSlice<'_>> = pieces.iter().map(|bytes| IoSlice::new(bytes)).collect();
     let mut left = &mut slices[..];
@@ -57,7 +57,7 @@ impl Drop for StagedFile {
         if path.as_os_str().is_empty() {
             return;
         }
-        // Removing a large file takes a while, so it is not done on this thread if there is a runtime.
+        // Deleting a large file is slow, so use a blocking thread if there is a runtime.
         match tokio::runtime::Handle::try_current() {
             Ok(runtime) => drop(runtime.spawn_blocking(move || fs::remove_file(path))),
             Err(_) => drop(fs::remove_file(path)),
@@ -65,7 +65,7 @@ impl Drop for StagedFile {
     }
 }
 
-/// Reads a staged file while more is written to it, and also after the blob was held or dropped.
+/// Reads a staged file while it is being written, and also after the blob was persisted or dropped.
 #[derive(Clone)]
 pub struct StagedReader {
     file: Arc<File>,
@@ -73,7 +73,7 @@ pub struct StagedReader {
 }
 
 impl StagedReader {
-    /// The `len` bytes at `offset`. They must be in the file already, see [`Staged::written`](super::Staged::written).
+    /// Reads `len` bytes at `offset`. They must already be written, see [`Staged::written`](super::Staged::written).
     ///
     /// # Errors
     /// The file cannot be read.

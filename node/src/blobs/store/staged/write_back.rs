@@ -1,6 +1,6 @@
-//! Syncs a large file while more of it arrives, so that the disk works meanwhile and the last fsync has little left to do.
+//! Syncs a large file in the background while it is being written, so that the final fsync is short.
 //!
-//! What is on the disk then leaves the kernel's memory, see [`page_cache`].
+//! Synced data is then evicted from the page cache. See [`page_cache`].
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use super::file::StagedFile;
 use crate::blobs::store::blocking::joined;
 use crate::blobs::store::{page_cache, sync};
 
-/// A sync begins when so many bytes were written since the one before began.
+/// The number of bytes written between the starts of two syncs.
 const EVERY: u64 = 16 << 20;
 
 /// The syncs of one file, one at a time.
@@ -21,7 +21,7 @@ pub(super) struct WriteBack {
 }
 
 impl WriteBack {
-    /// Hears that `file` has `written` bytes now. They stay in memory if it `is_read`.
+    /// Records that `file` now has `written` bytes. They stay in the page cache if `is_read`.
     pub(super) fn wrote(&mut self, file: &StagedFile, written: u64, is_read: bool) {
         if written - self.begun_at >= EVERY && self.under_way.as_ref().is_none_or(JoinHandle::is_finished) {
             let (path, file) = (file.path.clone(), Arc::clone(&file.file));
@@ -36,7 +36,7 @@ impl WriteBack {
         }
     }
 
-    /// To be awaited before the last fsync. The kernel reports an error to one fsync only, which may be the one under way.
+    /// Waits for the background sync. Call it before the final fsync: the kernel reports an error to only one fsync.
     pub(super) async fn finish(&mut self) {
         if let Some(mut under_way) = self.under_way.take() {
             joined(&mut under_way).await;

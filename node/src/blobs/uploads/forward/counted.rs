@@ -1,4 +1,4 @@
-//! Counts what of a body was passed on to an upload's home.
+//! Counts the bytes of a body that were forwarded to the coordinator.
 
 use std::io;
 use std::pin::Pin;
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use trow_api_oci::ByteStream;
 
-/// How much of a body was passed on, and how it ended.
+/// The number of forwarded bytes of a body, and how the body ended.
 #[derive(Default)]
 pub struct BodyCount {
     bytes: AtomicU64,
@@ -19,26 +19,26 @@ pub struct BodyCount {
 }
 
 impl BodyCount {
-    /// Bytes that were passed on.
+    /// Returns the number of forwarded bytes.
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Acquire)
     }
 
-    /// Whether that was the whole body.
+    /// Returns whether the whole body was forwarded.
     pub fn is_complete(&self) -> bool {
         self.complete.load(Ordering::Acquire)
     }
 
-    /// Takes the error that the client's body broke off with.
+    /// Takes the error that interrupted the client's body.
     pub fn take_error(&self) -> Option<io::Error> {
         self.error.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 }
 
-/// The same body, and the count of what is read from it.
+/// Wraps `body`, and returns it with the count of the bytes read from it.
 pub fn counted(body: ByteStream) -> (ByteStream, Arc<BodyCount>) {
     let count = Arc::new(BodyCount::default());
-    // A body that is known to be empty may never be read, so that its end is not seen below.
+    // A body that is known to be empty may never be polled, so its end would not be observed.
     count.complete.store(body.size_hint().1 == Some(0), Ordering::Release);
     (Box::pin(Counted { body, count: count.clone() }), count)
 }

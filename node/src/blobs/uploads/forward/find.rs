@@ -1,7 +1,7 @@
-//! Finds the home of an upload.
+//! Finds the coordinator of an upload.
 //!
-//! The ticket's home is asked first. Its mirrors are asked only when it does not answer, or has lost the
-//! session in a restart; the one that has every byte takes the session over then.
+//! The ticket's coordinator is tried first. Its replicas are tried only if it is unresponsive or lost the
+//! session in a restart. A replica that has all the data then takes over.
 
 use tracing::info;
 use trow_raft_types::{NodeId, RepoName};
@@ -12,10 +12,10 @@ use crate::blobs::peers::PeerError;
 use crate::blobs::peers::wire::Fault;
 use crate::blobs::uploads::ticket::Ticket;
 
-/// The upload's home, which a mirror becomes if need be.
+/// Finds the upload's coordinator, promoting a replica if necessary.
 ///
-/// `closing` is said for the last request of an upload, which may come with a ticket from before a takeover.
-/// A home that says it is none any more is not the last one to be asked then.
+/// `closing` marks the final request of an upload, whose ticket may predate a takeover. The search then
+/// continues past a node that reports that it is no longer the coordinator.
 pub async fn find(
     homes: &HomeClient,
     repo: &RepoName,
@@ -25,8 +25,8 @@ pub async fn find(
     ask(homes, repo, ticket, closing, Some(ticket.home), None).await
 }
 
-/// As [`find`], after the ticket's home failed a request with `fault`: it is not asked once more, which would
-/// take as long again.
+/// Like [`find`], after the ticket's coordinator failed a request with `fault`. That node is skipped, to avoid
+/// a second timeout.
 pub async fn find_without_home(
     homes: &HomeClient,
     repo: &RepoName,
@@ -37,7 +37,7 @@ pub async fn find_without_home(
     ask(homes, repo, ticket, closing, None, Some(fault)).await
 }
 
-/// Asks `home`, then the ticket's mirrors. `failed` is the answer when nobody has the session.
+/// Tries `home`, then the ticket's replicas. Returns `failed` if none has the session.
 async fn ask(
     homes: &HomeClient,
     repo: &RepoName,

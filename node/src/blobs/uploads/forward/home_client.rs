@@ -1,4 +1,4 @@
-//! Requests to an upload's home, which is this node or another one.
+//! Requests to an upload's coordinator, which may be this node or a peer.
 
 use std::sync::Arc;
 
@@ -15,21 +15,21 @@ use crate::blobs::uploads::issuer::TicketIssuer;
 use crate::blobs::uploads::request::Upload;
 use crate::blobs::uploads::ticket::Ticket;
 
-/// The home of an upload, and what it said of it.
+/// An upload's coordinator and the status that it reported.
 pub struct Place {
-    /// The node that is the home now.
+    /// The current coordinator.
     pub home: NodeId,
-    /// How far the upload is there, and the ticket to go on with.
+    /// The upload's length and the ticket for the next request.
     pub claimed: Claimed,
 }
 
-/// Asks homes.
+/// The client for upload coordinators.
 pub struct HomeClient {
     /// This node.
     pub me: NodeId,
-    /// Its own side as a home.
+    /// This node's coordinator role.
     pub here: Arc<Home>,
-    /// Knows of what it is the home.
+    /// Handles claims on this node.
     pub hand_over: Arc<HandOver>,
     /// The other nodes.
     pub peers: PeerBlobs,
@@ -38,10 +38,10 @@ pub struct HomeClient {
 }
 
 impl HomeClient {
-    /// Begins an upload with `node` as its home.
+    /// Starts an upload with `node` as its coordinator.
     ///
     /// # Errors
-    /// It cannot, or did not answer.
+    /// The node cannot start the upload, or did not respond.
     pub async fn begin(
         &self,
         node: NodeId,
@@ -56,10 +56,10 @@ impl HomeClient {
         self.peers.ask(node, QUICK * 2, request, Body::empty()).await
     }
 
-    /// Asks `node` whether it is the upload's home, or tells it to become so.
+    /// Checks that `node` is the upload's coordinator, or asks it to take over.
     ///
     /// # Errors
-    /// It is not, or did not answer.
+    /// The node is not the coordinator, or did not respond.
     pub async fn claim(
         &self,
         node: NodeId,
@@ -77,10 +77,10 @@ impl HomeClient {
         self.peers.ask(node, if takeover { LONG } else { QUICK }, request, Body::empty()).await
     }
 
-    /// Appends `body`, which begins at `at`.
+    /// Appends `body` at offset `at`.
     ///
     /// # Errors
-    /// The home did not take all of it, or did not answer.
+    /// The coordinator did not accept all of it, or did not respond.
     pub async fn append(
         &self,
         repo: &RepoName,
@@ -97,10 +97,10 @@ impl HomeClient {
         self.peers.ask(place.home, LONG, request, body_of(body)).await
     }
 
-    /// Appends the rest, and makes the home and its mirrors hold the whole.
+    /// Appends the rest, and has the coordinator and its replicas persist the blob.
     ///
     /// # Errors
-    /// The home does not hold it, or did not answer.
+    /// The coordinator did not persist the blob, or did not respond.
     pub async fn finish(
         &self,
         repo: &RepoName,
@@ -118,10 +118,10 @@ impl HomeClient {
         self.peers.ask(place.home, LONG, request, body_of(body)).await
     }
 
-    /// Makes the home bring its mirrors level and say how far they all are.
+    /// Has the coordinator sync its replicas, and returns their common progress.
     ///
     /// # Errors
-    /// They are not, or it did not answer.
+    /// The replicas cannot be synced, or the coordinator did not respond.
     pub async fn progress(&self, repo: &RepoName, place: &Place) -> Result<Claimed, PeerError> {
         if place.home == self.me {
             let ticket = self.issuer.read_claimed(repo, &place.claimed)?;
@@ -131,10 +131,10 @@ impl HomeClient {
         self.peers.ask(place.home, LONG, request, Body::empty()).await
     }
 
-    /// Makes the home and its mirrors drop the upload.
+    /// Has the coordinator and its replicas discard the upload.
     ///
     /// # Errors
-    /// It did not answer.
+    /// The coordinator did not respond.
     pub async fn cancel(&self, repo: &RepoName, place: &Place) -> Result<(), PeerError> {
         if place.home == self.me {
             let ticket = self.issuer.read_claimed(repo, &place.claimed)?;

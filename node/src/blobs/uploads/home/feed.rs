@@ -1,4 +1,4 @@
-//! Bytes on their way to one mirror, while a body arrives.
+//! Streams a request body to one upload replica as it arrives.
 
 use std::io;
 
@@ -15,14 +15,14 @@ use crate::blobs::peers::{PeerBlobs, PeerError, body_of};
 use crate::blobs::uploads::mirror::client;
 use crate::blobs::uploads::request::Upload;
 
-/// Bytes sent on at once.
+/// The maximum size of one piece, in bytes.
 pub const PIECE: usize = 256 << 10;
-/// Pieces that may wait for one mirror: 1 MiB at most. Beyond that a slow mirror slows the sender down.
+/// The number of pieces queued per replica, at most 1 MiB. Beyond that, a slow replica applies backpressure.
 const IN_FLIGHT: usize = 4;
 
-/// One body on its way to one mirror.
+/// A body that is being streamed to one replica.
 pub struct Feed {
-    /// The mirror.
+    /// The replica.
     pub node: NodeId,
     peers: PeerBlobs,
     pieces: mpsc::Sender<io::Result<Bytes>>,
@@ -30,7 +30,7 @@ pub struct Feed {
 }
 
 impl Feed {
-    /// Begins to send at byte `at`.
+    /// Starts streaming at offset `at`.
     pub fn new(peers: &PeerBlobs, node: NodeId, repo: &RepoName, ticket: &str, at: u64) -> Feed {
         let (pieces, received) = mpsc::channel(IN_FLIGHT);
         let (caller, repo, ticket) = (peers.clone(), repo.clone(), ticket.to_owned());
@@ -41,15 +41,15 @@ impl Feed {
         Feed { node, peers: peers.clone(), pieces, reply }
     }
 
-    /// Sends one piece; `false` when the mirror takes no more.
+    /// Sends one piece. Returns `false` if the replica accepts no more data.
     pub async fn send(&self, piece: Bytes) -> bool {
         self.peers.pass(self.node, &self.pieces, Ok(piece)).await
     }
 
-    /// Ends the body; says how many bytes the mirror has.
+    /// Ends the body, and returns the number of bytes that the replica has.
     ///
     /// # Errors
-    /// What the mirror answered, or that it did not.
+    /// The replica returned an error or did not respond.
     pub async fn finish(self) -> Result<u64, Fault> {
         drop(self.pieces);
         match self.reply.await {
@@ -59,7 +59,7 @@ impl Feed {
         }
     }
 
-    /// Breaks the body off.
+    /// Aborts the body.
     pub fn abort(self) {
         self.reply.abort();
     }

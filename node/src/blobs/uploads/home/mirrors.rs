@@ -1,7 +1,7 @@
-//! The mirrors of the uploads whose home is this node.
+//! Manages the replicas of the uploads that this node coordinates.
 //!
-//! An upload has as many mirrors as the write quorum asks for beside the home. A node that joins or leaves
-//! the cluster does not count, be it a mirror or the home itself.
+//! An upload has enough replicas to form a write quorum with the coordinator. A joining or leaving node does not
+//! count, whether it is a replica or the coordinator.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,55 +24,54 @@ use crate::blobs::uploads::mirror::client::{self, Rest};
 use crate::blobs::uploads::request::Upload;
 use crate::blobs::uploads::sessions::{Content, Session, Sessions, State};
 
-/// Chooses mirrors and keeps them level with the home.
+/// Selects upload replicas and keeps them in sync with the coordinator.
 pub struct Mirrors {
     /// This node.
     pub me: NodeId,
-    /// What has the members.
+    /// The source of the member list.
     pub agreed: AgreedState,
     /// The other nodes.
     pub peers: PeerBlobs,
-    /// Makes the tickets by which mirrors know their home.
+    /// Issues the tickets that identify the coordinator to its replicas.
     pub issuer: TicketIssuer,
-    /// The uploads.
+    /// This node's upload sessions.
     pub sessions: Arc<Sessions>,
-    /// Says how long a mirror is waited for.
+    /// Decides how long to wait for a replica.
     pub slow: SlowMirrors,
-    /// Wrong rules, for tests.
+    /// The deliberate protocol violation that is enabled in a test build.
     pub planted: Planted,
 }
 
 impl Mirrors {
-    /// Brings every mirror level with the home, and replaces those that do not answer. After this the session
-    /// has as many as it needs, and each has written exactly what is here.
+    /// Syncs every replica with the coordinator, and replaces unresponsive ones. Afterwards, the session has enough
+    /// replicas, and each has exactly the local data.
     ///
-    /// What `acked` says is believed. The caller has removed from it what was not said during this very
-    /// request.
+    /// `acked` is trusted. The caller must have removed the entries that were not confirmed during this request.
     ///
     /// # Errors
-    /// [`Fault::Stale`] when a mirror has another home by now, which ends the session here;
-    /// [`Fault::Unavailable`] when too few members can be reached, which leaves it as it is.
+    /// [`Fault::Stale`] if a replica has a newer coordinator, which ends the local session. [`Fault::Unavailable`]
+    /// if too few members are reachable, which leaves the session unchanged.
     pub async fn catch_up(&self, session: &Session, state: &mut State) -> Result<(), Fault> {
         let caught_up = self.bring_level(session, state).await;
         self.sessions.drop_if_gone(session, state, caught_up)
     }
 
     async fn bring_level(&self, session: &Session, state: &mut State) -> Result<(), Fault> {
-        // A request that was dropped in the middle of a body did not say how far it came.
+        // A request that was dropped in the middle of a body did not record its length.
         session.flush(state).await?;
         let State { content, acked, failed, leftovers } = state;
         let Content::Open { staged, .. } = content else { return Err(Fault::Unknown) };
         let (quorum, members) = self.holders()?;
-        // This node is one of the quorum, unless it joins or leaves.
+        // This node is part of the quorum, unless it is joining or leaving.
         let wanted = quorum.saturating_sub(usize::from(members.counted.contains(&self.me)));
         let length = staged.len();
         let known = session.status().mirrors;
-        // Whoever is asked may have bytes from now on.
+        // Any node that is contacted may have data from now on.
         leftovers.extend(&known);
         let mut failed = std::mem::take(failed);
         failed.retain(|mirror| members.counted.contains(mirror));
         let (silence, is_slow) = (|node| self.peers.silence(node), |node| self.peers.disks().is_behind(node));
-        // Those that may have been given up for their slow disks get a second try, in their turn, and are waited for then.
+        // Replicas that may have been dropped for a slow disk get a second try, in order, and are then waited for.
         let mut slow: Vec<NodeId> = failed.iter().copied().filter(|mirror| is_slow(*mirror)).collect();
         let mut level = Vec::new();
         let mut full = None;
@@ -93,7 +92,7 @@ impl Mirrors {
             let order = candidates::to_hold(&taken, &[], &members, &silence, &is_slow, session.id.0 as u64);
             let next = order.into_iter().find(|node| !asked.contains(node) || slow.contains(node));
             let Some(next) = next.or_else(|| failed.pop()) else {
-                // A full disk is what the client should hear of, rather than that it may try again soon.
+                // Prefer reporting a full disk to the client over suggesting a retry.
                 return Err(full.unwrap_or_else(|| {
                     let (have, needed) = (quorum - wanted + level.len(), quorum);
                     Fault::unavailable(format_args!(
@@ -122,15 +121,15 @@ impl Mirrors {
         Ok(())
     }
 
-    /// How many members must hold a blob, and who they may be.
+    /// Returns the write quorum and the members.
     fn holders(&self) -> Result<(usize, Members), Fault> {
         let view = (self.agreed.view)().map_err(Fault::unavailable)?;
         let quorum = view.write_quorum().map_err(Fault::unavailable)?;
         Ok((quorum, Members::of(&view).map_err(Fault::unavailable)?))
     }
 
-    /// Makes `mirror` one and sends it what it lacks; `false` when it cannot be used. Notes in `full` when
-    /// that is for want of room. A slow disk is waited for only if this `is_last_try`.
+    /// Opens the session on `mirror` and sends the missing data. Returns `false` if the node is unusable, and sets
+    /// `full` if it lacks capacity. A slow disk is waited for only if `is_last_try`.
     async fn add(
         &self,
         session: &Session,
@@ -192,8 +191,8 @@ impl Mirrors {
         }
     }
 
-    /// Makes every mirror verify the `size` bytes of the session and hold them. Returns what each answers. `rest` is what
-    /// they do not have yet.
+    /// Has every replica verify and persist the session's `size` bytes, and returns each result. `rest` is the data
+    /// that they do not have yet.
     pub async fn hold(
         &self,
         session: &Session,
@@ -212,18 +211,17 @@ impl Mirrors {
         join_all(session.status().mirrors.into_iter().map(hold)).await
     }
 
-    /// Fresh evidence of the mirrors that hold the blob.
+    /// Requests fresh evidence from the replicas that store the blob.
     pub async fn confirm(&self, session: &Session, digest: &Digest) -> Vec<Evidence> {
         let mirrors = session.status().mirrors;
         let asked = mirrors.iter().map(|mirror| self.peers.confirm(*mirror, std::slice::from_ref(digest)));
         join_all(asked).await.into_iter().flatten().flatten().flatten().collect()
     }
 
-    /// Makes every mirror drop the session, which is cancelled. One that cannot be reached drops it at its
-    /// expiry.
+    /// Has every replica discard the cancelled session. An unreachable replica discards it when it expires.
     ///
     /// # Errors
-    /// [`Fault::Stale`] when one has another home by now, which ends the session here.
+    /// [`Fault::Stale`] if a replica has a newer coordinator, which ends the local session.
     pub async fn cancel(&self, session: &Session, state: &mut State) -> Result<(), Fault> {
         let ticket = self.issuer.issue(session);
         let upload = Upload { repo: &session.repo, ticket: &ticket };
@@ -238,10 +236,10 @@ impl Mirrors {
         Ok(())
     }
 
-    /// Records that the last request was cut off: here, and in the background on the other replicas.
+    /// Records that the last request was interrupted, locally and in the background on the replicas.
     pub fn note_cut_off(&self, session: &Session, state: &State) {
         session.cut_off();
-        // If the file here has failed, the replicas may have any length.
+        // If the local file has failed, the replicas may have any length.
         let length = if matches!(state.content, Content::Open { .. }) { state.len() } else { u64::MAX };
         let ticket = self.issuer.issue(session);
         // The runtime may be shutting down.
@@ -254,8 +252,8 @@ impl Mirrors {
         }
     }
 
-    /// Tells the nodes that have no part in the session any more to drop its bytes, in the background. They
-    /// do so at its expiry when this does not arrive.
+    /// Tells former participants, in the background, to discard the session's data. If the request is lost, they
+    /// discard it when it expires.
     pub fn discard_leftovers(&self, session: &Session, state: &mut State) {
         let ticket = self.issuer.issue(session);
         for node in std::mem::take(&mut state.leftovers) {

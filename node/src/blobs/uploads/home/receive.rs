@@ -1,8 +1,9 @@
-//! Takes a client's body in at the home: into the session's file and, at the same pace, on to the mirrors.
+//! Receives a client's body at the coordinator, writing it to the session's file and streaming it to the
+//! replicas.
 //!
-//! A mirror is sent only what was written here first, so that what it has is always the beginning of what is
-//! here. A mirror that fails is left out for the rest of the body and brought level afterwards; a slow one
-//! slows the client down, until it is given up (`slow_mirrors`).
+//! A replica receives only data that was first written locally, so it always has a prefix of the local data. A
+//! replica that fails is skipped for the rest of the body and synced afterwards. A slow replica slows the client
+//! until it is dropped (`slow_replicas`).
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ use crate::blobs::uploads::body;
 use crate::blobs::uploads::issuer::TicketIssuer;
 use crate::blobs::uploads::sessions::{Content, Session, Sessions, State};
 
-/// Takes bodies in.
+/// Receives request bodies.
 pub struct Receiver {
     sessions: Arc<Sessions>,
     peers: PeerBlobs,
@@ -30,7 +31,7 @@ pub struct Receiver {
 }
 
 impl Receiver {
-    /// For the sessions of this node.
+    /// Creates a receiver for this node's sessions.
     pub fn new(
         sessions: Arc<Sessions>,
         peers: PeerBlobs,
@@ -41,11 +42,10 @@ impl Receiver {
         Receiver { sessions, peers, issuer, slow, planted }
     }
 
-    /// Writes `body` behind what is there, without its first `skip` bytes.
+    /// Appends `body`, except its first `skip` bytes.
     ///
     /// # Errors
-    /// What arrived before the error stays, unless the file itself failed: then the content is
-    /// [`Content::Gone`].
+    /// Data received before the error is kept. If the file itself failed, the content becomes [`Content::Gone`].
     pub async fn receive(
         &self,
         session: &Session,
@@ -54,8 +54,8 @@ impl Receiver {
         skip: u64,
     ) -> Result<(), Fault> {
         let mut feeds = Vec::new();
-        // The body lives until there is an answer: the rest of a body that was given up is read for a short time only,
-        // in which its client must get the answer.
+        // Keep the body alive until the response is ready. A dropped body is drained only briefly, and the client
+        // must receive the response within that time.
         let written = self.write_body(session, state, &mut feeds, &mut body, skip).await;
         let flushed = session.flush(state).await;
         let fed = self.finish(session, state, feeds).await;
@@ -114,11 +114,11 @@ impl Receiver {
         Ok(())
     }
 
-    /// Ends the bodies to the mirrors, and notes how much each of them has.
+    /// Ends the streams to the replicas, and records the length of each.
     ///
     /// # Errors
-    /// [`Fault::Stale`] when a mirror has another home by now, which ends the session here. After any other
-    /// fault the mirror only has to be brought level.
+    /// [`Fault::Stale`] if a replica has a newer coordinator, which ends the local session. After any other fault,
+    /// the replica only needs to be synced.
     async fn finish(&self, session: &Session, state: &mut State, feeds: Vec<Feed>) -> Result<(), Fault> {
         let mut stale = Ok(());
         for feed in feeds {

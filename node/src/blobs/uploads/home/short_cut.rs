@@ -1,9 +1,9 @@
-//! Ends the upload of a small blob in one round trip: the mirrors get its last bytes together with the order to hold it.
+//! Finishes a small upload in one round trip, by sending the final data together with the request to persist it.
 //!
-//! Meanwhile the home holds a copy of the session's bytes, so that the session itself stays open. Unless every mirror holds the
-//! blob, the upload ends the long way, which knows what to do about every failure, and about mirrors of an earlier version.
+//! The coordinator persists a copy of the session's data, so the session stays open. Unless every replica
+//! succeeds, the upload falls back to the regular path, which handles all failures and earlier versions.
 //!
-//! Always holds: each node verifies and syncs the whole blob before it gives evidence, as on the long way.
+//! Invariant: as on the regular path, each node verifies and syncs the whole blob before it provides evidence.
 
 use std::time::Duration;
 
@@ -21,24 +21,24 @@ use crate::blobs::uploads::mirror::client::Rest;
 use crate::blobs::uploads::sessions::{Content, Session, State};
 use crate::failpoint::{self, Point};
 
-/// The most bytes of a last request that take the short cut.
+/// The maximum body size of a final request on the fast path.
 const MOST: usize = 64 << 10;
-/// How long they may take to arrive. Meanwhile no other request can interrupt the body.
+/// How long that body may take to arrive. No other request can interrupt it meanwhile.
 const SOON: Duration = Duration::from_millis(20);
 
-/// Whether all bytes of the session are in memory, and on every mirror.
+/// Returns whether all of the session's data is in memory and on every replica.
 pub(super) fn is_possible(session: &Session, state: &State) -> bool {
     let Content::Open { staged, .. } = &state.content else { return false };
     let (mirrors, is_level) =
         (session.status().mirrors, |mirror| state.acked.get(mirror) == Some(&staged.len()));
-    // A test that waits until all bytes are written and none is held needs the long way: here that is one step.
+    // A test that pauses between writing and persisting needs the regular path, where those are separate steps.
     !failpoint::is_armed(Point::WholeWritten)
         && staged.in_memory().is_some()
         && !mirrors.is_empty()
         && mirrors.iter().all(is_level)
 }
 
-/// All of a body that is short and ends soon. Otherwise the error is a body that gives the same as this one would have.
+/// Reads a whole body if it is short and ends promptly. Otherwise returns an equivalent body as the error.
 pub(super) async fn read_short(mut body: ByteStream) -> Result<Bytes, ByteStream> {
     let (mut pieces, mut length, deadline) = (Vec::<Bytes>::new(), 0, Instant::now() + SOON);
     let mut error = None;
@@ -57,10 +57,10 @@ pub(super) async fn read_short(mut body: ByteStream) -> Result<Bytes, ByteStream
 }
 
 impl Home {
-    /// Appends `rest`, and holds the whole here and on the mirrors.
+    /// Appends `rest`, and persists the blob locally and on the replicas.
     ///
     /// # Errors
-    /// As [`Home::finish`].
+    /// See [`Coordinator::finish`].
     pub(super) async fn finish_short(
         &self,
         session: &Session,
@@ -71,7 +71,7 @@ impl Home {
         let at = state.len();
         let written = self.sessions.write(state, rest.clone()).await;
         self.sessions.drop_if_gone(session, state, written)?;
-        // No mirror has confirmed these bytes.
+        // No replica has confirmed this data.
         state.acked.clear();
         let Content::Open { staged, .. } = &state.content else { return Err(Fault::Unknown) };
         let mut copy = self.store.stage(Some(digest.algorithm())).map_err(store_fault)?;

@@ -1,7 +1,8 @@
-//! When the home of an upload stops waiting for a mirror whose disk has become slow.
+//! Decides when a coordinator stops waiting for a replica whose disk has become slow.
 //!
-//! Only if another member can take its place in as many zones, and only after about as long as it takes to send that one
-//! the bytes. The mirror then counts as one that failed, so nothing is acknowledged before it is replaced.
+//! It does so only if another member can replace the replica without reducing the number of zones, and only
+//! after about the time needed to send that member the data. The replica then counts as failed, so nothing is
+//! acknowledged until it is replaced.
 
 use std::time::Duration;
 
@@ -14,24 +15,24 @@ use crate::blobs::peers::PeerBlobs;
 use crate::blobs::slow_disks::LOOK;
 use crate::blobs::uploads::sessions::Session;
 
-/// Bytes that another mirror is expected to take in a second.
+/// The expected transfer rate to a replacement replica, in bytes per second.
 const RATE: f64 = (50 << 20) as f64;
-/// Why a mirror was given up.
+/// The reason reported when a replica is dropped.
 pub(super) const SLOW: &str = "its disk is slow";
 
-/// Waits for mirrors.
+/// Waits for replicas, and gives up on slow ones.
 #[derive(Clone)]
 pub struct SlowMirrors {
     /// This node.
     pub me: NodeId,
-    /// What has the members.
+    /// The source of the member list.
     pub agreed: AgreedState,
     /// The other nodes.
     pub peers: PeerBlobs,
 }
 
 impl SlowMirrors {
-    /// Waits for `work` that `mirror` does for a session of `bytes` so far. `None` if it was given up.
+    /// Awaits `work` on `mirror` for a session with `bytes` so far. Returns `None` if the replica was dropped.
     pub async fn wait<T>(
         &self,
         session: &Session,
@@ -55,7 +56,7 @@ impl SlowMirrors {
         }
     }
 
-    /// Whether the mirror's disk is behind, and a member would be chosen now whose disk is not.
+    /// Returns whether the replica's disk is behind and the preferred replacement's is not.
     fn has_better(&self, session: &Session, mirror: NodeId) -> bool {
         let (silence, is_slow) = (|node| self.peers.silence(node), |node| self.peers.disks().is_behind(node));
         if !is_slow(mirror) {

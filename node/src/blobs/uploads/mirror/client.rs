@@ -1,4 +1,4 @@
-//! The requests of an upload's home to its mirrors.
+//! Requests from an upload's coordinator to its replicas.
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -9,10 +9,10 @@ use crate::blobs::peers::wire::{Finished, Length, UploadQuery};
 use crate::blobs::peers::{LONG, PeerBlobs, PeerError, QUICK};
 use crate::blobs::uploads::request::Upload;
 
-/// Makes `node` a mirror of the upload; says how much it has already. With `reset` it begins from nothing.
+/// Makes `node` a replica of the upload, and returns the length that it has. With `reset`, it starts from zero.
 ///
 /// # Errors
-/// It cannot, or did not answer.
+/// The node cannot be a replica, or did not respond.
 pub async fn open(
     peers: &PeerBlobs,
     node: NodeId,
@@ -23,10 +23,10 @@ pub async fn open(
     peers.ask(node, QUICK, upload.request(Method::POST, "/mirror", &query), Body::empty()).await
 }
 
-/// Streams bytes that begin at `at` to a mirror; says how much it has then.
+/// Streams data at offset `at` to a replica, and returns its new length.
 ///
 /// # Errors
-/// It did not take all of them, or did not answer.
+/// The replica did not accept all the data, or did not respond.
 pub async fn append(
     peers: &PeerBlobs,
     node: NodeId,
@@ -38,20 +38,20 @@ pub async fn append(
     peers.ask(node, LONG, upload.request(Method::PATCH, "/mirror", &query), body).await
 }
 
-/// The last bytes of an upload.
+/// The final data of an upload.
 #[derive(Clone)]
 pub struct Rest {
-    /// Where they begin.
+    /// The offset of the data.
     pub at: u64,
-    /// They may be none.
+    /// The data, which may be empty.
     pub bytes: Bytes,
 }
 
-/// Makes a mirror append `rest`, and verify and hold what it has then, which must be `length` bytes. A mirror of an
-/// earlier version appends nothing.
+/// Has a replica append `rest`, and then verify and persist its data, which must be `length` bytes. A replica
+/// of an earlier version appends nothing.
 ///
 /// # Errors
-/// It does not hold them, or did not answer.
+/// The replica did not persist the blob, or did not respond.
 pub async fn hold(
     peers: &PeerBlobs,
     node: NodeId,
@@ -65,16 +65,16 @@ pub async fn hold(
     peers.ask(node, LONG, upload.request(Method::POST, "/mirror/hold", &query), body).await
 }
 
-/// Makes a node drop what it has of the upload.
+/// Has a node discard its data of the upload.
 ///
 /// # Errors
-/// It did not answer.
+/// The node did not respond.
 pub async fn discard(peers: &PeerBlobs, node: NodeId, upload: Upload<'_>) -> Result<(), PeerError> {
     let request = upload.request(Method::DELETE, "/mirror", &UploadQuery::default());
     peers.send(node, QUICK, request, Body::empty()).await.map(drop)
 }
 
-/// Notifies a replica that the upload's last request was cut off. If that fails, the replica counts as idle later.
+/// Notifies a replica that the last request was interrupted. If this fails, the upload later counts as idle.
 pub async fn cut_off(peers: &PeerBlobs, node: NodeId, upload: Upload<'_>, length: u64) {
     let query = UploadQuery { length: Some(length), ..UploadQuery::default() };
     let request = upload.request(Method::POST, "/mirror/cut-off", &query);

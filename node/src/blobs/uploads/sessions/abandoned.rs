@@ -9,7 +9,7 @@ use trow_api_admin::types::file_count::FileCount;
 
 use super::{Content, Session, Sessions, lock};
 
-/// An upload without a request for this long is not between two requests of a push.
+/// The idle time after which an upload is no longer considered to be between two requests of a push.
 pub(super) const IDLE: Duration = Duration::from_secs(600);
 
 /// The last request of an upload. Uploads are dropped in this order.
@@ -40,7 +40,7 @@ impl Session {
 }
 
 impl Sessions {
-    /// Drops uploads while `is_needed`: first those that were cut off, then the idle ones, each oldest first.
+    /// Drops uploads while `is_needed`: first the interrupted ones, then the idle ones, each oldest first.
     pub fn drop_abandoned(&self, now: Instant, is_needed: &dyn Fn() -> bool) -> FileCount {
         let abandoned = |session: &Arc<Session>| {
             let activity = session.abandoned(now)?;

@@ -1,4 +1,4 @@
-//! How many sessions may be open and how many bytes staged, and each session's share of that.
+//! Limits on open sessions and staged bytes, and each session's share of them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,25 +6,25 @@ use std::time::Duration;
 
 use crate::blobs::peers::wire::Fault;
 
-/// How much may be staged here.
+/// The upload limits of a node.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// How long a session lives after its last acknowledgement.
     pub expiry: Duration,
-    /// Most open sessions.
+    /// The maximum number of open sessions.
     pub max_sessions: usize,
-    /// Most staged bytes.
+    /// The maximum number of staged bytes.
     pub max_bytes: u64,
 }
 
-/// What all sessions of the node take together.
+/// The combined usage of all sessions on this node.
 pub(super) struct Usage {
     limits: Limits,
     sessions: AtomicU64,
     bytes: AtomicU64,
 }
 
-/// A session's share of the limits, given back when dropped.
+/// A session's share of the limits, released on drop.
 pub struct Reservation {
     usage: Arc<Usage>,
     bytes: u64,
@@ -40,14 +40,14 @@ impl Usage {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Room for one more session.
+    /// Reserves capacity for one more session.
     ///
     /// # Errors
     /// [`Fault::TooMany`].
     pub(super) fn reserve(self: &Arc<Self>) -> Result<Reservation, Fault> {
         let reservation = Reservation { usage: Arc::clone(self), bytes: 0 };
         let before = self.sessions.fetch_add(1, Ordering::Relaxed);
-        // Made first, so that its drop takes the count back on refusal.
+        // The reservation is created first, so that dropping it undoes the increment on rejection.
         if before >= self.limits.max_sessions as u64 || self.is_full(1) {
             return Err(Fault::TooMany);
         }
@@ -65,10 +65,10 @@ impl Usage {
 }
 
 impl Reservation {
-    /// Counts `bytes` more.
+    /// Adds `bytes` to the reservation.
     ///
     /// # Errors
-    /// [`Fault::TooMany`] when the node's staged bytes would exceed the limit.
+    /// [`Fault::TooMany`] if the node's staged bytes would exceed the limit.
     pub(super) fn charge(&mut self, bytes: u64) -> Result<(), Fault> {
         if self.usage.is_full(bytes) {
             return Err(Fault::TooMany);

@@ -1,6 +1,6 @@
-//! One upload session: its bytes, its place in the cluster, and its lock.
+//! One upload session: its data, its replication status and its lock.
 //!
-//! One request works on a session at a time. One that does not end is interrupted rather than waited for.
+//! One request at a time works on a session. A request that does not finish is interrupted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,80 +17,80 @@ use crate::blobs::peers::wire::Fault;
 use crate::blobs::store::Staged;
 use crate::blobs::uploads::ticket::{Ticket, UploadId};
 
-/// A request waits this long for another one of the same session, then interrupts its body.
+/// How long a request waits for another request of the same session before interrupting its body.
 const POLITE: Duration = Duration::from_secs(2);
-/// The longest wait after that: the other one may be flushing a big blob to a slow disk.
+/// The timeout after the interruption. The other request may be flushing a large blob to a slow disk.
 const PATIENT: Duration = Duration::from_secs(120);
 
-/// One session as this node has it.
+/// An upload session on this node.
 pub struct Session {
-    /// Which.
+    /// The session ID.
     pub id: UploadId,
-    /// The repository that it is for.
+    /// The upload's repository.
     pub repo: RepoName,
-    /// The algorithm of the digest that will close it, when the client said so.
+    /// The algorithm of the final digest, if the client announced it.
     pub hint: Option<Algorithm>,
     pub(super) state: Arc<tokio::sync::Mutex<State>>,
     pub(super) activity: Mutex<Activity>,
-    /// Claims are answered from this, without waiting for a body in progress.
+    /// Claims are served from this, without waiting for a body in progress.
     status: Mutex<SessionStatus>,
     /// Counts the requests that interrupt the body in progress.
     interrupts: watch::Sender<u64>,
-    /// Seconds since 1970.
+    /// The expiry time, in seconds since the Unix epoch.
     pub(super) expiry: AtomicU64,
 }
 
-/// The session's place in the cluster. Changes only under the session's lock, but for `former_home`.
+/// A session's replication status. Except for `former_coordinator`, it changes only under the session's lock.
 #[derive(Clone, Debug)]
 pub struct SessionStatus {
-    /// Rises with each takeover.
+    /// The term, incremented by each takeover.
     pub term: u64,
-    /// The node that takes the client's bytes.
+    /// The node that receives the client's data.
     pub home: NodeId,
-    /// The home before the last takeover, while its tickets are still accepted here. That ends when the
-    /// client comes with a ticket of this term, or when the former home is heard of again.
+    /// The coordinator before the last takeover, while this node still accepts its tickets. Cleared when the client
+    /// presents a ticket of this term, or when the former coordinator makes contact again.
     pub former_home: Option<NodeId>,
-    /// The nodes that must have each byte before it is acknowledged; empty on a mirror.
+    /// The nodes that must have each byte before it is acknowledged. Empty on a replica.
     pub mirrors: Vec<NodeId>,
-    /// Bytes here.
+    /// The number of bytes on this node.
     pub length: u64,
-    /// The bytes are held as a blob; nothing can be appended.
+    /// Whether the data is persisted as a blob, so that nothing can be appended.
     pub closed: bool,
-    /// It was cancelled, or its content did not have the digest: nobody may take it over.
+    /// Whether the upload was cancelled or failed its digest check, so that no node may take it over.
     pub ended: bool,
-    /// This node is about to end, and answers no more claims so that a mirror takes the session over.
+    /// Whether this node is shutting down and rejects claims, so that a replica takes over.
     pub handed_over: bool,
 }
 
-/// What the session's lock guards.
+/// The state guarded by the session's lock.
 pub struct State {
-    /// The bytes.
+    /// The session's data.
     pub content: Content,
-    /// How much each mirror has, as it said after the last body; at the home only.
+    /// The length that each replica confirmed after the last body. Used only on the coordinator.
     pub acked: BTreeMap<NodeId, u64>,
-    /// Mirrors that failed during the request under way: others are asked before them.
+    /// Replicas that failed during the current request. Other nodes are tried before them.
     pub failed: Vec<NodeId>,
-    /// Nodes that have no part in the session any more but may still have bytes of it.
+    /// Former participants that may still have data of the session.
     pub leftovers: BTreeSet<NodeId>,
 }
 
-/// The bytes of a session.
+/// The data of a session.
 pub enum Content {
-    /// Still arriving.
+    /// The data is still arriving.
     Open {
         /// The file.
         staged: Box<Staged>,
         /// Its share of the node's limits.
         reservation: Reservation,
     },
-    /// Verified and held under its digest.
+    /// The data is verified and persisted under its digest.
     Held {
         /// The digest that it was closed with.
         digest: Digest,
         /// Its size in bytes.
         size: u64,
     },
-    /// The bytes are gone: cancelled, failed, or not what their digest said.
+    /// The data was discarded after a cancellation, a failure or a digest mismatch.
     Gone,
 }
 
@@ -99,7 +99,7 @@ impl State {
         State { content, acked: BTreeMap::new(), failed: Vec::new(), leftovers: BTreeSet::new() }
     }
 
-    /// Bytes that are staged.
+    /// Returns the number of staged bytes.
     pub fn len(&self) -> u64 {
         match &self.content {
             Content::Open { staged, .. } => staged.len(),
@@ -109,7 +109,7 @@ impl State {
 }
 
 impl SessionStatus {
-    /// Of a session that begins.
+    /// Creates the status of a new session.
     pub fn new(term: u64, home: NodeId) -> SessionStatus {
         SessionStatus {
             term,
@@ -123,10 +123,10 @@ impl SessionStatus {
         }
     }
 
-    /// Checks that the node `me` is the session's home and that `ticket` may be used there.
+    /// Checks that the node `me` is the session's coordinator and that `ticket` is valid for it.
     ///
-    /// `closing` is said for the last request of an upload. That one may come with a ticket from before this
-    /// node took the session over: the reply with the newer ticket may have been lost.
+    /// `closing` marks the final request of an upload. Its ticket may predate this node's takeover, because the
+    /// response with the newer ticket may have been lost.
     ///
     /// # Errors
     /// [`Fault::Stale`].
@@ -141,7 +141,7 @@ impl SessionStatus {
     }
 }
 
-/// A request that waits for the session's lock, counted as long as this lives.
+/// A guard that counts a request as waiting for the session's lock.
 struct Waiting<'a>(&'a watch::Sender<u64>);
 
 impl Waiting<'_> {
@@ -158,7 +158,7 @@ impl Drop for Waiting<'_> {
 }
 
 impl Session {
-    /// A session that expires at `expiry`, in seconds since 1970.
+    /// Creates a session that expires at `expiry`, in seconds since the Unix epoch.
     pub fn new(
         (id, repo, hint): (UploadId, RepoName, Option<Algorithm>),
         status: SessionStatus,
@@ -177,11 +177,11 @@ impl Session {
         })
     }
 
-    /// Locks the session for one request. When another one has a body in progress, that is interrupted after
-    /// a short wait: its sender may be a node or client that is gone without a word.
+    /// Locks the session for one request. Another request's body is interrupted after a short wait, because its
+    /// sender may have disappeared without closing the connection.
     ///
     /// # Errors
-    /// [`Fault::Unavailable`] when the other request does not end.
+    /// [`Fault::Unavailable`] if the other request does not finish.
     pub async fn lock(&self) -> Result<OwnedMutexGuard<State>, Fault> {
         match tokio::time::timeout(POLITE, self.state.clone().lock_owned()).await {
             Ok(state) => Ok(state),
@@ -189,27 +189,27 @@ impl Session {
         }
     }
 
-    /// As [`Session::lock`], but interrupts a body in progress at once.
+    /// Like [`Session::lock`], but interrupts a body in progress immediately.
     ///
     /// # Errors
-    /// As [`Session::lock`].
+    /// See [`Session::lock`].
     pub async fn interrupt(&self) -> Result<OwnedMutexGuard<State>, Fault> {
         let _waiting = Waiting::for_lock(&self.interrupts);
         let wait = tokio::time::timeout(PATIENT, self.state.clone().lock_owned());
         wait.await.map_err(|_| Fault::unavailable("another request for this upload is still running"))
     }
 
-    /// Locks the session once nothing works on it, however long that takes.
+    /// Locks the session without a timeout, and without interrupting other requests.
     pub async fn wait(&self) -> OwnedMutexGuard<State> {
         self.state.clone().lock_owned().await
     }
 
-    /// Whether a request works on it just now.
+    /// Returns whether a request holds the lock.
     pub(super) fn is_busy(&self) -> bool {
         self.state.try_lock().is_err()
     }
 
-    /// How many requests wait in [`Session::interrupt`]. While there are any, nobody goes on reading a body.
+    /// Subscribes to the number of requests waiting in [`Session::interrupt`]. Body reads stop while it is nonzero.
     pub fn interrupts(&self) -> watch::Receiver<u64> {
         self.interrupts.subscribe()
     }
@@ -219,15 +219,15 @@ impl Session {
         lock(&self.status).clone()
     }
 
-    /// Changes the session's status; the caller has its lock.
+    /// Updates the session's status. The caller holds the session's lock.
     pub fn update<T>(&self, change: impl FnOnce(&mut SessionStatus) -> T) -> T {
         change(&mut lock(&self.status))
     }
 
-    /// Waits until all bytes that arrived are sure to stay, and notes how many there are.
+    /// Waits until all received data is retained, and records its length.
     ///
     /// # Errors
-    /// The file failed; the content is [`Content::Gone`] then.
+    /// The file failed. The content becomes [`Content::Gone`].
     pub async fn flush(&self, state: &mut State) -> Result<(), Fault> {
         let Content::Open { staged, .. } = &mut state.content else { return Ok(()) };
         if let Err(error) = staged.secure().await {
@@ -239,7 +239,7 @@ impl Session {
         Ok(())
     }
 
-    /// Records a request, and postpones the expiry to `expiry`, in seconds since 1970.
+    /// Records a request, and extends the expiry to `expiry`, in seconds since the Unix epoch.
     pub fn prolong(&self, expiry: u64) {
         self.touch();
         self.expiry.fetch_max(expiry, Ordering::Relaxed);

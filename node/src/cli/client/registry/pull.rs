@@ -26,29 +26,29 @@ struct Referrer {
 }
 
 impl Registry {
-    /// The registry's own repositories.
+    /// Lists the registry's repositories, excluding the pull-through cache.
     pub async fn repositories(&self) -> Result<Vec<RepoName>, Failure> {
         let all: Vec<RepoName> = self.list("_catalog".to_owned()).await?;
         Ok(all.into_iter().filter(|repo| !repo.is_cached()).collect())
     }
 
-    /// The tags of a repository; none if it does not exist.
+    /// Lists the tags of a repository. Returns none if it does not exist.
     pub async fn tags(&self, repo: &RepoName) -> Result<Vec<Tag>, Failure> {
         self.list(format!("{repo}/tags/list")).await
     }
 
-    /// The manifests whose subject is `subject`.
+    /// Lists the manifests whose subject is `subject`.
     pub async fn referrers(&self, repo: &RepoName, subject: Digest) -> Result<Vec<Digest>, Failure> {
         let referrers: Vec<Referrer> = self.list(format!("{repo}/referrers/{subject}")).await?;
         Ok(referrers.into_iter().map(|referrer| referrer.digest).collect())
     }
 
-    /// The attachments that are stored apart from their image, in all repositories that the login may pull from.
+    /// Lists the attachments stored apart from their image, in all repositories that the login may pull from.
     pub async fn detached_attachments(&self) -> Result<Vec<Detached>, Failure> {
         self.list("_trow/ext/attachments".to_owned()).await
     }
 
-    /// A manifest, its bytes checked by their digest, and its place in the order of pushes if the registry states it.
+    /// Fetches and verifies a manifest. Returns it with its bytes, and its push order if the registry reports it.
     pub async fn manifest(
         &self,
         repo: &RepoName,
@@ -69,18 +69,18 @@ impl Registry {
         Ok(Some((manifest.map_err(|why| unusable(&reply, why))?, bytes, order)))
     }
 
-    /// The digest of a manifest, if the repository has it.
+    /// Returns the digest of a manifest, if the repository has it.
     pub async fn resolve(&self, repo: &RepoName, reference: &Reference) -> Result<Option<Digest>, Failure> {
         self.head(&format!("{repo}/manifests/{reference}")).await?.as_ref().map(stated_digest).transpose()
     }
 
-    /// Whether the repository has a blob of this digest and size.
+    /// Returns whether the repository has a blob with this digest and size.
     pub async fn has_blob(&self, repo: &RepoName, blob: Blob) -> Result<bool, Failure> {
         let reply = self.head(&format!("{repo}/blobs/{}", blob.digest)).await?;
         Ok(reply.and_then(|reply| header(&reply, "content-length")?.parse().ok()) == Some(blob.size))
     }
 
-    /// Asks once for a blob from the byte `start` on. The caller checks the bytes.
+    /// Requests a blob from offset `start`, without retries. The caller verifies the content.
     pub async fn blob(&self, repo: &RepoName, digest: Digest, start: u64) -> Result<Response, Failure> {
         let request = self.request(Method::GET, &format!("{repo}/blobs/{digest}"));
         if start == 0 {

@@ -1,4 +1,4 @@
-//! Writing to a registry: blobs, manifests and tags. Each of these may be repeated without harm.
+//! Writing to a registry: blobs, manifests and tags. All operations are idempotent.
 
 use std::path::Path;
 use std::pin::pin;
@@ -18,14 +18,14 @@ use super::{Registry, below_v2, header, unusable, with_retries};
 use crate::cli::failure::Failure;
 use crate::image_layout::{Blob, LayoutError, Manifest};
 
-/// How much of a file is read at once, in bytes.
+/// The size of each file read, in bytes.
 const PIECE: usize = 256 << 10;
-/// How long an upload may stand still. After its last byte, several nodes write all of it to their disks.
+/// The timeout for an upload without progress. After its last byte, several nodes sync it to disk.
 const STALL_MAX: Duration = Duration::from_secs(300);
 
 impl Registry {
-    /// Brings a blob into `repo`. True if `file` had to be sent, false if another repository had the blob.
-    /// `on_progress` is told how many bytes have been sent.
+    /// Pushes a blob to `repo`. Returns true if `file` was uploaded, or false if the blob was mounted.
+    /// `on_progress` receives the number of bytes sent.
     pub async fn push_blob(
         &self,
         repo: &RepoName,
@@ -111,7 +111,7 @@ impl Registry {
         self.successful(reply).await.map(drop)
     }
 
-    /// Pushes a manifest, and points `tag` to it. It goes by digest, since by tag it would always get one of SHA-256.
+    /// Pushes a manifest and points `tag` to it. It is pushed by digest, since a push by tag always uses SHA-256.
     /// Returns whether the registry recorded `order`.
     pub async fn push_manifest(
         &self,

@@ -1,4 +1,4 @@
-//! Whether containerd looks at the files at all.
+//! Checks that containerd is configured to read the generated files.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use toml::{Table, Value};
 /// The plugins that pull images, in containerd 2 and 1.
 const PLUGINS: [&str; 2] = ["io.containerd.cri.v1.images", "io.containerd.grpc.v1.cri"];
 
-/// What is wrong with the `config.toml` of containerd, if it can be read and there is something.
+/// Returns the problem with containerd's `config.toml`, or `None` if there is none or it is unreadable.
 pub(super) fn problem(file: &Path) -> Option<String> {
     let text = std::fs::read_to_string(file).ok()?;
     let file = file.display();

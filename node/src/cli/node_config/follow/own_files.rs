@@ -1,4 +1,4 @@
-//! Taking away the files that a DaemonSet wrote.
+//! Removes the files that a DaemonSet wrote.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use crate::cli::node_config::config_file::{ConfigFile, Existing, keeper};
 use crate::cli::node_config::{containerd, containers};
 
-/// Removes the files below `dir` that say that `daemonset` looks after them, but for those in `kept`. Their directories go
-/// when they are empty then. What cannot be removed is logged.
+/// Removes the files under `dir` that `daemonset` manages, except those in `kept`, and directories that become
+/// empty. Failures are logged.
 pub(super) fn remove(dir: &Path, daemonset: &str, kept: &BTreeSet<PathBuf>) {
     let folders = match fs::read_dir(dir) {
         Ok(entries) => entries.filter_map(|entry| Some(entry.ok()?.path())),
@@ -29,18 +29,18 @@ pub(super) fn remove(dir: &Path, daemonset: &str, kept: &BTreeSet<PathBuf>) {
             remove_file(&file);
             if name == containerd::HOSTS {
                 remove_file(&folder.join(containerd::CA));
-                // It fails if there is anything else.
+                // This fails if the directory is not empty.
                 let _ = fs::remove_dir(&folder);
             }
         }
     }
 }
 
-/// Removes copies of the CA that lie in directories of their own, as CRI-O has them.
+/// Removes CA files that are in their own directories, as for CRI-O.
 pub(super) fn remove_cas(dir: &Path, files: &[ConfigFile]) {
     for file in files.iter().filter(|file| file.existing == Existing::Replace) {
         let path = dir.join(&file.path);
-        // Then it belongs to that file, which somebody else made.
+        // The CA belongs to an unmanaged hosts.toml.
         if path.with_file_name(containerd::HOSTS).exists() {
             continue;
         }

@@ -1,7 +1,7 @@
-//! The answering side of a direct connection.
+//! The server side of a direct connection.
 //!
-//! Always holds: calls are answered one at a time and in order, and one whose caller hangs up is dropped. Who may call is
-//! checked by the listener, at each call.
+//! Invariants: calls are served one at a time and in order, and a call is cancelled if its caller disconnects.
+//! The listener authorizes each call.
 
 use std::io;
 use std::pin::pin;
@@ -19,17 +19,17 @@ use trow_raft_consensus::proto::raft::{DirectCall, DirectReply, Failure, Header}
 use super::{PREFACE, expect_preface, receive, say, send};
 use crate::cluster::peers::counted_stream::PeerIo;
 
-/// A connection is closed when its dialler has said or taken nothing for so long. The dialler gives it up much sooner.
+/// The read and write timeout, after which the connection is closed. The dialler gives up much sooner.
 const SILENT: Duration = Duration::from_secs(60);
 
-/// Whether the first byte of a connection for consensus is that of a direct one. The byte stays unread.
+/// Peeks at the first byte of a Raft connection and returns whether it is a direct connection.
 pub(in crate::cluster::peers) async fn is_direct(stream: &mut impl PeerIo) -> bool {
     let first = timeout(SILENT, stream.fill_buf()).await;
     matches!(first, Ok(Ok([first, ..])) if *first == PREFACE[0])
 }
 
-/// Answers calls until the connection ends, or until `closing` when none is under way. `answer` is given the path and the
-/// headers that a call would have over gRPC.
+/// Serves calls until the connection ends, or until `closing` is cancelled and no call is in flight. `answer`
+/// receives the path and headers that the call would have over gRPC.
 pub(in crate::cluster::peers) async fn serve<F: Future<Output = Result<Reply, Status>>>(
     mut stream: impl PeerIo,
     closing: CancellationToken,
@@ -59,7 +59,7 @@ pub(in crate::cluster::peers) async fn serve<F: Future<Output = Result<Reply, St
     }
 }
 
-/// Ends when the caller waits no longer. One that waits says nothing.
+/// Completes when the caller disconnects. A caller sends nothing while it waits for a reply.
 async fn hung_up(stream: &mut (impl AsyncBufRead + Unpin)) {
     let _ = stream.fill_buf().await;
 }
@@ -72,9 +72,9 @@ fn path(call: &Call) -> &'static str {
     }
 }
 
-/// Leaves out what HTTP would not carry.
+/// Converts the headers, dropping any that are invalid in HTTP.
 fn header_map(headers: Vec<Header>) -> HeaderMap {
-    /// A request's id and its trace are three.
+    /// A request ID and its trace context need three headers.
     const MOST: usize = 16;
     let valid = |Header { name, value }| {
         Some((HeaderName::try_from(name).ok()?, HeaderValue::from_maybe_shared(value).ok()?))

@@ -1,10 +1,10 @@
-//! The calling side of direct connections: a few for each peer, each of which one call has at a time.
+//! The client side of direct connections: a small pool per peer, with one call per connection at a time.
 //!
-//! No call waits for a connection. If none is free it goes over gRPC, and one more is opened in the background. When a
-//! call does not get its reply, all free connections to that peer are closed and none is opened for a while. So it is
-//! gRPC that finds a peer again which has moved or was cut off.
+//! A call never waits for a connection. If none is idle, it uses gRPC and a new connection is opened in the
+//! background. When a call receives no reply, all idle connections to that peer are closed and none is opened
+//! for a while. Reconnecting to a peer that moved or was partitioned is therefore left to gRPC.
 //!
-//! Always holds: a connection is used again only after its last reply was read, so no call gets the reply to another.
+//! Invariant: a connection is reused only after its last reply was read, so replies are never mismatched.
 
 use std::collections::HashMap;
 use std::io;
@@ -28,13 +28,13 @@ use crate::cluster::peers::dial::{self, PeerStream};
 use crate::cluster::peers::local::LocalNode;
 use crate::cluster::peers::traffic::Kind;
 
-/// The most connections to one peer. Calls beyond that share the writes of one gRPC connection.
+/// The maximum number of connections per peer. Further calls share one gRPC connection.
 const MOST: usize = 8;
-/// A connection that was not used for so long is not used again.
+/// The idle time after which a connection is discarded.
 const IDLE: Duration = Duration::from_secs(20);
-/// The longest wait for a reply: a little more than a leader waits for a commit. Most callers give up much sooner.
+/// The reply timeout, slightly longer than a leader waits for a commit. Most callers give up much sooner.
 const LIMIT: Duration = Duration::from_secs(11);
-/// After a failure no connection is opened for so long.
+/// How long no connection is opened after a failure.
 const PAUSE: Duration = Duration::from_secs(5);
 
 /// The direct connections to all peers. Cheap to clone.
@@ -46,15 +46,15 @@ pub(in crate::cluster::peers) struct Pools {
 
 #[derive(Default)]
 struct Pool {
-    /// With the time since when, the newest last.
+    /// Idle connections and the time at which each became idle, newest last.
     free: Vec<(Instant, Box<PeerStream>)>,
-    /// Those that a call has, or that are being opened.
+    /// The number of connections that are in use or being opened.
     busy: usize,
     is_opening: bool,
     failed_at: Option<Instant>,
 }
 
-/// A busy connection's place in its pool. It counts as a failure if it is dropped without a connection to give back.
+/// The pool slot of a busy connection. Dropping it without a connection to return counts as a failure.
 struct Place {
     pools: Pools,
     node: NodeId,
@@ -67,7 +67,7 @@ impl Pools {
         Pools { local, pools: Arc::default() }
     }
 
-    /// A free connection to `node`, for one call.
+    /// Takes an idle connection to `node` for one call.
     pub(in crate::cluster::peers) fn take(&self, node: NodeId) -> Option<DirectConnection> {
         if self.local.closing.is_cancelled() {
             return None;
@@ -89,7 +89,7 @@ impl Pools {
         Some(Box::new(move |call, headers| Box::pin(place.call(stream, call, headers))))
     }
 
-    /// Closes the connections that were not used for long, and all free ones once this node ends.
+    /// Closes the connections that exceeded the idle timeout, or all idle connections during shutdown.
     pub(in crate::cluster::peers) fn close_idle(&self) {
         let goes_on = !self.local.closing.is_cancelled();
         for pool in self.lock().values_mut() {

@@ -8,7 +8,7 @@ use crate::console::Visit;
 use crate::console::images::{ImageName, called, save, short};
 use crate::console::markup::{self, counted, number};
 
-/// The longest tag that fits into the head of a column.
+/// The maximum length of a tag in a column header.
 const NAME_MAX: usize = 24;
 
 pub(super) fn platforms_and_layers(visit: &Visit, name: &ImageName, detail: &DetailDocument) -> Markup {
@@ -36,7 +36,7 @@ pub(super) fn platforms_and_layers(visit: &Visit, name: &ImageName, detail: &Det
     }
 }
 
-/// What the link to its layers names it by. Several manifests of an index may be for one platform.
+/// Returns the key of a platform in links. It uses the digest, since several manifests may share a platform.
 fn key(platform: &PlatformDocument) -> String {
     short(&platform.digest)
 }
@@ -143,7 +143,7 @@ fn layers(
     }
 }
 
-/// A step as it was in the Dockerfile, without what builders put around it.
+/// Returns a build step as written in the Dockerfile, without the wrappers that builders add.
 fn tidy(step: &str) -> String {
     let step = step.trim().trim_end_matches("# buildkit").trim_end();
     match step.strip_prefix("RUN ").unwrap_or(step).strip_prefix("/bin/sh -c ") {

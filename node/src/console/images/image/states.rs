@@ -1,4 +1,4 @@
-//! The line below the name of an image: whether it is signed, may run, and is on its nodes.
+//! The status line of an image: its signatures, policy decision and replication.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::console::Visit;
 use crate::console::images::ImageName;
 use crate::console::markup::{self, State, counted, state};
 
-/// How long the page waits for the policy, which may have to look for signatures.
+/// The timeout for policy evaluation, which may have to fetch signatures.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 pub(super) fn signed(detail: &DetailDocument) -> Markup {
@@ -20,7 +20,7 @@ pub(super) fn signed(detail: &DetailDocument) -> Markup {
     }
 }
 
-/// What the policy says. None if there is no policy, or the visitor may not ask.
+/// Renders the policy decision. Returns `None` if no policy is set or the user may not query it.
 pub(super) async fn may_run(visit: &Visit, name: &ImageName) -> Option<Markup> {
     if visit.is_poll() || !visit.rights().is_authenticated() {
         return None;

@@ -1,6 +1,6 @@
-//! The fetcher's side of a blob read: it serves the blob from its store, or from a fill (a running download).
+//! The fetcher's side of a blob read, which is served from the store or from a fill (a running download).
 //!
-//! It never forwards to another fetcher, so requests cannot loop when nodes disagree about who that is.
+//! The fetcher never forwards a request, so requests cannot loop when nodes disagree about the fetcher.
 
 use std::io;
 
@@ -16,7 +16,7 @@ use super::upstream::Upstream;
 use crate::blobs::read::resuming::Source;
 use crate::proxy::cache::local_blobs::{BlobRequest, LocalBlobs};
 
-/// The most attempts of a reader that keeps joining failing fills of other repositories.
+/// The maximum number of attempts for a reader that keeps joining failing fills of other repositories.
 const SHARED: u32 = 3;
 
 /// Serves blobs to all nodes. Cheap to clone.
@@ -54,7 +54,7 @@ impl BlobFetcher {
                     self.reads.count(ReadFrom::Fill);
                     reader
                 }
-                // It was stored after the check above. If it still cannot be read, the file is damaged and
+                // The blob was stored after the check above. If it is still unreadable, the file is corrupt and
                 // will soon be removed.
                 Joined::Here if attempts > SHARED => return Err(PullError::Failed),
                 Joined::Here => continue,

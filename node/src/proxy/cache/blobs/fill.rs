@@ -1,10 +1,10 @@
-//! A *fill*: the download of one blob to this node, which clients can read while it runs.
+//! A *fill*: the download of one blob to this node, which clients can read while it is in progress.
 //!
-//! A task ([`run`]) writes the bytes to a staged file. Readers follow in that file, so they hold up neither
-//! the task nor each other. If there is no room for the file, the bytes pass through a [`window`] in memory.
+//! A task ([`run`]) writes the data to a staged file. Readers tail that file, so they block neither the task
+//! nor each other. If there is no space for the file, the data passes through an in-memory [`window`].
 //!
-//! Readers get the bytes in order, and the last [`WITHHELD`] only after the digest is verified. If it is
-//! wrong, every reader gets an error.
+//! Readers receive the data in order, and the last [`WITHHELD`] bytes only after the digest is verified. On a
+//! mismatch, every reader receives an error.
 
 mod positions;
 pub mod run;
@@ -25,77 +25,77 @@ use crate::blobs::store::StagedReader;
 use positions::Positions;
 use window::Window;
 
-/// Bytes at the end that are withheld until the digest is known to match. Readers are behind by these, and by
-/// what is not written to the file yet: far less than 1 MiB.
+/// The number of trailing bytes withheld until the digest is verified. Including data not yet written to the
+/// file, readers lag by far less than 1 MiB.
 const WITHHELD: u64 = 64 << 10;
-/// The most that a reader takes at once.
+/// The maximum size of one read, in bytes.
 const READ: u64 = 256 << 10;
 
-/// A blob that is being fetched, or was a moment ago.
+/// A blob download that is in progress or has just ended.
 pub struct Fill {
-    /// The repository that it is fetched from.
+    /// The repository that the blob is fetched from.
     pub name: UpstreamName,
-    /// The digest that its bytes must have.
+    /// The expected digest.
     pub digest: Digest,
-    /// How many bytes there must be.
+    /// The expected size in bytes.
     pub size: u64,
     progress: watch::Sender<Progress>,
     positions: Positions,
 }
 
-/// How far the fill is. Bytes below `in_file` are in the file, and later ones in the window.
+/// The progress of a fill. Bytes below `in_file` are in the file, and later ones are in the window.
 #[derive(Clone, Default)]
 struct Progress {
-    /// Bytes below may be read.
+    /// The number of bytes available to readers.
     readable: u64,
     file: Option<StagedReader>,
     in_file: u64,
     window: Option<Arc<Window>>,
-    /// The upstream itself sends the bytes, and not another node.
+    /// Whether the data comes directly from the upstream rather than from another node.
     from_upstream: bool,
     end: Option<Result<(), PullError>>,
 }
 
-/// Why a reader does not go on.
+/// The reason why a reader cannot continue.
 #[derive(Debug)]
 pub enum Stopped {
     /// The fill failed.
     Failed(PullError),
-    /// The blob is not being stored, and the wanted bytes are outside of the memory window.
+    /// The blob is not being stored, and the requested bytes are outside the memory window.
     Passed,
 }
 
 impl Fill {
-    /// Of which nothing has come yet.
+    /// Creates a fill that has received no data yet.
     pub fn new(name: UpstreamName, digest: Digest, size: u64) -> Arc<Fill> {
         let (progress, positions) = (watch::Sender::default(), Positions::default());
         Arc::new(Fill { name, digest, size, progress, positions })
     }
 
-    /// A reader of `range`.
+    /// Returns a reader for `range`.
     pub fn reader(self: &Arc<Fill>, range: Range<u64>) -> Reader {
         let id = self.positions.add(range.start);
         let end = range.end.min(self.size);
         Reader { progress: self.progress.subscribe(), fill: Arc::clone(self), id, at: range.start, end }
     }
 
-    /// Whether it ended without the blob.
+    /// Returns whether the fill has failed.
     pub fn has_failed(&self) -> bool {
         matches!(self.progress.borrow().end, Some(Err(_)))
     }
 
-    /// Whether nothing more comes.
+    /// Returns whether the fill has ended, successfully or not.
     pub fn has_ended(&self) -> bool {
         self.progress.borrow().end.is_some()
     }
 
-    /// Whether the bytes come from the upstream. Only then may other nodes read from this fill.
+    /// Returns whether data is arriving from the upstream. Only then may other nodes read from this fill.
     pub fn is_source(&self) -> bool {
         let progress = self.progress.borrow();
         progress.from_upstream && progress.readable > 0 && !matches!(progress.end, Some(Err(_)))
     }
 
-    /// Whether anybody reads.
+    /// Returns whether the fill has any readers.
     pub fn is_wanted(&self) -> bool {
         self.progress.receiver_count() > 0
     }
@@ -105,12 +105,12 @@ impl Fill {
         self.progress.send_modify(|progress| progress.from_upstream = is_so);
     }
 
-    /// The bytes are written to this file.
+    /// Publishes the staged file to readers.
     pub fn show_file(&self, file: StagedReader) {
         self.progress.send_modify(|progress| progress.file = Some(file));
     }
 
-    /// Bytes below `written` are in the file.
+    /// Records that the file contains the first `written` bytes.
     pub fn show_written(&self, written: u64) {
         self.progress.send_if_modified(|progress| {
             progress.in_file = written;
@@ -119,7 +119,7 @@ impl Fill {
         self.advance(written);
     }
 
-    /// Bytes from `at` on pass through the window, and those before stay in the file.
+    /// Directs readers to `window` for bytes from `at` onwards. Earlier bytes remain in the file.
     fn show_window(&self, at: u64, window: Arc<Window>) {
         self.progress.send_modify(|progress| {
             progress.in_file = at;
@@ -137,7 +137,7 @@ impl Fill {
         });
     }
 
-    /// Records that the blob is complete and its digest is right.
+    /// Records that the blob is complete and matches its digest.
     pub fn verified(&self) {
         self.progress.send_modify(|progress| {
             progress.readable = self.size;
@@ -145,7 +145,7 @@ impl Fill {
         });
     }
 
-    /// It failed, unless it ended before.
+    /// Fails the fill, unless it has already ended.
     pub fn failed(&self, error: PullError) {
         self.progress.send_if_modified(|progress| {
             let first = progress.end.is_none();
@@ -156,7 +156,7 @@ impl Fill {
         });
     }
 
-    /// The error for an upstream that sends the wrong bytes.
+    /// Returns the error for an upstream that sent invalid data.
     fn bad(&self, why: &str) -> PullError {
         PullError::Bad(format!("upstream {}: {why} {}", self.name.host(), self.digest))
     }
@@ -166,25 +166,25 @@ impl Fill {
 pub struct Reader {
     fill: Arc<Fill>,
     progress: watch::Receiver<Progress>,
-    /// Among the positions.
+    /// This reader's key in [`Positions`].
     id: u64,
     at: u64,
     end: u64,
 }
 
 impl Reader {
-    /// The repository that the bytes are fetched from.
+    /// Returns the repository that the blob is fetched from.
     pub fn name(&self) -> &UpstreamName {
         &self.fill.name
     }
 
-    /// The next byte that is read.
+    /// Returns the offset of the next byte to read.
     pub fn at(&self) -> u64 {
         self.at
     }
 
-    /// Waits for the first bytes of the blob, whatever this reader's range is; for a small blob, for all of
-    /// them. Returns `true` if the blob is being stored.
+    /// Waits for the first bytes of the blob, regardless of this reader's range, or for all of a small blob.
+    /// Returns whether the blob is being stored.
     pub async fn opened(&mut self) -> Result<bool, Stopped> {
         let come = |progress: &Progress| progress.end.is_some() || progress.readable > 0;
         let progress = self.progress.wait_for(come).await.map(|progress| progress.clone());
@@ -200,7 +200,7 @@ impl Reader {
         }
     }
 
-    /// The next bytes, `None` after the last of the range.
+    /// Returns the next chunk, or `None` at the end of the range.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Stopped> {
         if self.at >= self.end {
             return Ok(None);

@@ -1,8 +1,8 @@
-//! The running fills of this node. Concurrent readers of a blob share one fill.
+//! This node's running fills. Concurrent readers of a blob share one fill.
 //!
-//! Readers share it across the repositories of one registry, but not across registries: another registry
-//! could send anything until the digest is checked. Private and public repositories never share a fill, nor
-//! does one that the access document keeps anybody from. A fill continues when its readers leave.
+//! A fill is shared across the repositories of one registry, but not across registries, because another
+//! registry could send arbitrary data until the digest is checked. Private and public repositories never share
+//! a fill, nor do repositories that the access policy restricts. A fill continues when its readers disconnect.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,14 +21,14 @@ use super::fill::{Fill, Reader};
 use super::second_copy::SecondCopies;
 use crate::proxy::cache::local_blobs::{BlobRequest, LocalBlobs};
 
-/// Fills at once on this node. Each takes about two batches of the store in memory, and a connection.
+/// The maximum number of concurrent fills. Each uses a connection and about two store batches of memory.
 const AT_ONCE: usize = 48;
 /// The limit for one registry, so that a slow one does not block the others.
 const PER_HOST: usize = 16;
-/// How long a failure is remembered, so that many retrying clients cause only one upstream request.
+/// How long a failure is cached, so that many retrying clients cause only one upstream request.
 const REMEMBERED: Duration = Duration::from_secs(3);
 
-/// The fills. Cheap to clone.
+/// The table of running fills. Cheap to clone.
 #[derive(Clone)]
 pub struct Fills {
     inner: Arc<Inner>,
@@ -45,13 +45,13 @@ struct Inner {
     ended: EndedFills,
 }
 
-/// Who shares the fill, the blob, and its size.
+/// A fill's sharing scope, and the blob's digest and size.
 type Key = (Sharers, Digest, u64);
 
 /// The repositories whose readers share fills.
 #[derive(Clone, PartialEq, Eq, Hash)]
 enum Sharers {
-    /// The private or the public ones of a registry.
+    /// All private or all public repositories of a registry.
     Registry {
         host: Host,
         private: bool,
@@ -59,7 +59,7 @@ enum Sharers {
     Repository(UpstreamName),
 }
 
-/// How many fills ended in which way.
+/// The number of ended fills, by outcome.
 #[derive(Default)]
 struct EndedFills {
     kept: AtomicU64,
@@ -69,16 +69,16 @@ struct EndedFills {
 
 /// How a blob can be read on this node.
 pub enum Joined {
-    /// It is in the store.
+    /// The blob is in the store.
     Here,
-    /// It was on its way already.
+    /// The reader joined a running fill.
     Shared(Reader),
-    /// It is fetched from now on.
+    /// The reader started a new fill.
     Started(Reader),
 }
 
 impl Fills {
-    /// The fills of node `me`, which stores blobs in `local`. Needs a Tokio runtime.
+    /// Creates the table for node `me`, which stores blobs in `local`. Must be called within a Tokio runtime.
     pub fn new(me: NodeId, local: LocalBlobs, sources: Sources) -> Fills {
         let (ring, peers) = (sources.ring.clone(), sources.peers.clone());
         let second_copies = SecondCopies::start(me, ring, peers, local.origins.clone());
@@ -113,7 +113,7 @@ impl Fills {
         running.insert(key.clone(), Arc::clone(&fill));
         drop(running);
         let fills = self.clone();
-        // The fill continues if the caller goes away.
+        // The fill continues if the caller is cancelled.
         task::spawn(async move { fills.run(key, fill).await });
         Joined::Started(reader)
     }
@@ -125,8 +125,8 @@ impl Fills {
         running.get(&key).filter(|fill| fill.is_source()).map(|fill| fill.reader(request.range.clone()))
     }
 
-    /// The size of a blob that is arriving from the upstream, if readers of this repository may join its
-    /// fill.
+    /// Returns the size of a blob being downloaded from the upstream, if readers of this repository may join
+    /// its fill.
     pub fn size_of_arriving(&self, name: &UpstreamName, digest: &Digest) -> Option<u64> {
         let (sharers, digest, _) = self.key(name, digest, 0);
         let running = self.running();
@@ -146,12 +146,12 @@ impl Fills {
         (sharers, *digest, size)
     }
 
-    /// How many are under way.
+    /// Returns the number of running fills.
     pub fn in_flight(&self) -> u64 {
         self.running().values().filter(|fill| !fill.has_ended()).count() as u64
     }
 
-    /// The number of ended fills by outcome, with their metric labels.
+    /// Returns the number of ended fills by outcome, with their metric labels.
     pub fn ended(&self) -> [(&'static str, u64); 3] {
         let EndedFills { kept, passed, failed } = &self.inner.ended;
         let counts = [("kept", kept), ("passed", passed), ("failed", failed)];
@@ -181,7 +181,7 @@ impl Fills {
         }
     }
 
-    /// Runs the fill when it is its turn.
+    /// Acquires the concurrency permits, then runs the fill.
     async fn run_in_turn(&self, fill: &Fill) -> Ended {
         let Inner { local, sources, permits, .. } = &*self.inner;
         let host = fill.name.host();
@@ -191,7 +191,7 @@ impl Fills {
         let permit = async { (turn.acquire().await, permits.acquire().await) };
         let ended = match permit.await {
             (Ok(_turn), Ok(_permit)) if fill.is_wanted() => run(fill, sources, local).await,
-            // Nobody waits for it any more.
+            // All readers have disconnected.
             _ => {
                 fill.failed(PullError::Failed);
                 Ended::Failed

@@ -1,4 +1,4 @@
-//! Stores a copy of a cached blob at another node's request, so that the cache survives the loss of that
+//! Stores a replica of a cached blob at another node's request, so that the cache survives the loss of that
 //! node.
 
 use std::error::Error;
@@ -14,10 +14,10 @@ use crate::blobs::store::{HoldError, StoreError};
 use crate::proxy::cache::local_blobs::LocalBlobs;
 use crate::proxy::upstream::Registries;
 
-/// Copies that are made at once.
+/// The maximum number of concurrent transfers.
 const AT_ONCE: usize = 4;
 
-/// Keeps copies.
+/// The handler for requests to store a replica.
 pub struct CopyKeeper {
     me: NodeId,
     local: LocalBlobs,
@@ -27,18 +27,18 @@ pub struct CopyKeeper {
 }
 
 impl CopyKeeper {
-    /// In `local`, of what `peers` have.
+    /// Creates a writer that copies blobs from `peers` to `local`.
     pub fn new(me: NodeId, local: LocalBlobs, peers: PeerBlobs, registries: Registries) -> CopyKeeper {
         CopyKeeper { me, local, peers, registries, at_once: Semaphore::new(AT_ONCE) }
     }
 
-    /// Fetches the blob from another node and keeps it as cached, if it is not here.
+    /// Fetches the blob from another node and caches it, unless this node already has it.
     pub async fn keep(&self, digest: &Digest, from: KeepFrom) -> Result<(), Fault> {
         let KeepFrom { sources, origin, for_user } = from;
         let name = origin.as_ref().and_then(UpstreamName::from_stored);
         if for_user && !name.is_some_and(|name| self.registries.needs_user(&name)) {
-            // This node does not know yet that the repository is private, and would serve the blob to
-            // everybody.
+            // This node has not yet learned that the repository is private, and would serve the blob to
+            // anonymous clients.
             return Err(Fault::unavailable("the node has not yet learned that the repository is private"));
         }
         let _permit = self.at_once.acquire().await.map_err(Fault::unavailable)?;

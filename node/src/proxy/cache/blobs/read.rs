@@ -1,6 +1,6 @@
-//! Reads a blob of an upstream: from this node's store, or else from the blob's fetcher.
+//! Reads an upstream blob from this node's store, or otherwise from the blob's fetcher.
 //!
-//! If the fetcher dies, the next one resumes at the same byte. Bytes from other nodes are not stored on disk.
+//! If the fetcher fails, the next one resumes at the same offset. Data from other nodes is not written to disk.
 
 use std::io;
 use std::ops::Range;
@@ -21,17 +21,17 @@ use crate::proxy::cache::errors;
 use crate::proxy::cache::fetcher_ring::FetcherRing;
 use crate::proxy::cache::local_blobs::BlobRequest;
 
-/// The longest that a client waits for the first byte, since runtimes give up after 30 s. The fill goes on.
+/// The time limit for the first byte, because container runtimes time out after 30 s. The fill continues.
 const OPEN: Duration = Duration::from_secs(25);
-/// When to come back after that.
+/// The `Retry-After` for a client whose wait timed out.
 const RETRY: Duration = Duration::from_secs(5);
-/// How often a body may break off before the client is told.
+/// The maximum number of times that a transfer is resumed before the client receives an error.
 const RESUMES: u32 = 20;
 
 /// Opens a stream of the requested bytes.
 ///
 /// # Errors
-/// The error of the upstream or the fetcher, if it comes before the first byte.
+/// Returns the upstream's or the fetcher's error if it occurs before the first byte.
 pub async fn open(
     fetcher: BlobFetcher,
     ring: FetcherRing,
@@ -56,7 +56,7 @@ struct Fetchers {
     ring: FetcherRing,
     peers: PeerBlobs,
     request: BlobRequest,
-    /// Nodes that are asked no more.
+    /// The nodes that failed and are not retried.
     failed: Vec<NodeId>,
     resumes: u32,
     /// The repository that the bytes were fetched from, if all sources so far agree.
@@ -107,7 +107,7 @@ impl Sources for Fetchers {
 
     fn broke_off(&mut self, Broken { node, at, gave_bytes, why }: Broken) -> io::Result<()> {
         tracing::debug!(%node, digest = %self.request.digest, at, why, "resuming pull from another source");
-        // Retry a node that sent something. If it is still alive, it knows why the body broke off.
+        // Retry a node that sent some data. If it is still running, it can report why the transfer stopped.
         if !gave_bytes && node != self.fetcher.me {
             self.failed.push(node);
         }

@@ -1,7 +1,7 @@
-//! A second copy of each blob that was fetched, so that the cache outlives the loss of one node.
+//! Replicates each fetched blob to a second node, so that the cache survives the loss of one node.
 //!
-//! After a fill, another node is asked to store a copy. This is best effort, since the blob can be fetched
-//! again.
+//! After a fill, another node is asked to store a replica. This is best effort, because the blob can be
+//! fetched again.
 
 use futures::StreamExt as _;
 use tokio::sync::mpsc;
@@ -12,16 +12,16 @@ use crate::blobs::peers::PeerBlobs;
 use crate::proxy::cache::fetcher_ring::FetcherRing;
 use crate::proxy::cache::origins::Origins;
 
-/// Blobs that wait for their second copy.
+/// The maximum number of blobs waiting for replication.
 const QUEUE: usize = 4096;
-/// Copies that are made at once.
+/// The maximum number of concurrent transfers.
 const AT_ONCE: usize = 2;
 
-/// The queue.
+/// The queue of blobs waiting for replication.
 pub struct SecondCopies(mpsc::Sender<Digest>);
 
 impl SecondCopies {
-    /// Starts making second copies of what is in the store of `me`. Needs a runtime.
+    /// Starts the task that replicates blobs from node `me`. Must be called within a Tokio runtime.
     pub fn start(me: NodeId, ring: FetcherRing, peers: PeerBlobs, origins: Origins) -> SecondCopies {
         let (queue, wanted) = mpsc::channel(QUEUE);
         tokio::spawn(async move {
@@ -31,7 +31,7 @@ impl SecondCopies {
         SecondCopies(queue)
     }
 
-    /// Asks for a second copy, which is made soon, unless too many wait.
+    /// Queues a blob for replication, unless the queue is full.
     pub fn want(&self, digest: Digest) {
         if self.0.try_send(digest).is_err() {
             tracing::debug!(%digest, "cache replication queue is full, skipping blob");
@@ -39,7 +39,7 @@ impl SecondCopies {
     }
 }
 
-/// Asks the node that would be the blob's fetcher without `me`.
+/// Replicates the blob to the node that would be its fetcher without `me`.
 async fn copy(me: NodeId, ring: &FetcherRing, peers: &PeerBlobs, origins: &Origins, digest: Digest) {
     let Some(node) = ring.other_fetcher(&digest.to_string(), &[me]) else { return };
     let origin = origins.of(&digest);

@@ -12,12 +12,12 @@ use prometheus_client::metrics::gauge::ConstGauge;
 
 use super::fills::Fills;
 
-/// Where a read found its bytes.
+/// The source of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadFrom {
-    /// On this node.
+    /// From this node's store.
     Here,
-    /// On their way here already.
+    /// From a fill that was already running.
     Shared,
     /// From a fill that this read started.
     Fill,
@@ -29,17 +29,17 @@ pub enum ReadFrom {
     Peer,
 }
 
-/// How many reads there were of each kind. Cheap to clone; clones are the same.
+/// The number of reads by source. Clones share the same counters.
 #[derive(Clone, Default)]
 pub struct ReadCounts(Arc<[AtomicU64; 6]>);
 
 impl ReadCounts {
-    /// One more.
+    /// Counts one read.
     pub fn count(&self, from: ReadFrom) {
         self.0[from as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The counts, with their metric labels.
+    /// Returns the counts with their metric labels.
     fn all(&self) -> [(&'static str, u64); 6] {
         let of = |from: ReadFrom| self.0[from as usize].load(Ordering::Relaxed);
         [
@@ -56,22 +56,22 @@ impl ReadCounts {
 /// Counts of reads and ended fills, and the number of running fills.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlobStats {
-    /// Fills under way.
+    /// The number of running fills.
     pub filling: u64,
-    /// Fills that ended, by their label.
+    /// The number of ended fills, by outcome label.
     pub fills: [(&'static str, u64); 3],
-    /// Reads by where they found their bytes, by their label.
+    /// The number of reads, by source label.
     pub reads: [(&'static str, u64); 6],
 }
 
-/// Shows the counts at each scrape.
+/// The Prometheus collector for [`BlobStats`].
 pub struct BlobMetrics {
     pub fills: Fills,
     pub reads: ReadCounts,
 }
 
 impl BlobMetrics {
-    /// As of now.
+    /// Returns the current counts.
     pub fn stats(&self) -> BlobStats {
         BlobStats { filling: self.fills.in_flight(), fills: self.fills.ended(), reads: self.reads.all() }
     }

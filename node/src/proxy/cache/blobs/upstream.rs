@@ -1,4 +1,4 @@
-//! A blob's bytes from the upstream registry itself, unverified.
+//! Reads unverified blob data directly from the upstream registry.
 
 use std::future::ready;
 use std::io;
@@ -16,43 +16,43 @@ use crate::proxy::cache::errors;
 use crate::proxy::cache::local_blobs::BlobRequest;
 use crate::proxy::upstream::{Registries, UpstreamError};
 
-/// How long an upstream may send nothing before the transfer is given up.
+/// The idle time after which an upstream transfer is aborted.
 pub const STALL: Duration = Duration::from_secs(60);
-/// The most concurrent readers that stream directly from an upstream.
+/// The maximum number of concurrent readers that stream directly from an upstream.
 const STRAIGHT: usize = 16;
 /// The `Retry-After` for readers beyond that limit.
 const RETRY: Duration = Duration::from_secs(2);
 
-/// Asks upstreams for blobs. Cheap to clone.
+/// The client for upstream blobs. Cheap to clone.
 #[derive(Clone)]
 pub struct Upstream {
     pub registries: Registries,
     straight: Arc<Semaphore>,
 }
 
-/// Bytes on their way, from the byte that was asked for.
+/// A response body that starts at the requested offset.
 pub struct UpstreamBody {
     pub bytes: ByteStream,
     /// The upstream sent a length, so the end of the body is the end of the blob.
     pub has_length: bool,
 }
 
-/// Why an upstream gives no bytes.
+/// A failure to open an upstream blob.
 #[derive(Debug)]
 pub enum NoBytes {
-    /// Asking again makes no sense.
+    /// A retry cannot succeed.
     Never(PullError),
-    /// Perhaps soon.
+    /// A retry may succeed.
     NotNow(PullError),
 }
 
 impl Upstream {
-    /// Fetches from `registries`, each by its settings.
+    /// Creates a client that fetches from `registries`.
     pub fn new(registries: Registries) -> Upstream {
         Upstream { registries, straight: Arc::new(Semaphore::new(STRAIGHT)) }
     }
 
-    /// The bytes of a blob of `size` bytes from byte `at` on, if the upstream may be asked.
+    /// Opens a blob of `size` bytes at offset `at`, if the configuration allows requests to the upstream.
     pub async fn open(
         &self,
         name: &UpstreamName,
@@ -80,10 +80,10 @@ impl Upstream {
         Ok(UpstreamBody { bytes: skipping(arriving.body, skip), has_length })
     }
 
-    /// Streams directly from the upstream, for a reader that missed the memory window of a fill.
+    /// Streams directly from the upstream, for a reader outside a fill's memory window.
     ///
     /// # Errors
-    /// The upstream's error, or there are too many such readers.
+    /// Fails if the upstream does, or if there are too many direct readers.
     pub async fn straight(&self, request: &BlobRequest) -> Result<ByteStream, PullError> {
         let BlobRequest { name, digest, size, range } = request;
         let busy = || PullError::Unavailable {
@@ -107,7 +107,7 @@ impl Upstream {
             let Some(mut bytes) = next else {
                 return Err(io::Error::other("the upstream transfer was interrupted"));
             };
-            // The request had no end of range, so drop what is too much.
+            // The request's range was open-ended, so discard the excess.
             bytes.truncate(usize::try_from(left).unwrap_or(usize::MAX));
             let left = left - bytes.len() as u64;
             Ok(Some((bytes, (body, left, permit))))
@@ -115,8 +115,8 @@ impl Upstream {
     }
 }
 
-/// Drops the first `skip` bytes of `body`, for an upstream that ignores ranges. Skipped pieces are passed on
-/// empty, so that the caller does not take the skipping for a stall.
+/// Drops the first `skip` bytes of `body`, for an upstream that ignores ranges. Skipped chunks are yielded
+/// empty, so that the caller does not mistake skipping for a stall.
 fn skipping(body: ByteStream, skip: u64) -> ByteStream {
     if skip == 0 {
         return body;

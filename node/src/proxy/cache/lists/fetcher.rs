@@ -1,7 +1,6 @@
-//! The fetcher's side of a list: it relays the upstream's list, or lists the cache if the upstream does not
-//! answer.
+//! The fetcher's side of a list request. It relays the upstream's list, or lists the cache if that fails.
 //!
-//! A list from the cache is always marked as possibly old or incomplete.
+//! A list from the cache is always marked as possibly stale or incomplete.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,12 +25,12 @@ use crate::proxy::upstream::{ListPage, Registries, UpstreamError, last_entry};
 
 /// How long to wait for the upstream before the cache is listed instead.
 const WAIT: Duration = Duration::from_secs(10);
-/// The most that one list has.
+/// The maximum number of entries in a list.
 const PAGE_MAX: usize = 10_000;
-/// Bytes of descriptors in a list: clients take an index of 4 MiB.
+/// The size limit for the descriptors in a list, in bytes. Clients accept an index of up to 4 MiB.
 const PAGE_BYTES: usize = 4_000_000;
 
-/// Lists what upstreams have on behalf of all nodes.
+/// Fetches upstream lists on behalf of all nodes.
 pub struct ListFetcher {
     pub registries: Registries,
     pub local: Arc<LocalManifests>,
@@ -39,7 +38,7 @@ pub struct ListFetcher {
 }
 
 impl ListFetcher {
-    /// The upstream's list, or the cached one if the upstream does not answer.
+    /// Returns the upstream's list, or the cached one if the upstream request fails.
     pub async fn list(&self, name: &UpstreamName, list: &List) -> Result<UpstreamList, PullError> {
         match list {
             List::Tags { n, last } => self.tags(name, *n, last.as_deref()).await,
@@ -102,7 +101,7 @@ impl ListFetcher {
         Ok(UpstreamList { json: index(cached), next: None, filtered, stale: Some(none.stale) })
     }
 
-    /// Asks the upstream, if that is allowed.
+    /// Runs an upstream request with a timeout, if the configuration allows it.
     async fn ask(
         &self,
         name: &UpstreamName,
@@ -122,9 +121,9 @@ impl ListFetcher {
     }
 }
 
-/// Why the upstream gave no list.
+/// A failure to get a list from the upstream.
 struct NoList {
-    /// For the client, when nothing is cached.
+    /// The error to return if nothing is cached.
     error: PullError,
     /// The warning for the cached list that is served instead.
     stale: String,
@@ -145,7 +144,7 @@ impl NoList {
     }
 }
 
-/// The descriptors of the referrers that are cached, each once, as much as fits one list.
+/// Returns the distinct descriptors of the cached referrers, up to the size limit of a list.
 fn cached_referrers(
     state: &View,
     name: &UpstreamName,
@@ -165,7 +164,7 @@ fn cached_referrers(
         }
         Ok(bytes < PAGE_BYTES && found.len() < PAGE_MAX)
     })?;
-    // And those that a cached list under the subject's tag names.
+    // Add the entries of a cached index under the subject's referrers tag.
     let row = match referrers_tag(subject) {
         Some(tag) => state.tag(name.as_stored(), &tag)?,
         None => None,

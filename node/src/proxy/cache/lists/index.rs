@@ -4,17 +4,17 @@ use bytes::Bytes;
 use serde_json::Value;
 use trow_raft_types::Digest;
 
-/// The type of a list of referrers.
+/// The media type of a referrers list.
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 
-/// An index of these descriptors.
+/// Builds an index from JSON descriptors.
 pub fn index(descriptors: Vec<String>) -> Bytes {
     let list = descriptors.join(",");
     format!("{{\"schemaVersion\":2,\"mediaType\":\"{INDEX}\",\"manifests\":[{list}]}}").into()
 }
 
-/// The descriptors of an index. None if it is no index, or is the subject itself and not a list of its
-/// referrers.
+/// Returns the descriptors of an index. Returns `None` if `bytes` is not an index, or is the subject itself
+/// rather than a list of its referrers.
 pub fn descriptors(bytes: &[u8], subject: &Digest) -> Option<Vec<Value>> {
     if Digest::of(subject.algorithm(), bytes) == *subject {
         return None;

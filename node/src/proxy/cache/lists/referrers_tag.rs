@@ -16,21 +16,21 @@ use trow_raft_types::{Digest, Reference, Tag};
 use super::index::{descriptors, index};
 use crate::proxy::cache::manifests::Manifests;
 
-/// How many of the listed manifests are checked, and how many at once. The rest are trusted.
+/// The number of listed manifests that are checked, and the concurrency of the checks. The rest are trusted.
 const LOOKED_AT: usize = 100;
 const AT_ONCE: usize = 8;
 
-/// What a descriptor tells of the manifest that it names.
+/// The kind of manifest that a descriptor indicates.
 enum Described {
-    /// It refers to something.
+    /// A referrer.
     Referrer,
-    /// It is one of an image's platforms.
+    /// One platform of a multi-platform image.
     Platform,
-    /// Neither.
+    /// The descriptor is inconclusive.
     Neither,
 }
 
-/// The referrers that the list under the subject's tag names; none where there is no such list.
+/// Returns the referrers listed under the subject's referrers tag, or an empty list if there is no such tag.
 pub async fn referrers(
     manifests: &Manifests,
     name: &UpstreamName,
@@ -41,7 +41,7 @@ pub async fn referrers(
     let pulled = match manifests.manifest(name, &Reference::Tag(tag), false).await {
         Ok(pulled) => pulled,
         Err(PullError::NotFound) => return Ok(list(Vec::new(), None)),
-        // Some registries answer "denied" for a tag that does not exist.
+        // Some registries return "denied" for a tag that does not exist.
         Err(PullError::Denied(_)) if gives(manifests, name, subject).await => {
             return Ok(list(Vec::new(), None));
         }
@@ -60,12 +60,12 @@ pub async fn referrers(
     Ok(list(found.filter_map(|one| async { one }).collect().await, pulled.stale))
 }
 
-/// Whether the upstream gives us the manifest.
+/// Returns whether the manifest can be pulled.
 async fn gives(manifests: &Manifests, name: &UpstreamName, digest: &Digest) -> bool {
     manifests.manifest(name, &Reference::Digest(*digest), true).await.is_ok()
 }
 
-/// Whether the listed manifest has this subject. One that cannot be fetched counts as a referrer.
+/// Returns whether the listed manifest has this subject. A manifest that cannot be fetched counts as a referrer.
 async fn names(manifests: &Manifests, name: &UpstreamName, one: &Value, subject: &Digest) -> bool {
     let Some(digest) = one["digest"].as_str().and_then(|text| text.parse().ok()) else { return false };
     match manifests.manifest(name, &Reference::Digest(digest), false).await {
@@ -74,7 +74,7 @@ async fn names(manifests: &Manifests, name: &UpstreamName, one: &Value, subject:
     }
 }
 
-/// Whether what is listed refers to the subject, as far as the state and its descriptor say.
+/// Returns whether a listed manifest may refer to the subject, based on the metadata and its descriptor.
 pub fn may_refer(
     state: &View,
     name: &UpstreamName,
@@ -108,7 +108,7 @@ fn subject_of(bytes: &[u8]) -> Option<Digest> {
     serde_json::from_slice::<Manifest>(bytes).ok()?.subject.digest.parse().ok()
 }
 
-/// The tag of a subject's list: `<algorithm>-<hex>`, at most 64 digits of it.
+/// Returns the referrers tag of `subject`: `<algorithm>-<hex>`, truncated to 64 hex digits.
 pub fn referrers_tag(subject: &Digest) -> Option<Tag> {
     let hex: String = subject.hex().chars().take(64).collect();
     format!("{}-{hex}", subject.algorithm().as_str()).parse().ok()

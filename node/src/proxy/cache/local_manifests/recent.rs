@@ -1,7 +1,8 @@
-//! Keeps recently fetched manifests in memory until they are recorded in the agreed state. Some never can be.
+//! An in-memory LRU cache of fetched manifests that are not yet in the metadata store. Some can never be
+//! recorded there.
 //!
-//! The total size is limited, and the least recently used go first. A blob counts as listed in a repository
-//! only while a manifest that lists it is kept here.
+//! The total size is bounded. A blob counts as listed in a repository only while a manifest that lists it is
+//! in this cache.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -17,25 +18,25 @@ use trow_raft_types::{Digest, RepoName};
 /// How long a manifest is kept. By then it is recorded or purged; if it could not be recorded, it is fetched
 /// again.
 const KEPT_FOR: Duration = Duration::from_secs(300);
-/// What an entry takes in memory besides its bytes, and what each digest that it lists does.
+/// The estimated memory overhead of an entry, and of each digest that it lists, in bytes.
 const OVERHEAD: usize = 512;
 const PER_DIGEST: usize = 256;
 
 /// A manifest as an upstream sent it.
 #[derive(Clone, Debug)]
 pub struct UpstreamManifest {
-    /// Of its bytes.
+    /// The digest of `bytes`.
     pub digest: Digest,
-    /// As the upstream sent it.
+    /// The manifest's media type.
     pub media_type: String,
-    /// All of it.
+    /// The raw manifest.
     pub bytes: Bytes,
     /// The parsed manifest, if it would be valid as a push.
     pub parsed: Option<Arc<ParsedManifest>>,
 }
 
 impl UpstreamManifest {
-    /// Parses what an upstream sent. A manifest that cannot be parsed is still served.
+    /// Parses a manifest from an upstream. A manifest that cannot be parsed is still served.
     pub fn read(name: &UpstreamName, digest: Digest, media_type: &str, bytes: Bytes) -> UpstreamManifest {
         // Nodes of older versions forward the upstream's media type unchecked.
         let media_type = kind::detect(&bytes, Some(media_type)).unwrap_or_else(|| media_type.to_owned());
@@ -49,7 +50,7 @@ impl UpstreamManifest {
         UpstreamManifest { digest, media_type, bytes, parsed }
     }
 
-    /// The size that it gives for a blob that it lists.
+    /// Returns the declared size of a blob that the manifest lists.
     pub fn size_of(&self, blob: &Digest) -> Option<u64> {
         let parsed = self.parsed.as_ref()?;
         parsed.manifest.blobs.binary_search(blob).ok()?;
@@ -68,7 +69,7 @@ impl UpstreamManifest {
 
 type Key = (RepoName, Digest);
 
-/// The memory.
+/// The LRU cache of recently fetched manifests.
 #[derive(Debug)]
 pub struct Recent {
     limit: usize,
@@ -78,7 +79,7 @@ pub struct Recent {
 #[derive(Debug, Default)]
 struct Kept {
     entries: HashMap<Key, (UpstreamManifest, u64, Instant)>,
-    /// The keys by when each was last used.
+    /// The keys, in order of last use.
     order: BTreeMap<u64, Key>,
     /// The manifests that list a blob.
     listed: HashMap<Key, BTreeSet<Digest>>,
@@ -87,7 +88,7 @@ struct Kept {
 }
 
 impl Recent {
-    /// Of at most `limit` bytes.
+    /// Creates a cache of at most `limit` bytes.
     pub fn new(limit: usize) -> Recent {
         Recent { limit, kept: Mutex::default() }
     }
@@ -96,13 +97,13 @@ impl Recent {
         self.kept.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
-    /// The manifest, if it is kept.
+    /// Returns the manifest if it is cached.
     pub fn get(&self, repo: &RepoName, digest: &Digest) -> Option<UpstreamManifest> {
         let mut kept = self.lock();
         kept.touch(&(repo.clone(), *digest))
     }
 
-    /// Keeps a manifest of the repository.
+    /// Inserts a manifest, evicting the least recently used ones if necessary.
     pub fn put(&self, repo: &RepoName, manifest: UpstreamManifest) {
         let key = (repo.clone(), manifest.digest);
         let mut kept = self.lock();
@@ -123,24 +124,24 @@ impl Recent {
         }
     }
 
-    /// Forgets a manifest of the repository.
+    /// Removes a manifest.
     pub fn forget(&self, repo: &RepoName, digest: &Digest) {
         self.lock().remove(&(repo.clone(), *digest));
     }
 
-    /// Forgets all.
+    /// Removes all manifests.
     pub fn clear(&self) {
         *self.lock() = Kept::default();
     }
 
-    /// The size of a blob that a kept manifest of the repository lists.
+    /// Returns the size of a blob that a cached manifest in the repository lists.
     pub fn size_of(&self, repo: &RepoName, blob: &Digest) -> Option<u64> {
         let mut kept = self.lock();
         let by = *kept.listed.get(&(repo.clone(), *blob))?.first()?;
         kept.touch(&(repo.clone(), by))?.size_of(blob)
     }
 
-    /// What is kept weighs this much, in bytes.
+    /// Returns the estimated memory use in bytes.
     #[cfg(test)]
     pub fn weight(&self) -> usize {
         self.lock().weight
@@ -148,7 +149,7 @@ impl Recent {
 }
 
 impl Kept {
-    /// The entry, which was used now.
+    /// Returns an unexpired entry and marks it as most recently used.
     fn touch(&mut self, key: &Key) -> Option<UpstreamManifest> {
         if self.entries.get(key)?.2.elapsed() > KEPT_FOR {
             self.remove(key);

@@ -1,4 +1,4 @@
-//! The fetcher's side of a manifest request: it answers from the cache, or asks the upstream for all nodes.
+//! The fetcher's side of a manifest request. It serves the cache, or queries the upstream for all nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,10 +17,10 @@ use crate::proxy::cache::refresh::tag::TagRefresh;
 use crate::proxy::cache::refresh::{RETRY, WAIT};
 use crate::proxy::upstream::Registries;
 
-/// How long to wait for the upstream when there is a cached answer to fall back on.
+/// How long to wait for the upstream when there is a cached manifest to fall back on.
 const REFRESH_WAIT: Duration = Duration::from_secs(2);
 
-/// Answers requests for manifests on behalf of all nodes.
+/// Serves manifest requests on behalf of all nodes.
 pub struct ManifestFetcher {
     pub registries: Registries,
     pub local: Arc<LocalManifests>,
@@ -30,18 +30,17 @@ pub struct ManifestFetcher {
     pub tags: Arc<TagRefresh>,
 }
 
-/// What somebody asks for.
 #[derive(Clone, Copy)]
 struct Request<'a> {
     name: &'a UpstreamName,
     reference: &'a Reference,
-    /// Without its bytes.
+    /// Whether to omit the body.
     head: bool,
     rules: &'a RepoRules,
 }
 
 impl ManifestFetcher {
-    /// A manifest; without its bytes when `head`.
+    /// Returns a manifest, omitting its body if `head` is set.
     pub async fn manifest(
         &self,
         name: &UpstreamName,
@@ -56,8 +55,8 @@ impl ManifestFetcher {
         }
     }
 
-    /// A manifest that is here, by digest. If it is not in the state (purged, or recording failed), it is
-    /// recorded now.
+    /// Returns a locally available manifest by digest. If it is missing from the metadata store, because it was
+    /// purged or recording failed, it is recorded now.
     pub fn local(
         &self,
         name: &UpstreamName,
@@ -110,7 +109,7 @@ impl ManifestFetcher {
         }
     }
 
-    /// Waits for the upstream, but serves `cached` when that takes too long or fails.
+    /// Waits for the upstream, but serves `cached` if the request fails or times out.
     async fn refreshed_or(&self, request: Request<'_>, cached: &Digest) -> Result<PulledManifest, PullError> {
         let refresh = self.tags.refresh(request.name, request.reference);
         let (why, error) = match refresh.within(REFRESH_WAIT).await {
@@ -129,14 +128,14 @@ impl ManifestFetcher {
         }
     }
 
-    /// Waits for the upstream, and answers as it does.
+    /// Waits for the upstream, and serves its response.
     async fn refreshed(&self, request: Request<'_>) -> Result<PulledManifest, PullError> {
         let Request { name, reference, .. } = request;
         self.tags.refresh(name, reference).within(WAIT).await.unwrap_or_else(|| Err(slow(name)))?;
         self.answered(request).await
     }
 
-    /// Serves the upstream's last answer, unless something newer has been recorded since.
+    /// Serves the upstream's last response, unless a newer one has been recorded since.
     async fn answered(&self, request: Request<'_>) -> Result<PulledManifest, PullError> {
         let Request { name, reference, head, rules } = request;
         let (recorded, memory) = self.tags.lookup(name, reference)?;
@@ -161,8 +160,8 @@ impl ManifestFetcher {
         }
     }
 
-    /// Answers with the manifest `digest`, which is cached or fetched now. It is also fetched for a HEAD,
-    /// which must not promise more than a GET gives.
+    /// Serves the manifest `digest`, fetching it if it is not cached. It is also fetched for a HEAD, which must
+    /// not succeed where a GET would fail.
     async fn serve(
         &self,
         request: Request<'_>,
@@ -188,7 +187,7 @@ impl ManifestFetcher {
         Ok(pulled)
     }
 
-    /// A manifest from the upstream, waited for.
+    /// Fetches a manifest from the upstream and waits for it.
     async fn fetched(&self, name: &UpstreamName, digest: &Digest) -> Result<PulledManifest, PullError> {
         let fetched = self.downloads.fetch(name, digest, true).within(WAIT).await;
         let manifest = fetched.unwrap_or_else(|| Err(slow(name)))?;
@@ -199,7 +198,7 @@ impl ManifestFetcher {
     }
 }
 
-/// How a stale answer is marked.
+/// Returns the warning text for a stale response.
 fn in_words(name: &UpstreamName, stale: Stale) -> String {
     match stale {
         Stale::Offline => format!("upstream {}: {OFFLINE}", name.host()),
@@ -208,7 +207,7 @@ fn in_words(name: &UpstreamName, stale: Stale) -> String {
     }
 }
 
-/// There is nothing cached to answer with, and the upstream cannot be asked.
+/// Returns the error for a manifest that is not cached while the upstream cannot be queried.
 fn not_cached(name: &UpstreamName, stale: Option<Stale>) -> PullError {
     match stale {
         Some(Stale::Offline) => PullError::Offline,
@@ -227,7 +226,7 @@ fn slow(name: &UpstreamName) -> PullError {
 const OFFLINE: &str = "not asked, upstream.offline = true";
 const DELETED: &str = "it is not there any more";
 
-/// Whether an answer is stale because the upstream failed. Between nodes the reason is only text.
+/// Returns whether a response is stale because the upstream failed. Nodes exchange the reason only as text.
 pub(in crate::proxy::cache) fn is_outage(stale: &str) -> bool {
     !stale.ends_with(OFFLINE) && !stale.ends_with(DELETED)
 }

@@ -1,4 +1,4 @@
-//! Fetching a manifest from its upstream by digest, once for all who want it on this node.
+//! Downloads manifests from the upstream by digest, once for all concurrent callers on this node.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ pub struct ManifestDownloads {
 }
 
 impl ManifestDownloads {
-    /// Downloads from `registries`, and keeps the manifests in `local`.
+    /// Creates a downloader that fetches from `registries` and caches the manifests in `local`.
     pub fn new(
         registries: Registries,
         local: Arc<LocalManifests>,
@@ -35,8 +35,8 @@ impl ManifestDownloads {
         ManifestDownloads { registries, local, answers, recorder, under_way: SingleFlight::default() }
     }
 
-    /// Joins the running download, or starts one. With `record`, a new download is recorded in the state,
-    /// together with the tags that are known to point to it.
+    /// Joins the running download, or starts one. With `record`, a new download is recorded in the metadata
+    /// store, together with the tags known to point to it.
     pub fn fetch(
         self: &Arc<Self>,
         name: &UpstreamName,
@@ -89,7 +89,7 @@ impl ManifestDownloads {
         }
     }
 
-    /// Records it once for each tag that points to it, or for itself when none does.
+    /// Records the manifest once for each tag that points to it, or untagged if there is none.
     fn record_with_tags(&self, name: &UpstreamName, digest: &Digest) {
         let tags = self.answers.tags_of(name.as_stored(), digest);
         if tags.is_empty() {
@@ -110,7 +110,7 @@ fn checked(name: &UpstreamName, digest: &Digest, fetched: Manifest) -> Result<Ma
     Err(UpstreamError::Bad(why))
 }
 
-/// Refuses Docker's first schema, which is signed text that no client of today reads.
+/// Rejects Docker schema version 1, a signed format that current clients do not read.
 pub fn supported(name: &UpstreamName, media_type: &str) -> Result<(), UpstreamError> {
     const FIRST: &str = "application/vnd.docker.distribution.manifest.v1+";
     if !media_type.starts_with(FIRST) {

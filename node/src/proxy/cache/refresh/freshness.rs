@@ -1,7 +1,7 @@
 //! Decides when a tag must be refreshed.
 //!
-//! [`decide`] uses the recorded tag, the upstream's last answer, the settings and the time. An answer that is
-//! not marked as stale is at most twice `freshness` old. No upstream is asked while `offline` is set.
+//! [`decide`] uses the recorded tag, the upstream's last response, the settings and the time. A response that
+//! is not marked as stale is at most twice `freshness` old. No upstream is contacted while `offline` is set.
 
 #[cfg(test)]
 mod tests;
@@ -21,19 +21,19 @@ pub const NEGATIVE: Duration = Duration::from_secs(5);
 /// The settings for an allowed repository of an upstream.
 #[derive(Clone, Copy, Debug)]
 pub struct RepoRules {
-    /// Nobody is asked.
+    /// Whether upstream requests are disabled.
     pub offline: bool,
-    /// How long an answer about a tag is believed.
+    /// How long an upstream response for a tag is considered fresh.
     pub freshness: Duration,
-    /// A tag that the upstream deleted goes here too.
+    /// Whether a tag deleted upstream is also deleted from the cache.
     pub follow_deletes: bool,
 }
 
 impl RepoRules {
-    /// The current settings.
+    /// Returns the current settings for `name`.
     ///
     /// # Errors
-    /// The repository is not allowed.
+    /// Fails if the repository is not allowed.
     pub fn of(registries: &Registries, name: &UpstreamName) -> Result<RepoRules, PullError> {
         let Rules { allowed, offline, freshness, follow_deletes, .. } = registries.rules(name);
         allowed.map_err(PullError::Denied)?;
@@ -41,58 +41,58 @@ impl RepoRules {
     }
 }
 
-/// Whether the settings allow to ask for the repository.
+/// Checks that the settings allow the repository.
 ///
 /// # Errors
-/// They do not.
+/// Returns [`PullError::Denied`] if they do not.
 pub fn check_allowed(registries: &Registries, name: &UpstreamName) -> Result<(), PullError> {
     RepoRules::of(registries, name).map(|_| ())
 }
 
-/// What an upstream answered about a tag or a digest.
+/// The result of resolving a tag or digest upstream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// It is this.
+    /// The reference resolves to this manifest.
     Is {
-        /// Of the manifest.
+        /// The manifest's digest.
         digest: Digest,
-        /// Its media type.
+        /// The manifest's media type.
         media_type: String,
-        /// Its length in bytes.
+        /// The manifest's size in bytes.
         size: u64,
     },
-    /// There is no such thing.
+    /// The reference does not exist.
     Gone,
 }
 
-/// An upstream's last answer.
+/// An upstream's most recent response for a reference.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LastAnswer {
-    /// What it said.
+    /// The result.
     pub answer: Answer,
-    /// When it was asked.
+    /// The time of the request.
     pub asked_at: Instant,
-    /// The tag's revision in the state before the upstream was asked, or 0 if it had none. Updated when this
-    /// answer is recorded. A later revision in the state means that somebody else has changed the tag.
+    /// The tag's revision in the metadata store before the request, or 0 if it had none. Updated when this
+    /// response is recorded. A later revision in the store means that the tag was changed concurrently.
     pub revision: u64,
-    /// The percentage of `freshness` for which this answer is trusted. It is random, so that tags that were
-    /// refreshed together do not all expire together.
+    /// The percentage of `freshness` for which this response is trusted. It is randomized, so that tags
+    /// refreshed together do not expire together.
     pub percent: u8,
 }
 
-/// In what way an upstream failed.
+/// The kind of an upstream failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureKind {
-    /// It cannot be asked now.
+    /// The upstream is unavailable.
     Unavailable,
     /// The upstream denies access.
     Denied,
-    /// It gave something else.
+    /// The upstream's response was invalid.
     Bad,
 }
 
 impl FailureKind {
-    /// The error for requests during the pause after a failure. It is the same that the failed request got.
+    /// Returns the error for requests during the backoff period, which is the same as for the failed request.
     pub fn error(self, why: String, retry: Duration) -> PullError {
         match self {
             FailureKind::Unavailable => PullError::Unavailable { why, retry },
@@ -102,71 +102,71 @@ impl FailureKind {
     }
 }
 
-/// The last attempt to ask failed.
+/// The failure of the most recent upstream request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// In what way.
+    /// The kind of failure.
     pub kind: FailureKind,
-    /// For clients.
+    /// The message for clients.
     pub why: String,
-    /// The upstream is not asked again before this time.
+    /// The end of the backoff period.
     pub until: Instant,
 }
 
-/// What is remembered of a tag or a digest.
+/// The cached upstream status of a tag or digest.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Memory {
-    /// What the upstream answered last.
+    /// The most recent response.
     pub last_answer: Option<LastAnswer>,
-    /// What went wrong since.
+    /// The latest failure since that response.
     pub failure: Option<Failure>,
 }
 
-/// Why an answer may be old.
+/// The reason why a response may be stale.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Stale {
-    /// Nobody may be asked.
+    /// Upstream requests are disabled.
     Offline,
-    /// The upstream has it no longer.
+    /// The tag was deleted upstream.
     Deleted,
-    /// It could not be asked.
+    /// The upstream request failed.
     Failed(String),
 }
 
-/// What to do with a request for a tag.
+/// The way to handle a request for a tag.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TagAction {
-    /// Serve this at once.
+    /// Serve this manifest immediately.
     Serve {
-        /// Of the manifest.
+        /// The manifest's digest.
         digest: Digest,
-        /// How it is marked, if it may be old.
+        /// The reason why the response may be stale, if any.
         stale: Option<Stale>,
-        /// Ask the upstream meanwhile.
+        /// Whether to refresh the tag in the background.
         refresh: bool,
     },
-    /// Ask the upstream and wait. If something is cached, wait only briefly.
+    /// Query the upstream and wait. If a manifest is cached, wait only briefly.
     Ask {
-        /// What to serve when it takes too long or fails.
+        /// The manifest to serve if the request fails or times out.
         instead: Option<Digest>,
     },
-    /// The upstream said a moment ago that there is none.
+    /// The upstream recently reported that the tag does not exist.
     Missing,
-    /// It is not cached, and nobody may be asked.
+    /// The tag is not cached, and upstream requests are disabled.
     Offline,
-    /// It is not cached, and the upstream failed too recently to be asked again.
+    /// The tag is not cached, and the upstream is in its backoff period.
     Down {
-        /// In what way it failed.
+        /// The kind of failure.
         kind: FailureKind,
-        /// For the client.
+        /// The message for the client.
         why: String,
-        /// When to try again.
+        /// The time until the backoff period ends.
         retry: Duration,
     },
 }
 
 impl LastAnswer {
-    /// Whether the answer still counts: it does not once somebody else moved or dropped the tag in the state.
+    /// Returns whether the response is still valid. Moving or deleting the recorded tag invalidates it.
     fn holds(&self, tag: Option<RecordedTag>) -> bool {
         match (&self.answer, tag) {
             (Answer::Is { digest, .. }, Some(tag)) => tag.digest == *digest || tag.revision <= self.revision,
@@ -186,7 +186,7 @@ impl LastAnswer {
 }
 
 impl Memory {
-    /// The last answer, if it still counts. `tag` is the tag as the state has it.
+    /// Returns the last response if it is still valid. `tag` is the tag in the metadata store.
     pub fn valid(&self, tag: Option<RecordedTag>) -> Option<&LastAnswer> {
         self.last_answer.as_ref().filter(|last| last.holds(tag))
     }
@@ -196,7 +196,7 @@ impl Memory {
     }
 }
 
-/// Decides. `tag` is the tag as the state has it; there is none for a digest.
+/// Decides how to handle a request. `tag` is the tag in the metadata store, or `None` for a digest.
 pub fn decide(tag: Option<RecordedTag>, memory: &Memory, rules: &RepoRules, now: Instant) -> TagAction {
     let last = memory.valid(tag);
     let cached = match last.map(|last| &last.answer) {
@@ -230,7 +230,7 @@ pub fn decide(tag: Option<RecordedTag>, memory: &Memory, rules: &RepoRules, now:
     }
 }
 
-/// Decides after the upstream answered "not found". `kept` is the manifest that is still cached, if any.
+/// Decides after the upstream returned "not found". `kept` is the manifest that is still cached, if any.
 fn gone(
     last: &LastAnswer,
     kept: Option<Digest>,
@@ -246,7 +246,7 @@ fn gone(
             None => TagAction::Ask { instead: None },
         };
     };
-    // The answer is marked as stale either way, so do not wait for the upstream.
+    // The response is marked as stale either way, so do not wait for the upstream.
     let refresh = failure.is_none() && !last.is_fresh(rules, now);
     TagAction::Serve { digest, stale: Some(Stale::Deleted), refresh }
 }

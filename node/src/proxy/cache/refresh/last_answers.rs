@@ -1,6 +1,6 @@
-//! What upstreams answered last about tags and digests, in the memory of the node that asks them.
+//! In-memory cache of the latest upstream response for each tag and digest.
 //!
-//! It is bounded, and lost with the process. What is forgotten is asked again.
+//! The cache is bounded, and is lost on restart. A miss causes a new upstream request.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -15,15 +15,15 @@ use super::freshness::{Answer, Failure, FailureKind, LastAnswer, Memory, NEGATIV
 use crate::proxy::cache::errors;
 use crate::proxy::upstream::UpstreamError;
 
-/// References that are remembered.
+/// The maximum number of cached references.
 pub const LIMIT: usize = 32 << 10;
-/// How long an upstream is left alone after it failed, at least and at most.
+/// The minimum and maximum backoff after an upstream failure.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
-/// Says what time it is.
+/// A source of the current time.
 pub type Clock = Arc<dyn Fn() -> Instant + Send + Sync>;
 
-/// The memory of one node.
+/// One node's cache of upstream responses.
 pub struct LastAnswers {
     limit: usize,
     clock: Clock,
@@ -37,12 +37,12 @@ struct All {
 }
 
 impl LastAnswers {
-    /// Of at most `limit` references.
+    /// Creates a cache of at most `limit` references.
     pub fn new(limit: usize, clock: Clock) -> LastAnswers {
         LastAnswers { limit, clock, all: Mutex::default() }
     }
 
-    /// The clock that measures the age of answers.
+    /// Returns the current time on the clock that measures the age of responses.
     pub fn now(&self) -> Instant {
         (self.clock)()
     }
@@ -51,20 +51,20 @@ impl LastAnswers {
         self.all.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
-    /// What is remembered of the reference.
+    /// Returns the cached status of a reference.
     pub fn get(&self, repo: &RepoName, reference: &Reference) -> Memory {
         let all = self.lock();
         all.repos.get(repo).and_then(|one| one.get(reference)).cloned().unwrap_or_default()
     }
 
-    /// The upstream answered.
+    /// Stores an upstream response and clears any failure.
     pub fn answered(&self, repo: &RepoName, reference: &Reference, answer: LastAnswer) {
         self.update(repo, reference, |memory| {
             *memory = Memory { last_answer: Some(answer), failure: None };
         });
     }
 
-    /// The upstream failed, and is not asked again for a while. Gives the error for whoever asked.
+    /// Stores an upstream failure and starts the backoff period. Returns the error for the caller.
     pub fn failed(&self, name: &UpstreamName, reference: &Reference, error: &UpstreamError) -> PullError {
         let (kind, why, pause) = match error {
             UpstreamError::NotFound => return PullError::NotFound,
@@ -80,8 +80,8 @@ impl LastAnswers {
         errors::from_upstream(error.clone())
     }
 
-    /// Notes that the tag was recorded at `revision`. `None` means that somebody else moved the tag first, so
-    /// this answer is no longer valid.
+    /// Notes that the tag was recorded at `revision`. `None` means that the tag was moved concurrently, which
+    /// invalidates the cached response.
     pub fn recorded(&self, repo: &RepoName, tag: &Tag, manifest: &Digest, revision: Option<u64>) {
         self.update(repo, &Reference::Tag(tag.clone()), |memory| {
             let is_about =
@@ -94,7 +94,7 @@ impl LastAnswers {
         });
     }
 
-    /// Changes what is remembered of the reference.
+    /// Updates the cached status of a reference.
     fn update(&self, repo: &RepoName, reference: &Reference, change: impl FnOnce(&mut Memory)) {
         let mut all = self.lock();
         let All { repos, count } = &mut *all;
@@ -107,8 +107,8 @@ impl LastAnswers {
         }
     }
 
-    /// The tags that point to this manifest according to the upstream, each with its revision in the state
-    /// before the upstream was asked.
+    /// Returns the tags that point to this manifest according to the upstream, each with its revision in the
+    /// metadata store before the request.
     pub fn tags_of(&self, repo: &RepoName, manifest: &Digest) -> Vec<(Tag, u64)> {
         let all = self.lock();
         let found = all.repos.get(repo).into_iter().flatten().filter_map(|(reference, memory)| {
@@ -125,7 +125,7 @@ impl LastAnswers {
 }
 
 impl All {
-    /// Forgets the older half.
+    /// Evicts the older half of the entries.
     fn halve(&mut self) {
         let mut times: Vec<Instant> =
             self.repos.values().flatten().filter_map(|(_, one)| time(one)).collect();
@@ -142,7 +142,7 @@ impl All {
     }
 }
 
-/// When it was last heard of.
+/// Returns the time by which an entry is ordered for eviction.
 fn time(memory: &Memory) -> Option<Instant> {
     let last = memory.last_answer.as_ref().map(|last| last.asked_at);
     last.max(memory.failure.as_ref().map(|failure| failure.until))

@@ -1,7 +1,7 @@
-//! Records cached manifests and their tags in the agreed state, in the background.
+//! Records cached manifests and their tags in the metadata store, in the background.
 //!
-//! The number and rate of attempts are limited. A manifest that is not recorded is served from memory, and
-//! the next request for it tries again.
+//! The number and rate of attempts are limited. An unrecorded manifest is served from memory, and the next
+//! request for it triggers another attempt.
 
 mod attempt;
 
@@ -21,32 +21,32 @@ use crate::proxy::cache::local_manifests::LocalManifests;
 use crate::proxy::cache::meter::{Meter, Recorded};
 use attempt::{Attempt, Proposer};
 
-/// The most concurrent proposals. They share the log with pushes.
+/// The maximum number of concurrent proposals, which share the Raft log with pushes.
 const AT_ONCE: usize = 32;
-/// The largest manifest that is recorded, in bytes: a hundred times the usual size. Larger ones could be used
-/// to fill the log and state of every node.
+/// The size limit for a recorded manifest in bytes, about a hundred times the usual size. Larger manifests
+/// could be used to fill the log and metadata store of every node.
 const RECORDED_MAX: usize = 1 << 20;
-/// Bytes of manifests that wait to be recorded at once.
+/// The maximum total size of manifests waiting to be recorded, in bytes.
 const ROOM: usize = 32 << 20;
-/// Pauses between attempts.
+/// The delays between attempts.
 const PAUSES: [Duration; 4] =
     [Duration::from_secs(1), Duration::from_secs(3), Duration::from_secs(10), Duration::from_secs(20)];
-/// What could not be recorded is not tried again sooner.
+/// The minimum time before a failed record is attempted again.
 const AGAIN: Duration = Duration::from_secs(60);
-/// How many of those are remembered.
+/// The maximum number of tracked failures.
 const REMEMBERED: usize = 8192;
 
-/// What is to be recorded.
+/// A manifest to record, optionally with a tag.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct NewRecord {
     /// The manifest.
     pub digest: Digest,
-    /// The tag that points to it, with the revision that it had in the state before the upstream said so.
+    /// The tag that points to the manifest, with its revision from before the upstream request.
     pub tag: Option<(Tag, u64)>,
 }
 
 impl NewRecord {
-    /// Of a manifest that no tag is known to point to.
+    /// Creates a record for a manifest without a known tag.
     pub fn manifest(digest: Digest) -> NewRecord {
         NewRecord { digest, tag: None }
     }
@@ -54,7 +54,7 @@ impl NewRecord {
 
 type Key = (RepoName, NewRecord);
 
-/// Records what was cached.
+/// Records cached manifests and tags in the metadata store.
 pub struct Recorder {
     proposer: Proposer,
     local: Arc<LocalManifests>,
@@ -67,7 +67,7 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    /// Reads manifests from `local`, and tells `answers` when a tag is recorded.
+    /// Creates a recorder that reads manifests from `local` and notifies `answers` when a tag is recorded.
     pub fn new(
         agreed: AgreedState,
         local: Arc<LocalManifests>,
@@ -89,7 +89,7 @@ impl Recorder {
         self.known.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
-    /// Begins to record a manifest that is here, unless that is under way or failed a moment ago.
+    /// Starts recording a local manifest, unless that is already in progress or failed recently.
     pub fn record(self: &Arc<Self>, name: &UpstreamName, record: NewRecord) {
         let Some(manifest) = self.local.to_record(name, &record.digest) else { return };
         // Only manifests that would be valid as a push are recorded.
@@ -150,14 +150,14 @@ impl Recorder {
         };
         self.lock().remove(&key);
         let (repo, NewRecord { digest, tag }) = key;
-        // Looking it up drops it from memory once the state has it.
+        // The lookup drops the in-memory copy once the metadata store has the manifest.
         self.local.has(&repo, &digest);
         if let Some((tag, _)) = tag {
             self.answers.recorded(&repo, &tag, &digest, revision);
         }
     }
 
-    /// Removes a tag that the upstream deleted, if it still points to `manifest`. Nobody waits for it.
+    /// Deletes, in the background, a tag that the upstream deleted, if it still points to `manifest`.
     pub fn delete_tag(self: &Arc<Self>, repo: &RepoName, tag: &Tag, manifest: Digest) {
         let (this, repo, tag) = (Arc::clone(self), repo.clone(), tag.clone());
         tokio::spawn(async move {

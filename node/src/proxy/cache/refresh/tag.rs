@@ -1,7 +1,7 @@
-//! Refreshes a tag: asks the upstream which manifest it points to. Concurrent callers share one request.
+//! Refreshes a tag by resolving it upstream. Concurrent callers share one request.
 //!
-//! The upstream gets a HEAD. If the tag has moved, the new manifest is downloaded before the answer is used,
-//! so that there is always something to serve. A digest that is not cached is looked up in the same way.
+//! The refresh sends a HEAD request. If the tag has moved, the new manifest is downloaded before the response
+//! is used, so that there is always a manifest to serve. Uncached digests are resolved in the same way.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -24,10 +24,10 @@ use crate::proxy::cache::meter::{Checked, Meter};
 use crate::proxy::cache::single_flight::{Flight, SingleFlight};
 use crate::proxy::upstream::{ManifestInfo, Registries, UpstreamError};
 
-/// When to ask again after an upstream contradicted itself.
+/// The retry delay after an upstream failed to serve a manifest that its tag points to.
 const CONTRADICTED: Duration = Duration::from_secs(2);
-/// The share of `freshness` for which an answer counts. It is drawn anew each time, so that tags which were asked about
-/// together are not all asked about again at once.
+/// The percentage of `freshness` for which a response is trusted. It is randomized for each response, so that
+/// tags refreshed together do not expire together.
 const FRESHNESS_PERCENT: RangeInclusive<u8> = 80..=100;
 
 /// Refreshes tags.
@@ -41,9 +41,9 @@ pub struct TagRefresh {
     under_way: SingleFlight<(RepoName, Reference), Result<(), PullError>>,
 }
 
-/// What was known of the reference before its upstream was asked.
+/// The state of a reference before the upstream request.
 struct Before {
-    /// The tag in the state. It is read before the upstream request, so that a concurrent change is noticed.
+    /// The recorded tag. It is read before the upstream request, so that a concurrent change is detected.
     tag: Option<RecordedTag>,
     memory: Memory,
     asked_at: Instant,
@@ -56,7 +56,7 @@ impl Before {
 }
 
 impl TagRefresh {
-    /// Asks `registries` about tags, and gets their manifests from `downloads`.
+    /// Creates a refresher that resolves tags through `registries` and fetches manifests through `downloads`.
     pub fn new(
         registries: Registries,
         local: Arc<LocalManifests>,
@@ -69,7 +69,7 @@ impl TagRefresh {
         TagRefresh { registries, local, answers, recorder, downloads, meter, under_way }
     }
 
-    /// Joins the running refresh, or starts one. Its result is stored in the last answers.
+    /// Joins the running refresh, or starts one. The result is stored in the response cache.
     pub fn refresh(
         self: &Arc<Self>,
         name: &UpstreamName,
@@ -80,9 +80,9 @@ impl TagRefresh {
         self.under_way.join(key, move || async move { this.refresh_now(&name, &reference).await })
     }
 
-    /// As [`Self::refresh`], for those who need not wait for it.
+    /// Like [`Self::refresh`], for callers that do not wait for the result.
     pub fn refresh_in_background(self: &Arc<Self>, name: &UpstreamName, reference: &Reference) {
-        // The request goes on although nobody waits for its outcome.
+        // The request continues without a waiter.
         drop(self.refresh(name, reference));
     }
 
@@ -126,7 +126,7 @@ impl TagRefresh {
         })
     }
 
-    /// The upstream said what it is.
+    /// Handles a response that resolves the reference to a manifest.
     async fn described(
         &self,
         name: &UpstreamName,
@@ -143,7 +143,7 @@ impl TagRefresh {
             Some(Answer::Is { digest, .. }) => Some(*digest),
             _ => before.tag.map(|tag| tag.digest),
         };
-        // If the tag's old manifest is cached, download the new one before the answer is used.
+        // If the tag's old manifest is cached, download the new one before the response is used.
         let cached = was.filter(|was| self.local.has(name.as_stored(), was));
         let moved = cached.is_some_and(|cached| cached != digest);
         if moved && !self.local.has(name.as_stored(), &digest) && self.fetched(name, &digest).await?.is_none()
@@ -151,8 +151,8 @@ impl TagRefresh {
             return Ok(());
         }
         if !kind::is_manifest_type(&media_type) {
-            // The upstream's type is no manifest type, but clients rely on it in a HEAD. Read it from the
-            // manifest.
+            // The upstream did not send a manifest media type, but clients rely on it in a HEAD response.
+            // Read it from the manifest.
             media_type = match self.local.get(name.as_stored(), &digest) {
                 Ok(Some(here)) => here.media_type,
                 _ => match self.fetched(name, &digest).await? {
@@ -173,7 +173,7 @@ impl TagRefresh {
         Ok(())
     }
 
-    /// Downloads the manifest that the upstream named. `None` if this node is shutting down.
+    /// Downloads the manifest that the upstream resolved to. Returns `None` if this node is shutting down.
     async fn fetched(
         &self,
         name: &UpstreamName,
@@ -183,7 +183,7 @@ impl TagRefresh {
         fetched.transpose().map_err(|error| contradicted(name, error))
     }
 
-    /// The upstream does not have it, or no longer.
+    /// Handles a "not found" response.
     fn gone(&self, name: &UpstreamName, reference: &Reference, before: &Before, follow_deletes: bool) {
         let (answer, revision) = (Answer::Gone, before.revision());
         let answer =
@@ -198,12 +198,13 @@ impl TagRefresh {
     }
 }
 
-/// Whether the upstream still has to be asked. Another refresh may have finished since the caller checked.
+/// Returns whether the upstream must still be queried. Another refresh may have finished since the caller
+/// checked.
 fn is_needed(before: &Before, rules: &RepoRules) -> Result<bool, PullError> {
     match decide(before.tag, &before.memory, rules, before.asked_at) {
         TagAction::Serve { refresh: true, .. } | TagAction::Ask { .. } => Ok(true),
         TagAction::Serve { stale: None, .. } | TagAction::Missing => Ok(false),
-        // Only an old answer is there. If the upstream failed a moment ago, it is not asked again.
+        // Only a stale response is available. Do not query an upstream that is in its backoff period.
         TagAction::Serve { .. } => match &before.memory.failure {
             Some(failure) if before.asked_at < failure.until => {
                 let retry = failure.until.saturating_duration_since(before.asked_at);
@@ -216,7 +217,7 @@ fn is_needed(before: &Before, rules: &RepoRules) -> Result<bool, PullError> {
     }
 }
 
-/// The upstream named a manifest and then failed to serve it.
+/// Converts the error from an upstream that resolved a tag but then failed to serve its manifest.
 fn contradicted(name: &UpstreamName, error: PullError) -> UpstreamError {
     match error {
         PullError::Unavailable { why, retry } => UpstreamError::Unavailable { why, retry },

@@ -1,4 +1,4 @@
-//! Endpoints with which another node reads a cached blob, checks for it, or asks this node to store a copy.
+//! Peer endpoints to read a cached blob, check for its presence, or store a replica.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::proxy::cache::logins::may_tell;
 
 const OCTETS: &str = "application/octet-stream";
 
-/// The routes, without the peer listener's middleware.
+/// Returns the routes, without the peer listener's middleware.
 pub fn routes(blobs: Arc<UpstreamBlobs>) -> Router {
     Router::new()
         .route("/cache/blob/{digest}", get(blob))
@@ -29,7 +29,7 @@ pub fn routes(blobs: Arc<UpstreamBlobs>) -> Router {
         .with_state(blobs)
 }
 
-/// `GET` streams the blob from the store or a fill, and may start one. `HEAD` only reports what is here.
+/// `GET` streams the blob from the store or a fill, and may start one. `HEAD` only reports local presence.
 async fn blob(
     State(blobs): State<Arc<UpstreamBlobs>>,
     Path(digest): Path<Digest>,
@@ -76,7 +76,7 @@ async fn blob(
     reply.body(body_of(opened.source.body)).map_err(failed)
 }
 
-/// Fetches the blob from another node and keeps it as cached, if it is not here.
+/// Fetches the blob from another node and caches it, unless this node already has it.
 async fn keep(
     State(blobs): State<Arc<UpstreamBlobs>>,
     Path(digest): Path<Digest>,

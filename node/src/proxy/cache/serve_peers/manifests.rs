@@ -1,4 +1,4 @@
-//! Endpoints with which other nodes ask this fetcher for manifests and lists.
+//! Peer endpoints to request manifests and lists from this fetcher.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::proxy::cache::logins::may_tell;
 use crate::proxy::cache::manifests::Manifests;
 use crate::proxy::upstream::Registries;
 
-/// What the questions are answered from.
+/// The state shared by the handlers.
 #[derive(Clone)]
 pub struct Answers {
     pub registries: Registries,
@@ -32,13 +32,13 @@ pub struct Answers {
 }
 
 impl Answers {
-    /// The repository's upstream name, if its content may be sent to the calling node.
+    /// Returns the repository's upstream name, if its content may be sent to the calling node.
     fn may_tell(&self, repo: &RepoName, for_user: bool) -> Option<UpstreamName> {
         UpstreamName::from_stored(repo).filter(|name| may_tell(&self.registries, name, for_user).is_ok())
     }
 }
 
-/// The routes, without the peer listener's middleware.
+/// Returns the routes, without the peer listener's middleware.
 pub fn routes(answers: Answers) -> Router {
     Router::new()
         .route("/cache/manifest", post(manifest))
@@ -62,7 +62,7 @@ async fn list(State(answers): State<Answers>, Json(question): Json<AskList>) -> 
     Ok(Response::new(Body::from(told)))
 }
 
-/// Whether a manifest in this node's memory lists the blob. The caller checks the agreed state itself.
+/// Returns a blob's size if an in-memory manifest lists it. The caller checks the metadata store itself.
 async fn lists(
     State(answers): State<Answers>,
     Json(question): Json<AskListedSize>,

@@ -1,21 +1,21 @@
-//! The keys of a dockerconfigjson: each covers a registry, or the repositories below a path of it.
+//! The keys of a dockerconfigjson. Each matches a registry, or the repositories below a path in it.
 //!
-//! Keys with wildcards (`*.registry.example/images`) are matched as a kubelet matches them: the host must have as many
-//! labels as the key and the same port, `*` stands for any part of one label, and the repository's name must begin with
-//! the key's path. A key without wildcards covers one registry, and whole components of a path.
+//! Wildcard keys (`*.registry.example/images`) are matched as in the kubelet. The host must have the same
+//! number of labels and the same port, `*` matches within one label, and the repository name must start with
+//! the key's path. A key without wildcards matches one registry, and only whole path components.
 
 use std::fmt;
 
 use trow_api_spec::{Host, UpstreamName};
 
-/// The characters that make a key one with wildcards.
+/// The characters that make a key a wildcard pattern.
 pub(in super::super) const WILDCARDS: [char; 2] = ['*', '['];
 
 /// A parsed key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in super::super) struct RegistryPattern {
     host: HostPattern,
-    /// Only repositories below this path; all if it is empty.
+    /// The repository path prefix. If empty, all repositories match.
     path: String,
 }
 
@@ -30,7 +30,7 @@ enum HostPattern {
 enum Part {
     /// Any characters, or none.
     Any,
-    /// One character that is in these ranges, or in none of them if not `inside`.
+    /// One character that is in these ranges, or outside them if `inside` is false.
     One { ranges: Vec<(u8, u8)>, inside: bool },
 }
 
@@ -74,8 +74,8 @@ impl RegistryPattern {
         }
     }
 
-    /// Sorts the pattern that counts first to the front, as a kubelet does: exact hosts before wildcards, then the
-    /// longer path of the same registry.
+    /// Returns a sort key that orders patterns as the kubelet does: exact hosts before wildcards, then longer
+    /// paths within a registry.
     pub(super) fn precedence(&self) -> impl Ord + use<> {
         std::cmp::Reverse((!self.has_wildcard(), self.to_string()))
     }
@@ -141,7 +141,7 @@ fn ranges(mut set: &[u8]) -> Option<Vec<(u8, u8)>> {
     (!ranges.is_empty()).then_some(ranges)
 }
 
-/// Whether the whole label matches. It goes back to the last `*` only, so that no key can make this slow.
+/// Returns whether the whole label matches. Backtracks only to the last `*`, so no key can make this slow.
 fn matches(pattern: &[Part], label: &[u8]) -> bool {
     let (mut part, mut at, mut star) = (0, 0, None);
     while at < label.len() {

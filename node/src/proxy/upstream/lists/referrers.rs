@@ -1,6 +1,6 @@
-//! The referrers of a manifest, as an upstream lists them.
+//! Lists a manifest's referrers from an upstream.
 //!
-//! Many registries do not have such lists, and answer in different ways. All of these become `NotFound`.
+//! Many registries lack the referrers API, and signal this in different ways. All of them become `NotFound`.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -26,13 +26,14 @@ const FILTERS: HeaderName = HeaderName::from_static("oci-filters-applied");
 /// A page that was read.
 struct ReadPage {
     json: Bytes,
-    /// It can be passed on as it is: see [`is_clean`].
+    /// Whether the page can be relayed unchanged. See [`is_clean`].
     is_clean: bool,
     is_filtered: bool,
     next: Option<Page>,
 }
 
-/// All referrers, as many as fit one list, from `last` on. `NotFound` if the registry has no such lists.
+/// Lists as many referrers from `last` onwards as fit in one list. Returns `NotFound` if the registry has no
+/// referrers API.
 pub(in super::super) async fn list(
     registry: &Registry,
     name: &UpstreamName,
@@ -63,7 +64,7 @@ pub(in super::super) async fn list(
             (Some(Ok(new)), Some(next)) if size + new.json.len() <= LIST_BYTES_MAX => {
                 (page, read) = (next, new);
             }
-            // Also after an error: the client gets it when it goes on at that page.
+            // This includes errors, which the client receives when it continues from that page.
             (_, next) => {
                 let next = next.and_then(|next| next.client_last(None));
                 return Ok(ListPage { json: one_index(&pages).into(), next, filtered });
@@ -84,7 +85,7 @@ async fn read_page(list: &List<'_>, page: &Page) -> Result<ReadPage, UpstreamErr
         _ => return Err(UpstreamError::NotFound),
     };
     let (headers, json) = list.read(answer).await?;
-    // Anything else is a web page, or what the registry answers to URLs that it does not know.
+    // Anything else is a web page, or the registry's response to an unknown URL.
     let is_clean = is_clean(&json).ok_or(UpstreamError::NotFound)?;
     Ok(ReadPage { is_clean, next: Page::next(&headers, None), json, is_filtered: is_filtered(&headers) })
 }
@@ -108,7 +109,7 @@ struct Descriptor {
     _size: u64,
 }
 
-/// Any text, which is not kept.
+/// A string that is parsed and discarded.
 struct Text;
 
 impl<'de> Deserialize<'de> for Text {
@@ -117,14 +118,14 @@ impl<'de> Deserialize<'de> for Text {
     }
 }
 
-/// Whether an index is not empty and has only valid descriptors. None if it is no index.
+/// Returns whether an index is non-empty and has only valid descriptors, or `None` if it is not an index.
 fn is_clean(json: &[u8]) -> Option<bool> {
     let valid = serde_json::from_slice::<Index<Descriptor>>(json).ok();
     let is_clean = valid.map(|index| index.manifests.is_some_and(|list| !list.is_empty()));
     is_clean.or_else(|| serde_json::from_slice::<Index<IgnoredAny>>(json).ok().map(|_| false))
 }
 
-/// One index with the descriptors of all pages, each once. Invalid entries are left out.
+/// Merges the distinct descriptors of all pages into one index, omitting invalid entries.
 fn one_index(pages: &[Bytes]) -> String {
     let (mut list, mut seen) = (String::new(), HashSet::new());
     for page in pages {

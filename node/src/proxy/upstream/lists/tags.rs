@@ -1,7 +1,7 @@
-//! The tags of an upstream's repository.
+//! Lists the tags of an upstream repository.
 //!
-//! A client that follows the links gets every tag once, in pages of the size that it asks for. This also
-//! works with registries that send smaller pages, refuse a large `n`, or ignore `last`.
+//! A client that follows the links receives every tag once, in pages of the requested size. This also works
+//! with registries that send smaller pages, reject a large `n`, or ignore `last`.
 
 use bytes::Bytes;
 use serde::Deserialize;
@@ -15,7 +15,7 @@ use crate::proxy::upstream::meter::RequestKind;
 use crate::proxy::upstream::pages::{Page, Start};
 use crate::proxy::upstream::registry::Registry;
 
-/// Bytes that a tag takes in memory besides its name.
+/// The memory overhead of a tag in addition to its name, in bytes.
 const TAG_OVERHEAD: usize = 32;
 
 #[derive(Deserialize)]
@@ -30,7 +30,7 @@ struct ReadPage {
     next: Option<Page>,
 }
 
-/// The tags after `last`: `n` of them if there are so many, or those of one page without `n`.
+/// Lists up to `n` tags after `last`, or one upstream page if `n` is not set.
 pub(in super::super) async fn list(
     registry: &Registry,
     name: &UpstreamName,
@@ -56,7 +56,7 @@ pub(in super::super) async fn list(
             sought = None;
         }
         verbatim = Some(json).filter(|_| pages == 1 && found.is_none() && sought.is_none());
-        // The tag may be deleted by now. Then all that sort after it count.
+        // The tag may have been deleted. In that case, keep all tags that sort after it.
         new.retain(|tag| sought.is_none_or(|after| tag.as_str() > after));
         tags.extend(new);
         more = next.filter(|next| *next != page);
@@ -74,7 +74,7 @@ pub(in super::super) async fn list(
                 let why = "has too many tags to search for `last`: follow the Link header instead";
                 return Err(registry.unavailable(why, RETRY));
             }
-            // After an error the client gets what there is, and the error when it goes on.
+            // After an error, return the tags so far. The client receives the error when it continues.
             _ => break,
         }
     }
@@ -82,7 +82,7 @@ pub(in super::super) async fn list(
     if let Some(n) = n.filter(|n| tags.len() > *n || *n == 0) {
         tags.truncate(n);
         verbatim = None;
-        // The first tag that is left out is on the page that was read last, unless the client's last tag was not found.
+        // The first omitted tag is on the last page read, unless the client's last tag was not found.
         next = match (tags.last(), sought) {
             (Some(last), Some(_)) => Some(last.clone()),
             (Some(last), None) => page.client_last(Some(last)),
@@ -93,8 +93,8 @@ pub(in super::super) async fn list(
     Ok(ListPage { json: verbatim.unwrap_or_else(put_together), next, filtered: false })
 }
 
-/// The first page, and how it was asked for. Some registries refuse a large `n`, or a tag in `last` where they expect
-/// a token of their own. They are asked again without.
+/// Returns the first page and the query that fetched it. Some registries reject a large `n`, or a tag in `last`
+/// where they expect their own token. The request is then retried without those parameters.
 async fn read_first(
     list: &List<'_>,
     n: Option<usize>,

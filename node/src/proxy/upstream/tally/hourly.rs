@@ -1,15 +1,15 @@
-//! A sum over the last week, by the hour. Pulls add to it, so it takes no lock.
+//! A sum over the last week in hourly buckets. It is lock-free, because pulls update it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const HOUR: u64 = 3_600_000;
 const HOURS: u64 = 7 * 24;
-/// A slot has the number of its hour above these bits and its sum in them, so that both change at once. That is room for
-/// 16 TiB in an hour, and for 119 years.
+/// The number of low bits of a slot that hold its sum. The high bits hold its hour, so that both change
+/// atomically. This allows for 16 TiB per hour, and for 119 years.
 const SUM_BITS: u32 = 44;
 const SUM_MAX: u64 = (1 << SUM_BITS) - 1;
 
-/// The sums of the present hour and of the 167 before it.
+/// The sums for the current hour and the 167 before it.
 pub(super) struct Hourly([AtomicU64; HOURS as usize]);
 
 impl Default for Hourly {
@@ -19,7 +19,7 @@ impl Default for Hourly {
 }
 
 impl Hourly {
-    /// `now` is in milliseconds since 1970.
+    /// Adds `amount` at `now`, which is in milliseconds since the Unix epoch.
     pub(super) fn add(&self, now: u64, amount: u64) {
         let hour = now / HOUR;
         let added = |slot| Some(hour << SUM_BITS | sum_in(slot, hour).saturating_add(amount).min(SUM_MAX));
@@ -36,7 +36,7 @@ impl Hourly {
     }
 }
 
-/// 0 if the slot is that of another hour.
+/// Returns the slot's sum, or 0 if the slot belongs to another hour.
 fn sum_in(slot: u64, hour: u64) -> u64 {
     if slot & !SUM_MAX == hour << SUM_BITS { slot & SUM_MAX } else { 0 }
 }

@@ -1,4 +1,4 @@
-//! `GET audit?count_by=…`: how many events each caller, repository or type has.
+//! `GET audit?count_by=…`: event counts per user, repository or type.
 
 use std::collections::HashMap;
 use std::str::FromStr;
@@ -10,10 +10,10 @@ use trow_raft_state::StateError;
 
 use super::scan::Scan;
 
-/// The most names that are told apart.
+/// The maximum number of distinct keys.
 const KEYS_MAX: usize = 10_000;
 
-/// What lines are told apart by.
+/// The field by which records are grouped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CountBy {
     Who,
@@ -34,7 +34,7 @@ impl FromStr for CountBy {
     }
 }
 
-/// Counts the wanted lines.
+/// Counts the records that match `filter`.
 pub(super) async fn count(mut scan: Scan, filter: Filter, by: CountBy) -> Result<CountsDocument, StateError> {
     let (mut counts, mut others) = (HashMap::<String, CountDocument>::new(), 0_u64);
     let mut add = |line: &Line<'_>, _: &[u8]| {

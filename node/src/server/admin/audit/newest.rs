@@ -1,7 +1,7 @@
-//! `GET audit?order=newest`: a page of the newest lines.
+//! `GET audit?order=newest`: a page of the most recent audit records.
 //!
-//! Trails can only be read forwards. So the last minutes are read first, then ever longer times before them, until the page
-//! is full.
+//! Audit logs can only be read forwards. The query therefore reads the last few minutes first, then
+//! increasingly large earlier windows, until the page is full.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -14,24 +14,24 @@ use trow_raft_state::StateError;
 
 use super::scan::Scan;
 
-/// How many lines are on a page by default, and at most.
+/// The default and maximum page size.
 const PAGE: usize = 100;
 const PAGE_MAX: usize = 1000;
-/// The first time that is read, in milliseconds.
+/// The size of the first window, in milliseconds.
 const FIRST_SPAN: u64 = 10 * 60_000;
-/// The first time if pulls are wanted, of which there may be thousands in a second.
+/// The size of the first window if the filter includes pulls, which may number thousands per second.
 const FIRST_SPAN_OF_PULLS: u64 = 10_000;
-/// How many times longer each further one is.
+/// The factor by which each further window grows.
 const GROWTH: u64 = 12;
 
-/// Which page is wanted.
+/// The requested page.
 #[derive(Debug, PartialEq)]
 pub(super) struct Page {
     n: usize,
     after: Option<Place>,
 }
 
-/// The place of a line in time. Lines of one millisecond are ordered by their ids.
+/// The position of a record: its timestamp, then its ID to order records within a millisecond.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place(u64, String);
 
@@ -51,10 +51,10 @@ impl FromStr for Place {
     }
 }
 
-/// Reads the page.
+/// Reads one page of records.
 pub(super) async fn page(mut scan: Scan, filter: Filter, page: Page) -> Result<EventsDocument, StateError> {
     let Page { n, after } = page;
-    // Every line from `searched` on is in `found`, or on an earlier page.
+    // Every record from `searched` onwards is in `found` or on an earlier page.
     let mut searched = after.unwrap_or(Place(u64::MAX, String::new()));
     let begun = searched.clone();
     let (mut found, mut complete) = (BTreeMap::<Place, Vec<u8>>::new(), true);
@@ -73,7 +73,7 @@ pub(super) async fn page(mut scan: Scan, filter: Filter, page: Page) -> Result<E
             }
         };
         complete = scan.read(Filter { since, ..filter.clone() }, searched.0, &mut keep).await?;
-        // A time that was read in part lacks its newest lines, so none of it is used.
+        // A partially read window lacks its newest records, so it is discarded.
         if complete {
             found.append(&mut older);
             (searched, span) = (Place(since, String::new()), span.saturating_mul(GROWTH));
@@ -81,7 +81,7 @@ pub(super) async fn page(mut scan: Scan, filter: Filter, page: Page) -> Result<E
     }
     let next = match found.len() > n {
         true => found.pop_first().and(found.keys().next().cloned()),
-        // Without any progress the next request would only repeat this one.
+        // Without progress, the next request would only repeat this one.
         false => Some(searched).filter(|searched| *searched > first && *searched != begun),
     };
     Ok(EventsDocument {

@@ -1,4 +1,4 @@
-//! Reads the trails of all members for an answer that somebody waits for. It ends after a few seconds, done or not.
+//! A time-limited scan of all members' audit logs, for interactive queries.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,30 +15,30 @@ use trow_raft_types::NodeId;
 use crate::audit::nodes::{NoAnswer, Question, Trails};
 use crate::audit::query::Query;
 
-/// How long all reading for one answer takes at most.
+/// The total read time for one response.
 const TIME: Duration = Duration::from_secs(4);
-/// How long another member may take to say how far its trail is.
+/// The time that a peer has to report the end of its audit log.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// The most gaps that are told: the newest.
+/// The maximum number of gaps reported. The newest are kept.
 const GAPS_MAX: usize = 20;
-/// Lines come in the order of their times as far as the clocks of the nodes agree. In milliseconds.
+/// How far records may be out of order because of clock skew between nodes, in milliseconds.
 const DISORDER: u64 = 60_000;
 
-/// The reading for one answer.
+/// The scan for one response.
 pub(super) struct Scan {
     trails: Trails,
     deadline: Instant,
-    /// The gaps that it came across, each once.
+    /// The gaps encountered, deduplicated.
     pub(super) gaps: Vec<GapDocument>,
 }
 
 impl Scan {
-    /// Its time begins now.
+    /// Creates a scan whose timeout starts now.
     pub(super) fn new(trails: &Trails) -> Scan {
         Scan { trails: impatient(trails), deadline: Instant::now() + TIME, gaps: Vec::new() }
     }
 
-    /// Visits the wanted lines up to the time `until`, oldest first, each with its text. False if the time ran out.
+    /// Visits each matching record up to `until` with its raw text, oldest first. Returns false on timeout.
     pub(super) async fn read(
         &mut self,
         filter: Filter,
@@ -79,7 +79,7 @@ impl Scan {
     }
 }
 
-/// The same trails, but a member that hangs is waited for briefly, and only once.
+/// Wraps the audit logs so that an unresponsive member times out quickly and is then skipped.
 fn impatient(trails: &Trails) -> Trails {
     let (ask, silent) = (trails.ask.clone(), Arc::new(Mutex::new(BTreeSet::<NodeId>::new())));
     let ask = move |node, question| -> BoxFuture<'static, _> {

@@ -1,7 +1,7 @@
-//! Counts the tags and bytes of all repositories when somebody asks, one count at a time.
+//! Counts the tags and bytes of all repositories on demand, one count at a time.
 //!
-//! A small registry is counted whenever it has changed. In a large one, tags are counted again only in the repositories
-//! that have changed, bytes at most every five minutes, and counting takes at most a tenth of the time.
+//! A small registry is recounted after every change. In a large one, tags are recounted only in changed
+//! repositories, bytes at most every five minutes, and counting takes at most a tenth of the time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,38 +20,38 @@ use crate::blobs::store::blocking;
 
 /// How long a caller waits for a count.
 const WAIT: Duration = Duration::from_secs(1);
-/// A count that reads at most so many rows needs no rest.
+/// A count that reads at most this many rows is not throttled.
 const FEW_ROWS: usize = 20_000;
-/// How long the bytes of more links than that are not counted again.
+/// The time for which byte counts are cached if there are more than `FEW_ROWS` links.
 const BYTES_LAST: Duration = Duration::from_secs(5 * 60);
 
-/// The figures of all repositories.
+/// The statistics of all repositories.
 pub(super) struct Count {
     applied: u64,
     pub(super) repos: BTreeMap<RepoName, Tags>,
     pub(super) shares: Arc<Shares>,
 }
 
-/// The tags of one repository.
+/// The tag statistics of one repository.
 #[derive(Clone)]
 pub(super) struct Tags {
     stamp: Stamp,
-    /// How many tags, and of how many images; none if there are too many.
+    /// The number of tags and of tagged images. `None` if there are too many to count.
     pub(super) counts: Option<(u64, u64)>,
-    /// With its time in milliseconds since 1970.
+    /// The most recent tag, with its time in Unix milliseconds.
     pub(super) newest: Option<(NewestDocument, u64)>,
 }
 
-/// Cheap to clone.
+/// Computes and caches the repository statistics. Cheap to clone.
 #[derive(Clone, Default)]
 pub(super) struct Counter {
     last: watch::Sender<Option<Arc<Count>>>,
-    /// When the next count may begin. Locked while one runs.
+    /// The earliest start of the next count. Locked while a count runs.
     turn: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Counter {
-    /// The figures as they are now, or else the last ones. With `again`, bytes are counted however recent they are.
+    /// Returns current statistics if available in time, otherwise the last ones. `again` forces a byte recount.
     pub(super) async fn get(&self, metadata: &Metadata, again: bool) -> Option<Arc<Count>> {
         let asked = metadata.local().applied().ok()?;
         let counted = async {
@@ -64,7 +64,7 @@ impl Counter {
             }
             let (view, tell, began) = (metadata.local(), self.last.clone(), Instant::now());
             blocking(move || {
-                // A state that cannot be read ends the process elsewhere.
+                // An unreadable metadata store terminates the process elsewhere.
                 let Ok((count, rows)) = count(&view, last.as_deref(), again) else { return };
                 *turn = (rows > FEW_ROWS).then(|| Instant::now() + began.elapsed() * 9);
                 tell.send_replace(Some(Arc::new(count)));
@@ -82,7 +82,7 @@ impl Shares {
     }
 }
 
-/// Returns also about how many rows it has read.
+/// Computes the statistics, and returns them with the approximate number of rows read.
 fn count(view: &View, last: Option<&Count>, again: bool) -> Result<(Count, usize), StateError> {
     let (applied, names) = (view.applied()?, view.repos(None, usize::MAX)?);
     let mut rows = names.len();

@@ -1,4 +1,4 @@
-//! `GET image`: all about one image.
+//! `GET image`: the details of one image.
 
 mod attached;
 mod copies;
@@ -34,12 +34,12 @@ pub(super) struct ImageQuery {
     pub(super) name: Target,
 }
 
-/// What the state says about an image.
+/// The image data read from the metadata store.
 struct Known {
-    /// Without platforms and nodes.
+    /// The response, without platforms and nodes.
     document: DetailDocument,
     parts: Vec<Part>,
-    /// Those of the image that it is compared with.
+    /// The platforms of the image that this one is compared with.
     earlier: Vec<Part>,
     repos: RepoCounts,
     owners: Owners,
@@ -83,7 +83,7 @@ pub(super) async fn get(
     Ok(DetailDocument { nodes, stale, ..document })
 }
 
-/// `cluster: view` gives names and figures, but no content. The steps of a build may have secrets in them.
+/// Removes image content, which `cluster: view` does not grant. Build steps may contain secrets.
 fn remove_content(document: &mut DetailDocument) {
     document.annotations.clear();
     let parts = document.image.platforms.iter_mut().flat_map(|platform| &mut platform.inside);
@@ -157,7 +157,7 @@ fn moves(manifests: &Manifests<'_>, tag: Option<&TagRow>) -> Result<Vec<MoveDocu
     Ok(moves)
 }
 
-/// The image that was tagged before this one. It is not looked for in a large repository.
+/// Returns the image that was tagged before this one. Skipped in large repositories.
 fn tagged_before(manifests: &Manifests<'_>, digest: &Digest) -> Result<Option<Digest>, StateError> {
     let listing =
         Listing::read(manifests.view, manifests.repo, Which::Tagged, kept::SMALL)?.unwrap_or_default();
@@ -166,7 +166,7 @@ fn tagged_before(manifests: &Manifests<'_>, digest: &Digest) -> Result<Option<Di
     Ok(older.max_by_key(|image| image.revision).map(|image| image.digest))
 }
 
-/// What `/v2` would accept from the caller.
+/// Returns the changes that `/v2` would accept from the caller.
 fn changes(
     manifests: &Manifests<'_>,
     rights: &Permissions,

@@ -1,4 +1,4 @@
-//! `GET images`: a page of the images of one repository, in an order over all of them.
+//! `GET images`: a page of one repository's images, sorted across all pages.
 
 use std::cmp::Ordering;
 
@@ -18,14 +18,14 @@ use crate::server::admin::blob::rfc3339;
 use crate::server::admin::error::AdminError;
 use crate::server::admin::images::unknown;
 
-/// Most tags that are given with an image.
+/// The maximum number of tags returned per image.
 pub(super) const TAGS_MAX: usize = 100;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ImagesQuery {
     repo: Target,
-    /// A tag, in which `*` stands for any part.
+    /// A tag pattern, with `*` as a wildcard.
     tag: Option<String>,
     #[serde(default)]
     untagged: bool,
@@ -43,13 +43,13 @@ enum Order {
     Name,
 }
 
-/// Where a page ended. It means the same when that image is gone.
+/// The end of a page. It remains valid if that image is deleted.
 enum Cursor {
     Newest(u64, Digest),
     Name(Tag),
 }
 
-/// An image, with the first of its tags that matches.
+/// An image and its first matching tag.
 type Row<'l> = (&'l Listed, &'l str);
 
 pub(super) async fn list(
@@ -79,7 +79,7 @@ pub(super) async fn list(
 }
 
 impl ImagesQuery {
-    /// Returns the cursor.
+    /// Validates the query and returns its cursor.
     fn check(&self) -> Result<Option<Cursor>, AdminError> {
         check_length("tag", self.tag.as_deref().unwrap_or_default())?;
         if self.repo.reference.is_some() {
@@ -106,7 +106,7 @@ impl ImagesQuery {
         self.tag.as_ref().is_none_or(|pattern| wildcard_match(pattern, tag.as_str()))
     }
 
-    /// The page without platforms, and the parts of each of its images.
+    /// Returns the page without platform details, and the platform manifests of each image.
     fn page(
         &self,
         view: &View,
@@ -128,7 +128,7 @@ impl ImagesQuery {
         let mut last = None;
         for (listed, first_tag) in rows {
             let read = platforms::read(&mut manifests, listed.digest)?;
-            // Large manifests make a page shorter.
+            // Large manifests exhaust the read budget and shorten the page.
             if manifests.is_spent() && last.is_some() {
                 has_more = true;
                 break;

@@ -1,4 +1,4 @@
-//! Keeps the listings of large repositories until a tag or a manifest in them changes, or nobody looks any more.
+//! Caches the listing of a large repository until a tag or manifest in it changes, or the entry is idle.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -12,20 +12,20 @@ use super::listing::{Listing, ROWS_MAX, Which};
 use crate::blobs::store::blocking;
 use crate::server::admin::error::AdminError;
 
-/// A repository with at most so many rows is read for each request.
+/// A repository with at most this many rows is not cached.
 pub(super) const SMALL: usize = 2_000;
-/// How long a listing that nobody asks for is kept at least, and at most twice as long.
+/// An idle listing is evicted after at least this long, and at most twice as long.
 const IDLE: Duration = Duration::from_secs(120);
-/// After a listing was read, the next one waits so many times as long as that took, up to a limit. A repository that
-/// changes all the time then takes a part of one processor, however many people look at it.
+/// The pause between two reads, as a multiple of the last read's duration, and its maximum. A constantly
+/// changing repository then uses only part of one CPU, regardless of the request rate.
 const REST: (u32, Duration) = (3, Duration::from_secs(3));
 
-/// The listings. Cheap to clone.
+/// The cached listings. Cheap to clone.
 #[derive(Clone, Default)]
 pub(super) struct KeptListings {
-    /// The one that was asked for last comes last.
+    /// The entries, least recently used first.
     kept: Arc<Mutex<Vec<Kept>>>,
-    /// When the next one may be read. Locked while one is.
+    /// The earliest start of the next read. Locked during a read.
     turn: Arc<tokio::sync::Mutex<Option<Instant>>>,
 }
 
@@ -36,7 +36,7 @@ struct Kept {
     asked_at: Instant,
 }
 
-/// The listing of a repository, with all that this node has applied.
+/// Returns the listing of a repository, including all changes that this node has applied.
 pub(super) async fn listing(
     browse: &Browse,
     repo: &RepoName,
@@ -59,7 +59,7 @@ pub(super) async fn listing(
         sleep_until(rested).await;
     }
     let view = browse.metadata.local();
-    // It is kept even if the caller goes away.
+    // The result is cached even if the request is cancelled.
     let read = blocking(move || {
         let (began, stamp) = (Instant::now(), view.stamp_of_repo(&of.0)?);
         let listing = Listing::read(&view, &of.0, which, ROWS_MAX)?.map(Arc::new);
@@ -76,7 +76,7 @@ pub(super) async fn listing(
 }
 
 impl KeptListings {
-    /// A listing that is right as of the log index `asked`, or a later one.
+    /// Returns a cached listing that is valid at log index `asked` or later.
     fn find(&self, of: &(RepoName, Which), asked: u64) -> Option<Arc<Listing>> {
         let mut kept = self.lock();
         let at =
@@ -94,7 +94,7 @@ impl KeptListings {
         }
         kept.retain(|one| one.of != new.of);
         kept.push(new);
-        // Each counts as a large one, which bounds their number too.
+        // Each entry counts as at least `SMALL` rows, which also bounds the number of entries.
         while kept.iter().map(|one| one.listing.rows().max(SMALL)).sum::<usize>() > ROWS_MAX {
             kept.remove(0);
         }

@@ -1,4 +1,4 @@
-//! The layers of an image: what made them, which are new, and how many repositories have them.
+//! Layer details: the build step, whether the layer is new, and how many repositories share it.
 
 use std::collections::{HashMap, HashSet};
 
@@ -10,15 +10,15 @@ use super::Viewer;
 use super::manifests::{Descriptor, Manifest, Manifests, cut, total};
 use super::platforms::{Configs, Part};
 
-/// Most layers that are given for one platform. Runtimes take about half as many.
+/// The maximum number of layers returned per platform. Runtimes support about half as many.
 pub(super) const LAYERS_MAX: usize = 256;
-/// What looking at one link takes from the budget of a request.
+/// The read budget charged per link.
 const LINK_COST: u64 = 128;
 
-/// How many repositories have each layer.
+/// The number of repositories that contain each layer.
 pub(super) type RepoCounts = HashMap<Digest, u64>;
 
-/// Counts among the repositories that the caller sees, as far as the budget of the request goes.
+/// Counts the visible repositories that contain each layer, until the read budget is exhausted.
 pub(super) fn count_repos(
     manifests: &mut Manifests<'_>,
     viewer: &Viewer,
@@ -39,7 +39,8 @@ pub(super) fn count_repos(
     Ok(counts)
 }
 
-/// What `part` consists of, compared with the same platform among the `earlier` parts. None if its manifest is not here.
+/// Describes the layers of `part`, compared with the same platform in `earlier`. Returns `None` if its
+/// manifest is missing.
 pub(super) fn inside(
     part: &Part,
     earlier: &[Part],
@@ -51,7 +52,7 @@ pub(super) fn inside(
     let earlier = earlier.iter().find(|other| other.platform(configs) == platform);
     let earlier = earlier.and_then(|other| other.manifest.as_ref()).filter(|other| other.config().is_some());
     let had: Option<HashSet<Digest>> = earlier.map(|other| blobs(other).map(|blob| blob.digest).collect());
-    // A history that does not fit the layers would name the wrong steps.
+    // A history that does not match the layers would attribute the wrong build steps.
     let steps = config
         .map(|config| &config.steps)
         .filter(|steps| steps.len() == manifest.layers().len().min(LAYERS_MAX));

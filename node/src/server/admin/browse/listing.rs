@@ -1,4 +1,4 @@
-//! All images of one repository with their tags, from which pages are taken in any order.
+//! The complete list of a repository's images and tags, from which sorted pages are built.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -11,26 +11,26 @@ use trow_raft_types::{Digest, RepoName, Tag};
 use super::natural;
 use crate::server::admin::blob::rfc3339;
 
-/// Most tags or manifests of a repository that is listed. A million take some 150 MiB.
+/// The maximum number of tags or manifests in a listing. A million use about 150 MiB.
 pub(super) const ROWS_MAX: usize = 1_000_000;
 
-/// Which images of a repository.
+/// The images that a listing includes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Which {
-    /// Those with a tag, but for signatures and the like that cosign keeps under a tag.
+    /// Tagged images, excluding attachments that cosign stores under a tag.
     Tagged,
-    /// Those that no tag names, no index lists, and that are attached to nothing.
+    /// Manifests that have no tag, no parent index and no subject in the repository.
     Untagged,
 }
 
-/// The images, in no order.
+/// The images of a repository, unordered.
 #[derive(Default)]
 pub(super) struct Listing {
     pub(super) images: Vec<Listed>,
     pub(super) tags: Vec<Tag>,
 }
 
-/// One image.
+/// An image in a listing.
 pub(super) struct Listed {
     pub(super) digest: Digest,
     /// The log index at which its newest tag was set, or at which it was pushed.
@@ -40,7 +40,7 @@ pub(super) struct Listed {
 }
 
 impl Listing {
-    /// None if there are more than `limit` rows to read.
+    /// Reads a listing. Returns `None` if it has more than `limit` rows.
     pub(super) fn read(
         view: &View,
         repo: &RepoName,
@@ -53,7 +53,7 @@ impl Listing {
         }
     }
 
-    /// In natural order.
+    /// Returns the tags of `image` in natural order.
     pub(super) fn tags_of(&self, image: &Listed) -> &[Tag] {
         &self.tags[image.tags.start as usize..image.tags.end as usize]
     }
@@ -62,7 +62,7 @@ impl Listing {
         self.tags.get(image.newest as usize)
     }
 
-    /// The tag that was set last, and when, in milliseconds since 1970.
+    /// Returns the most recently set tag and its time in Unix milliseconds.
     pub(super) fn newest(
         &self,
         view: &View,
@@ -90,7 +90,7 @@ fn tagged(view: &View, repo: &RepoName, limit: usize) -> Result<Option<Listing>,
             rows.push((row.digest, tag, row.revision));
         }
     }
-    // Small keys, which are quicker to sort than the rows.
+    // Small keys are faster to sort than the rows.
     let mut order: Vec<(u64, u32)> = rows.iter().zip(0..).map(|(row, at)| (row.0.prefix_u64(), at)).collect();
     order.sort_unstable_by(|a, b| {
         let (one, other) = (&rows[a.1 as usize], &rows[b.1 as usize]);
@@ -136,7 +136,7 @@ fn untagged(view: &View, repo: &RepoName, limit: usize) -> Result<Option<Listing
     Ok(Some(Listing { images, tags: Vec::new() }))
 }
 
-/// Whether the tag only attaches something to an image of the repository.
+/// Returns whether the tag only names an attachment of an image in this repository.
 pub(super) fn is_attachment(view: &View, repo: &RepoName, tag: &Tag) -> Result<bool, StateError> {
     let Some(subject) = Subject::from_tag_name(tag) else { return Ok(false) };
     Ok(view.tag(repo, tag)?.is_some_and(|row| !subject.matches(&row.digest)) && subject.is_in(view, repo)?)

@@ -1,5 +1,5 @@
-//! Reads manifests for display. Whoever may push decides how large they are and how many an index lists, so one request
-//! reads only so much.
+//! Reads manifests for display. Clients control the size of manifests and indexes, so each request has a
+//! read budget.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,11 @@ use trow_raft_types::{Digest, RepoName};
 
 use super::natural;
 
-/// The bytes of manifests that one request reads.
+/// The number of manifest bytes that one request may read.
 const BUDGET: u64 = 16 << 20;
-/// The longest text of a manifest or a configuration that is passed on, in bytes.
+/// The maximum length of a string returned from a manifest or config, in bytes.
 const TEXT_MAX: usize = 512;
-/// How many tags name another image.
+/// The maximum number of tags in a reference to another image.
 const NAMES: usize = 5;
 const IMAGE_CONFIGS: [&str; 2] =
     ["application/vnd.oci.image.config.v1+json", "application/vnd.docker.container.image.v1+json"];
@@ -29,7 +29,7 @@ pub(super) struct Manifests<'v> {
 /// A manifest or an index.
 pub(super) struct Manifest {
     pub(super) row: ManifestRow,
-    /// None if it is not understood, or the request has read too much.
+    /// `None` if the manifest cannot be parsed or the read budget is exhausted.
     pub(super) body: Option<Body>,
 }
 
@@ -51,7 +51,7 @@ pub(super) struct Descriptor {
     annotations: Option<BTreeMap<String, String>>,
 }
 
-/// As an index and a configuration write it.
+/// A platform, as it appears in an index or an image config.
 #[derive(Clone, Default, Deserialize)]
 pub(super) struct Platform {
     pub(super) os: Option<String>,
@@ -64,14 +64,14 @@ impl<'v> Manifests<'v> {
         Manifests { view, repo, budget: BUDGET }
     }
 
-    /// None if the repository does not have it.
+    /// Reads a manifest. Returns `None` if it is not in the repository.
     pub(super) fn read(&mut self, digest: &Digest) -> Result<Option<Manifest>, StateError> {
         let Some(row) = self.view.manifest(self.repo, digest)? else { return Ok(None) };
         let bytes = if self.spend(row.size) { self.view.body(digest)? } else { None };
         Ok(Some(Manifest { row, body: bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()) }))
     }
 
-    /// Whether the request may read so many more bytes.
+    /// Charges `bytes` to the read budget, and returns whether any budget remains.
     pub(super) fn spend(&mut self, bytes: u64) -> bool {
         self.budget = self.budget.saturating_sub(bytes);
         self.budget > 0
@@ -81,7 +81,7 @@ impl<'v> Manifests<'v> {
         self.budget == 0
     }
 
-    /// The manifest with some of its tags.
+    /// Returns a reference to the manifest with its first few tags.
     pub(super) fn named(&self, digest: Digest) -> Result<NamedDocument, StateError> {
         let tags = self.view.tags_of(self.repo, &digest)?;
         let (tags, _) = super::first_of(tags, NAMES, &|a, b| natural::compare(a.as_str(), b.as_str()));
@@ -94,7 +94,7 @@ impl Manifest {
         self.body.as_ref().and_then(|body| body.layers.as_deref()).unwrap_or_default()
     }
 
-    /// What it lists, if it is an index.
+    /// Returns the child manifests if this is an index.
     pub(super) fn listed(&self) -> Option<&[Descriptor]> {
         self.body.as_ref().filter(|body| body.config.is_none())?.manifests.as_deref()
     }
@@ -103,23 +103,23 @@ impl Manifest {
         self.body.as_ref()?.config.as_ref()
     }
 
-    /// Its configuration, if it is that of an image.
+    /// Returns the config descriptor if it is an image config.
     pub(super) fn image_config(&self) -> Option<&Descriptor> {
         self.config()
             .filter(|config| config.media_type.as_deref().is_some_and(|it| IMAGE_CONFIGS.contains(&it)))
     }
 
-    /// [`IMAGE`], or the type of the artifact.
+    /// Returns [`IMAGE`] or the artifact type.
     pub(super) fn kind(&self) -> String {
         let stated = self.row.artifact_type.as_deref().filter(|kind| !IMAGE_CONFIGS.contains(kind));
-        // cosign and BuildKit give their artifacts the configuration of an image.
+        // cosign and BuildKit use the image config media type for their artifacts.
         let of_layer = self.layers().first().and_then(|layer| layer.media_type.as_deref());
         let of_layer =
             of_layer.filter(|kind| !kind.contains(".image.layer.") && !kind.contains(".image.rootfs."));
         cut(stated.or(of_layer).unwrap_or(IMAGE))
     }
 
-    /// Its configuration and its layers together.
+    /// Returns the total size of the config and layers.
     pub(super) fn bytes(&self) -> Option<u64> {
         Some(total(self.layers().iter().chain([self.config()?])))
     }
@@ -137,7 +137,7 @@ impl Descriptor {
 }
 
 impl Platform {
-    /// Such as `linux/arm/v7`.
+    /// Returns the platform name, such as `linux/arm/v7`.
     pub(super) fn name(&self) -> Option<String> {
         let parts = [&self.os, &self.architecture, &self.variant].into_iter().flatten();
         let parts: Vec<&str> = parts.map(String::as_str).filter(|part| !part.is_empty()).collect();
@@ -149,7 +149,7 @@ pub(super) fn total<'d>(blobs: impl Iterator<Item = &'d Descriptor>) -> u64 {
     blobs.fold(0, |sum, blob| sum.saturating_add(blob.size))
 }
 
-/// The text, or its beginning with an ellipsis.
+/// Truncates `text` to `TEXT_MAX` bytes, and marks truncation with an ellipsis.
 pub(super) fn cut(text: &str) -> String {
     match text.len() <= TEXT_MAX {
         true => text.to_owned(),

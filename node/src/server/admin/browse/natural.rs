@@ -1,8 +1,8 @@
-//! The order in which people expect names: `6.0.10` after `6.0.9`.
+//! Natural sort order, in which `6.0.10` follows `6.0.9`.
 
 use std::cmp::Ordering;
 
-/// Compares runs of digits as numbers, and the rest by its bytes. Only equal texts are equal.
+/// Compares runs of digits numerically and everything else bytewise. Only identical strings are equal.
 pub(super) fn compare(a: &str, b: &str) -> Ordering {
     let (mut left, mut right) = (a.as_bytes(), b.as_bytes());
     while let (Some(one), Some(other)) = (left.first(), right.first()) {
@@ -20,7 +20,7 @@ pub(super) fn compare(a: &str, b: &str) -> Ordering {
     left.len().cmp(&right.len()).then_with(|| a.cmp(b))
 }
 
-/// Takes the digits at the beginning, and returns them without leading zeros.
+/// Consumes the leading digits and returns them without leading zeros.
 fn take_number<'t>(text: &mut &'t [u8]) -> &'t [u8] {
     let (digits, rest) = text.split_at(text.iter().take_while(|byte| byte.is_ascii_digit()).count());
     *text = rest;

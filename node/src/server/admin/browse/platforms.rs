@@ -1,4 +1,4 @@
-//! The platforms of an image. Their sizes are in the manifests; their configurations are blobs, maybe on other nodes.
+//! The platforms of an image. Sizes come from manifests, but configs are blobs and may be on other nodes.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -15,28 +15,28 @@ use super::manifests::{Manifest, Manifests, Platform, cut};
 use crate::blobs::ClusterBlobs;
 
 const PLATFORMS_MAX: usize = 64;
-/// The largest configuration that is read, how many are at once, and how long all of them are waited for.
+/// The maximum config size, the number of concurrent reads, and the timeout for all reads together.
 const CONFIG_MAX: u64 = 1 << 20;
 const AT_ONCE: usize = 8;
 const WAIT: Duration = Duration::from_secs(1);
 
-/// A configuration that the repository has, and its size.
+/// The digest and size of a config blob that is linked in the repository.
 pub(super) type ConfigBlob = (Digest, u64);
 
 /// The image for one platform.
 pub(super) struct Part {
     pub(super) digest: Digest,
-    /// As the index says.
+    /// The platform declared in the index.
     pub(super) platform: Option<String>,
     pub(super) manifest: Option<Manifest>,
     pub(super) config: Option<ConfigBlob>,
 }
 
-/// What is shown of the configuration of an image.
+/// The displayed fields of an image config.
 pub(super) struct Config {
     pub(super) platform: Option<String>,
     pub(super) created: Option<String>,
-    /// What made each layer. Empty unless they were asked for.
+    /// The build step of each layer. Empty unless requested.
     pub(super) steps: Vec<Option<String>>,
 }
 
@@ -58,7 +58,8 @@ struct Step {
     empty_layer: Option<bool>,
 }
 
-/// An image without its tags and platforms, and what those are made from. None if the repository does not have it.
+/// Returns an image without tags and platform details, and its platform manifests. Returns `None` if it is
+/// not in the repository.
 pub(super) fn read(
     manifests: &mut Manifests<'_>,
     digest: Digest,
@@ -95,7 +96,7 @@ impl Part {
         manifest: Option<Manifest>,
     ) -> Result<Part, StateError> {
         let mut config = None;
-        // A sparse manifest can name the blob of another repository, which its readers must not get.
+        // A sparse manifest can reference another repository's blob, which must not leak to its readers.
         if let Some(blob) = manifest.as_ref().and_then(Manifest::image_config).map(|config| config.digest)
             && manifests.view.link(manifests.repo, &blob)?.is_some()
         {
@@ -109,7 +110,7 @@ impl Part {
         configs.get(&self.config?.0)
     }
 
-    /// Its configuration, if nothing else says what its platform is.
+    /// Returns the config blob if it is the only source of the platform.
     pub(super) fn config_for_platform(&self) -> Option<ConfigBlob> {
         self.config.filter(|_| self.platform.is_none())
     }
@@ -124,7 +125,7 @@ impl Part {
     }
 }
 
-/// Reads configurations, each with at most so many `steps`. Those that do not come in time are left out.
+/// Reads image configs, with at most `steps` build steps each. Omits configs that time out.
 pub(super) async fn configs(blobs: &ClusterBlobs, wanted: BTreeSet<ConfigBlob>, steps: usize) -> Configs {
     let (deadline, mut configs) = (Instant::now() + WAIT, Configs::new());
     let reads = stream::iter(wanted).map(|(digest, size)| async move {
@@ -151,7 +152,7 @@ impl Config {
         let built = |text: String| {
             let at =
                 time::OffsetDateTime::parse(&text, &time::format_description::well_known::Rfc3339).ok()?;
-            // Reproducible builds say 1970, or the year 1.
+            // Reproducible builds use the year 1970 or 1.
             let seconds = u64::try_from(at.unix_timestamp()).ok().filter(|seconds| *seconds > 0)?;
             crate::server::admin::blob::rfc3339(seconds * 1000)
         };

@@ -1,6 +1,7 @@
-//! `GET image/pulls`: who pulled an image lately, by the audit trail.
+//! `GET image/pulls`: the users that recently pulled an image, according to the audit log.
 //!
-//! A trail is read from the oldest line on, and may have millions. So ever longer times are read, until a second is over.
+//! An audit log is read oldest first and may have millions of records. The query therefore reads
+//! increasingly large windows for up to one second.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,14 +29,14 @@ use crate::server::admin::request::query;
 use crate::server::admin::survey::ASK;
 
 const HOURS: [u64; 3] = [1, 24, 7 * 24];
-/// How long one answer of a member is waited for, so that there is time left for the others.
+/// The timeout for one member's response, which leaves time for the others.
 const PATIENCE: Duration = Duration::from_millis(400);
-/// Most names, addresses of one name, and gaps that are told apart.
+/// The maximum number of distinct users, addresses per user, and gaps.
 const NAMES_MAX: usize = 1000;
 const ADDRESSES_MAX: usize = 1000;
 const GAPS_MAX: usize = 10;
 
-/// The pulls of one manifest, as they are read.
+/// The accumulated pulls of one manifest.
 #[derive(Default)]
 struct Tally {
     count: u64,

@@ -1,4 +1,4 @@
-//! Adds up the members' tallies of pulls. All who ask within two seconds share one answer.
+//! Sums the members' pull counts, and caches the result for two seconds.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,20 +16,20 @@ use crate::server::admin::survey::ASK;
 
 const SHARED_FOR: Duration = Duration::from_secs(2);
 
-/// The pulls through all members in the last 7 days.
+/// The pull counts of all members for the last 7 days.
 #[derive(Default)]
 pub(super) struct Pulls {
     pub(super) repos: HashMap<String, u64>,
-    /// Since when all members that answered have counted.
+    /// The time since which all responding members have been counting.
     pub(super) since: Option<String>,
-    /// The members whose pulls are missing, all or some.
+    /// The members whose counts are missing or incomplete.
     pub(super) missing: Vec<String>,
 }
 
-/// An answer, and when it came.
+/// A result and the time when it was collected.
 type Answer = (Instant, Arc<Pulls>);
 
-/// The last answer. Cheap to clone.
+/// The cached pull counts. Cheap to clone.
 #[derive(Clone, Default)]
 pub(super) struct SharedPulls(Arc<Mutex<Option<Answer>>>);
 

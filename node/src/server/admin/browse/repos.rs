@@ -1,4 +1,4 @@
-//! `GET repos`: the repositories that the caller sees, with their figures.
+//! `GET repos`: the repositories visible to the caller, with their statistics.
 
 use std::cmp::Ordering;
 
@@ -17,7 +17,7 @@ use crate::server::admin::error::AdminError;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ReposQuery {
-    /// A name, in which `*` stands for any part.
+    /// A name pattern, with `*` as a wildcard.
     #[serde(rename = "match")]
     pattern: Option<String>,
     #[serde(default)]
@@ -26,7 +26,7 @@ pub(super) struct ReposQuery {
     after: Option<String>,
 }
 
-/// But for names, the largest comes first.
+/// The sort order. All but `Name` are descending.
 #[derive(Clone, Copy, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Order {
@@ -38,7 +38,7 @@ enum Order {
     Pulls,
 }
 
-/// The place of a repository in an order: its figure, and its name.
+/// The sort key of a repository: the value sorted by, then its name.
 type Place = (u64, RepoName);
 
 pub(super) async fn list(
@@ -76,7 +76,7 @@ impl Figures<'_> {
         let tags = |name: &RepoName| self.count?.repos.get(name);
         let pulls = |name: &RepoName| self.pulls.repos.get(name.as_str()).copied().unwrap_or(0);
         let figure = |name: &RepoName| match query.order {
-            // One that is newer than the count was pushed to last.
+            // A repository that is newer than the count sorts as most recently pushed.
             Order::Pushed => {
                 tags(name).map_or(Some(u64::MAX), |tags| tags.newest.as_ref().map(|(_, at)| *at))
             }

@@ -1,4 +1,4 @@
-//! `GET search`: repositories and tags that have a text in their name, and digests that begin with it.
+//! `GET search`: finds repositories and tags by substring, and digests by prefix.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,10 +13,10 @@ use super::manifests::Manifests;
 use super::{Browse, PAGE, Viewer, check_length, natural};
 use crate::server::admin::error::AdminError;
 
-/// How long tags are searched, and how many are read between two looks at the clock.
+/// The time limit of a tag search, and the number of tags read between deadline checks.
 const TIME: Duration = Duration::from_secs(1);
 const TAGS_AT_ONCE: usize = 1000;
-/// A digest is found by at least so many of its first digits.
+/// The minimum length of a digest prefix, in hex digits.
 const DIGITS_MIN: usize = 6;
 
 #[derive(Deserialize)]
@@ -25,16 +25,16 @@ pub(super) struct SearchQuery {
     q: String,
 }
 
-/// What a text may stand for. People paste whole names, with the host of the registry.
+/// The interpretations of a search string. Users often paste full references, including the registry host.
 #[derive(Debug, Default, PartialEq)]
 struct Wanted {
-    /// Parts of a repository's name: as written, and without what may be a host. Empty for no repository.
+    /// Repository name substrings: as typed, and without a possible host. Empty to match no repository.
     names: Vec<String>,
-    /// Whether the text has a tag after a colon. Only the repositories with one of `names` are searched for it then.
+    /// Whether the string has a `:tag` suffix. If so, only repositories that match `names` are searched.
     is_image: bool,
-    /// A part of a tag.
+    /// A tag substring.
     tag: Option<String>,
-    /// The first digits of a digest.
+    /// A digest prefix.
     digits: Option<String>,
 }
 
@@ -92,7 +92,7 @@ impl Wanted {
     }
 }
 
-/// The image whose whole name `text` is, however many other tags have its tag in them.
+/// Returns the image whose full name is `text`, regardless of how many other tags match.
 fn named_exactly(
     view: &View,
     viewer: &Viewer,
@@ -191,7 +191,7 @@ fn describe(
             continue;
         };
         let mut manifests = Manifests::new(view, repo);
-        // A blob is the same thing everywhere, so one manifest is enough to ask.
+        // A blob has the same content in every repository, so checking one manifest is enough.
         if !is_manifest && images.is_empty() {
             let config = manifests.read(&manifest)?.and_then(|one| Some(one.image_config()?.digest));
             kind = if config == Some(digest) { DigestKind::ImageId } else { kind };

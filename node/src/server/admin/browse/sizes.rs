@@ -1,7 +1,7 @@
-//! How many bytes each repository has alone, and how many it shares.
+//! Computes the exclusive and shared bytes of each repository.
 //!
-//! The bytes are added up for each set of repositories that have a blob in common. So they can be told as if there were only
-//! the repositories that a caller sees, and nobody learns by a size what another repository has.
+//! Bytes are summed per set of repositories that share a blob. Sizes can therefore be reported as if only the
+//! caller's visible repositories existed, and reveal nothing about the content of others.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -16,48 +16,48 @@ use crate::server::admin::blob::rfc3339;
 /// The sizes of all repositories.
 #[derive(Clone, Debug)]
 pub struct Sizes {
-    /// When they were counted, as RFC 3339.
+    /// The time of the count, in RFC 3339 format.
     pub counted_at: Option<String>,
-    /// The bytes that several repositories have.
+    /// The bytes shared by several repositories.
     pub shared_bytes: u64,
-    /// The biggest first.
+    /// The repositories, largest first.
     pub repos: Vec<RepoSize>,
 }
 
 /// The size of one repository.
 #[derive(Clone, Debug)]
 pub struct RepoSize {
-    /// Its name.
+    /// The repository name.
     pub name: RepoName,
-    /// The bytes that no other repository has.
+    /// The bytes not shared with another repository.
     pub bytes: u64,
-    /// How many tags it has.
+    /// The number of tags.
     pub tags: u64,
 }
 
-/// The result of reading all links.
+/// Blob sizes, grouped by the set of repositories that link them.
 pub(super) struct Shares {
     pub(super) applied: u64,
     pub(super) links: usize,
     pub(super) counted_at: Option<String>,
     made: Instant,
-    /// Ascending.
+    /// All repositories, in ascending order.
     names: Vec<RepoName>,
-    /// The bytes of the blobs that exactly these repositories have, which are places in `names`.
+    /// The bytes linked by exactly each set of repositories, given as indexes into `names`.
     sets: HashMap<Box<[u32]>, u64>,
 }
 
-/// The sizes as one caller sees them.
+/// The sizes visible to one caller.
 pub(super) struct SeenSizes<'s> {
     names: &'s [RepoName],
     own: Vec<u64>,
-    /// Of the wanted repositories.
+    /// The total size of the selected repositories.
     pub(super) all: u64,
     pub(super) shared: u64,
 }
 
 impl Shares {
-    /// `names` are all repositories, ascending.
+    /// Reads all links. `names` must list all repositories in ascending order.
     pub(super) fn count(view: &View, names: &[RepoName]) -> Result<Shares, StateError> {
         let (mut sets, mut links) = (HashMap::<Box<[u32]>, u64>::new(), 0);
         let mut add = |blob: Option<Digest>, set: &[u32]| -> Result<(), StateError> {
@@ -84,7 +84,7 @@ impl Shares {
         self.made.elapsed()
     }
 
-    /// The sizes among the repositories that are seen, with totals of those that are wanted too.
+    /// Returns sizes among the visible repositories, with totals for those that `is_wanted` also selects.
     pub(super) fn among(
         &self,
         is_seen: &dyn Fn(&RepoName) -> bool,
@@ -109,7 +109,7 @@ impl Shares {
 }
 
 impl SeenSizes<'_> {
-    /// None if the repository is newer than the count.
+    /// Returns the exclusive bytes of `repo`, or `None` if it is newer than the count.
     pub(super) fn of(&self, repo: &RepoName) -> Option<u64> {
         self.names.binary_search(repo).ok().map(|at| self.own[at])
     }

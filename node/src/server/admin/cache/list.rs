@@ -1,4 +1,4 @@
-//! `GET cache`: the cached manifests, and which nodes have their blobs.
+//! `GET cache`: the cached manifests, and the nodes that store their blobs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ use crate::server::admin::metadata::{CONFIRM, read_or_stale};
 use crate::server::admin::request::query;
 use crate::server::admin::survey::Holds;
 
-/// How many manifests are on a page by default, and at most.
+/// The default and maximum page size.
 const PAGE: usize = 100;
 const PAGE_MAX: usize = 500;
 
@@ -36,24 +36,24 @@ struct PageQuery {
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Order {
-    /// All manifests, by repository. `trow cache list` promises that a quorum has confirmed them.
+    /// All manifests, by repository. `trow cache list` guarantees a quorum-confirmed result.
     #[default]
     Name,
-    /// Images, those first that were asked for last.
+    /// Images, most recently requested first.
     Recent,
 }
 
-/// A cached manifest in the state.
+/// A cached manifest in the metadata store.
 struct CachedManifest {
     cached: Cached,
     row: ManifestRow,
     tags: Vec<Tag>,
-    /// The blobs that it lists, with their sizes.
+    /// The referenced blobs and their sizes.
     blobs: BTreeMap<Digest, u64>,
     pinned: bool,
 }
 
-/// One page, as the state has it.
+/// One page, as read from the metadata store.
 struct Page {
     manifests: Vec<CachedManifest>,
     pins: Vec<(RepoName, Reference)>,
@@ -62,7 +62,7 @@ struct Page {
     next: Option<String>,
 }
 
-/// A page of the cached manifests.
+/// Returns a page of cached manifests.
 pub(in crate::server::admin) async fn list(
     metadata: &Metadata,
     holds: &Holds,
@@ -70,7 +70,7 @@ pub(in crate::server::admin) async fn list(
 ) -> Result<CacheDocument, AdminError> {
     let PageQuery { host, n, after, order } = query(uri)?;
     let (prefix, n) = (prefix(host.as_deref())?, n.unwrap_or(PAGE).clamp(1, PAGE_MAX));
-    // It parses manifests, which takes a while.
+    // Parsing manifests is slow, so it runs in a blocking thread.
     let (page, stale) = match order {
         Order::Name => {
             let after = parse_cursor(after.as_deref())?;
@@ -116,7 +116,7 @@ fn read_page(
     finish_page(view, prefix, manifests, after.is_none(), next)
 }
 
-/// A page of images: an index stands for all that it lists.
+/// Reads a page of images. An index includes its child manifests.
 fn read_recent(
     view: &View,
     prefix: &str,
@@ -149,7 +149,7 @@ fn read_manifests(
     Ok(manifests)
 }
 
-/// The state has only the digests of the blobs; their sizes are in the manifest.
+/// Returns a manifest's blobs with their sizes. Its row has only the digests, so the body is parsed.
 fn sized_blobs(view: &View, digest: Digest, row: &ManifestRow) -> Result<BTreeMap<Digest, u64>, StateError> {
     let read = view.body(&digest)?.and_then(|body| parse(digest, Some(&row.media_type), body).ok());
     let size = |blob| read.as_ref().and_then(|read| read.sizes.get(blob).copied()).unwrap_or(0);

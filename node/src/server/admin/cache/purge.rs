@@ -1,4 +1,4 @@
-//! `DELETE cache`: drops cached manifests of one image, of one registry, or all. Those that are pinned stay.
+//! `DELETE cache`: purges one image, one upstream registry or the whole cache. Pinned manifests are kept.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use crate::server::admin::error::AdminError;
 use crate::server::admin::metadata::{CONFIRM_FOR_CHANGE, SPREAD, change};
 use crate::server::admin::request::query;
 
-/// The most manifests that one request drops. The reply says where the next request goes on.
+/// The maximum number of manifests purged per request. The response has a cursor for the rest.
 const STEP: usize = 1000;
 
 #[derive(Deserialize)]
@@ -27,7 +27,7 @@ struct PurgeQuery {
     after: Option<String>,
 }
 
-/// Drops what the query names.
+/// Purges the manifests that the query selects.
 pub(in crate::server::admin) async fn purge(
     metadata: &Metadata,
     actor: &str,
@@ -73,7 +73,7 @@ async fn purge_image(
     drop_manifests(metadata, actor, dropped, kept.len(), None).await
 }
 
-/// Drops up to [`STEP`] manifests of repositories with this prefix.
+/// Purges up to [`BATCH_SIZE`] manifests from repositories with this prefix.
 async fn purge_below(
     metadata: &Metadata,
     actor: &str,
@@ -116,7 +116,7 @@ async fn drop_manifests(
     Ok(done)
 }
 
-/// The manifest, and its children that no other manifest and no tag needs.
+/// Returns the manifest and its children that no other manifest or tag references.
 fn with_children(view: &View, repo: &RepoName, digest: Digest) -> Result<BTreeSet<Digest>, StateError> {
     let (mut all, mut rest) = (BTreeSet::new(), vec![digest]);
     while let Some(digest) = rest.pop() {
@@ -125,7 +125,7 @@ fn with_children(view: &View, repo: &RepoName, digest: Digest) -> Result<BTreeSe
             continue;
         }
         for child in row.children {
-            // A child with a tag is an image of its own.
+            // A tagged child is a separate image.
             if view.tags_of(repo, &child)?.is_empty()
                 && view.parents(repo, &child)?.iter().all(|parent| all.contains(parent))
             {

@@ -1,4 +1,4 @@
-//! Cached images in the order in which they were last asked for. Everything here blocks.
+//! Lists cached images, most recently requested first. All reads block.
 
 use std::cmp::Reverse;
 
@@ -8,15 +8,15 @@ use trow_raft_types::{Digest, RepoName};
 use super::names::{cursor, parse_cursor};
 use crate::server::admin::error::AdminError;
 
-/// How many manifests are read at once.
+/// The number of manifests read per batch.
 const STEP: usize = 4096;
 
-/// The place of a manifest in that order.
+/// The position of a manifest in the sort order.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place(Reverse<u64>, RepoName, Digest);
 
 impl Place {
-    /// Reads the `next` of a page.
+    /// Parses the `next` cursor of a page.
     pub(super) fn parse(text: &str) -> Result<Place, AdminError> {
         let place = text.split_once(',').and_then(|(time, rest)| {
             let (repo, digest) = parse_cursor(Some(rest)).ok()??;
@@ -28,7 +28,7 @@ impl Place {
     }
 }
 
-/// The `n` images that follow `after`, and the `next` of that page.
+/// Returns the `n` images that follow `after`, and the cursor of the next page.
 pub(super) fn page(
     view: &View,
     prefix: &str,
@@ -51,7 +51,7 @@ pub(super) fn page(
     Ok((first.into_iter().map(cached).collect(), next))
 }
 
-/// Visits the cached manifests that have a tag, or that no index lists.
+/// Visits each cached manifest that is tagged or has no parent index.
 pub(super) fn each_image(view: &View, prefix: &str, visit: &mut dyn FnMut(Cached)) -> Result<(), StateError> {
     let mut after: Option<(RepoName, Digest)> = None;
     loop {

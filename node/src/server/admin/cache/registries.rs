@@ -1,4 +1,4 @@
-//! `GET cache/registries`: what the cache did for each registry, added up over all members.
+//! `GET cache/registries`: cache statistics per upstream registry, summed over all members.
 
 use std::collections::BTreeMap;
 
@@ -17,10 +17,10 @@ use crate::proxy::upstream::tally::{Contact, Outage};
 use crate::server::admin::error::AdminError;
 use crate::server::admin::metadata::read_or_stale;
 
-/// For how long a rate limit is shown that names no end, in milliseconds. It is the window of Docker Hub.
+/// How long a rate limit without a reset time is shown, in milliseconds. This is Docker Hub's window.
 const LIMIT_HOLDS: u64 = 6 * 3_600_000;
 
-/// Asks all members, and puts their answers together with the state.
+/// Queries all members and combines their statistics with the metadata.
 pub(in crate::server::admin) async fn registries(
     observer: &Observer,
 ) -> Result<RegistriesDocument, AdminError> {
@@ -50,7 +50,7 @@ fn registry(host: String, images: u64, told: &[(String, Traffic)]) -> RegistryDo
     let reports: Vec<_> =
         told.iter().filter_map(|(node, traffic)| Some((node, traffic.hosts.get(&host)?))).collect();
     let contacts: Vec<&Contact> = reports.iter().map(|(_, report)| &report.contact).collect();
-    // Different nodes ask for different repositories. The one that asked last knows best how the registry is now.
+    // Different nodes fetch different repositories. The latest request best reflects the registry's status.
     let last = reports.iter().max_by_key(|(_, report)| report.contact.asked_at);
     let error = last.and_then(|(node, report)| {
         let trouble = report.contact.trouble.clone()?;
@@ -76,7 +76,7 @@ fn registry(host: String, images: u64, told: &[(String, Traffic)]) -> RegistryDo
     }
 }
 
-/// One node sees the registry fail, and others answer clients in its place. That is one outage.
+/// Merges the members' outages. One node may see the failure while others serve clients from the cache.
 fn outages(contacts: &[&Contact]) -> Vec<OutageDocument> {
     let mut seen: Vec<Outage> = contacts.iter().flat_map(|contact| &contact.outages).copied().collect();
     seen.sort_by_key(|outage| outage.from);

@@ -1,4 +1,4 @@
-//! `DELETE images`: a tag, a manifest or a whole repository, so that it can be put back.
+//! `DELETE images`: reversibly deletes a tag, a manifest or a repository.
 
 use serde::Deserialize;
 use trow_api_admin::types::images::ChangedDocument;
@@ -84,7 +84,7 @@ pub(super) async fn delete(
     Ok(deleted)
 }
 
-/// The names of the indexes that lose a part when `target` is deleted.
+/// Returns the names of the indexes that become incomplete if `target` is deleted.
 fn indexes_listing(view: &View, target: &Target) -> Result<Vec<String>, StateError> {
     let Target { repo, reference: Some(Reference::Digest(digest)) } = target else { return Ok(Vec::new()) };
     let mut names = Vec::new();
@@ -97,7 +97,7 @@ fn indexes_listing(view: &View, target: &Target) -> Result<Vec<String>, StateErr
     Ok(names)
 }
 
-/// Why the manifests are not deleted unless that is forced.
+/// Returns an error message for the first manifest that is in use. Deleting it requires `force`.
 pub(super) fn first_that_runs<'m>(
     view: &View,
     mut manifests: impl Iterator<Item = (&'m RepoName, &'m Digest)>,
@@ -105,7 +105,7 @@ pub(super) fn first_that_runs<'m>(
     manifests.find_map(|(repo, digest)| in_use_message(view, repo, digest).transpose()).transpose()
 }
 
-/// The same, if the manifest, or an index that lists it, has one of the `immutable` tags.
+/// Returns an error message if the manifest or a parent index has an `immutable` tag.
 pub(in crate::server::admin) fn first_immutable(
     view: &View,
     immutable: &TagPatterns,

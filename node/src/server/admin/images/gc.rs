@@ -14,13 +14,13 @@ use crate::reclaim::unused::reclaim;
 use crate::reclaim::{Meter, Settings};
 use crate::server::admin::error::AdminError;
 
-/// How long the count of untagged manifests is waited for.
+/// The timeout for counting untagged manifests.
 const COUNT: Duration = Duration::from_secs(10);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RunQuery {
-    /// What was deleted up to this log index is given up, whatever its age.
+    /// Makes deletions up to this log index permanent, regardless of their age.
     give_up: Option<u64>,
 }
 

@@ -1,4 +1,4 @@
-//! `GET images/history` and `POST images/restore`: where a tag was, and putting it there again.
+//! `GET images/history` and `POST images/restore`: lists a tag's previous targets and rolls the tag back.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use crate::server::admin::images::unknown;
 #[serde(deny_unknown_fields)]
 pub(super) struct TagQuery {
     image: Target,
-    /// Where to restore it to; the place before, if it is missing.
+    /// The manifest to restore the tag to. Defaults to its previous target.
     to: Option<Digest>,
 }
 
@@ -30,14 +30,14 @@ fn tag_of(image: &Target) -> Result<(RepoName, Tag), AdminError> {
     }
 }
 
-/// The newest first.
+/// Returns the tag's history, newest first.
 pub(super) async fn history(steps: &Steps, query: TagQuery) -> Result<Vec<PlaceDocument>, AdminError> {
     let (repo, tag) = tag_of(&query.image)?;
     let places = steps.read(move |view| places(view, &repo, &tag)).await?;
     if places.is_empty() { Err(unknown(&query.image)) } else { Ok(places) }
 }
 
-/// Returns the place at which the tag is again.
+/// Rolls the tag back and returns the restored history entry.
 pub(super) async fn restore(
     steps: &Steps,
     rules: &AccessRules,
@@ -54,7 +54,7 @@ pub(super) async fn restore(
         )));
     };
     let digest = place.digest;
-    // The entry is refused if the tag has changed since, so no push can come in between.
+    // The command is rejected if the tag has changed since the read, so a push cannot race with this check.
     if let Some(current) =
         current.filter(|current| *current != digest && rules.immutable_tags(&repo).contains(&tag))
     {

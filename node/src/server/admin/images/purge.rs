@@ -1,4 +1,4 @@
-//! `POST images/purge`: removes an image and its blobs beyond undo, for a secret that was pushed by mistake.
+//! `POST images/purge`: irreversibly removes an image and its blobs, such as after a secret was pushed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,16 +15,16 @@ use crate::reclaim::steps::Steps;
 use crate::server::admin::error::AdminError;
 use crate::server::admin::images::unknown;
 
-/// The most manifests and blobs of one purge, which is one log entry.
+/// The maximum number of manifests and blobs per purge, which is a single log entry.
 const PURGE_MAX: usize = 10_000;
-/// How many of the images that share its blobs are named.
+/// The maximum number of images sharing its blobs that an error lists.
 const NAMED: usize = 100;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PurgeQuery {
     image: Target,
-    /// The only blob to purge; all of the image, if it is missing.
+    /// The only blob to purge. Defaults to all blobs of the image.
     layer: Option<Digest>,
     #[serde(default)]
     with_shared: bool,
@@ -34,7 +34,7 @@ pub(super) struct PurgeQuery {
     dry_run: bool,
 }
 
-/// What goes.
+/// The manifests and blobs to purge.
 #[derive(Default)]
 struct Purge {
     manifests: BTreeSet<(RepoName, Digest)>,
@@ -52,7 +52,7 @@ pub(super) async fn purge(
     let images = manifests.iter().map(|(repo, digest)| format!("{repo}@{digest}")).collect();
     let blobs: Vec<Digest> = blobs.into_iter().collect();
     if !dry_run {
-        // The state notes only for blobs that members have yet to drop them. Without any, a manifest stands in.
+        // The metadata tracks pending purges per blob only. If there are no blobs, a manifest digest stands in.
         let noted = if blobs.is_empty() {
             manifests.iter().take(1).map(|(_, digest)| *digest).collect()
         } else {
@@ -64,7 +64,7 @@ pub(super) async fn purge(
     Ok(PurgeDocument { images, blobs, holders: steps.read(holders).await? })
 }
 
-/// The members that have not dropped all of every purge yet.
+/// Returns the members that have not completed every purge.
 pub(super) fn holders(view: &View) -> Result<Vec<String>, StateError> {
     let mut names = Vec::new();
     for member in view.members()? {
@@ -78,7 +78,7 @@ pub(super) fn holders(view: &View) -> Result<Vec<String>, StateError> {
 
 fn plan(view: &View, rules: &AccessRules, query: &PurgeQuery) -> Result<Purge, AdminError> {
     let (image, mut purge) = (&query.image, named(view, &query.image)?);
-    // A blob that never got its manifest belongs to no repository once that is deleted.
+    // A blob whose manifest was never pushed belongs to no repository once its repository is deleted.
     if let Some(layer) = query.layer
         && image.reference.is_none()
         && view.blob(&layer)?.is_some_and(|blob| blob.unlinked_since.is_some())
@@ -99,7 +99,7 @@ fn plan(view: &View, rules: &AccessRules, query: &PurgeQuery) -> Result<Purge, A
         }
         purge.blobs = [layer].into();
         if image.reference.is_none() {
-            // Of a repository, only the images with this layer go.
+            // When the target is a repository, purge only the images with this layer.
             let users = sharers(view, &Purge { manifests: BTreeSet::new(), blobs: purge.blobs.clone() })?;
             purge.manifests.retain(|manifest| users.contains(manifest));
         }
@@ -122,7 +122,7 @@ fn plan(view: &View, rules: &AccessRules, query: &PurgeQuery) -> Result<Purge, A
     stays.or(runs).filter(|_| !query.force).map_or(Ok(purge), |why| Err(AdminError::Conflict(why)))
 }
 
-/// The manifests and blobs of the image, also if somebody has deleted it in the usual way first.
+/// Returns the manifests and blobs of the image, even if it has already been deleted.
 fn named(view: &View, image: &Target) -> Result<Purge, StateError> {
     let (repo, mut next) = (&image.repo, super::target::manifests(&image, view)?);
     match &image.reference {
@@ -142,11 +142,11 @@ fn named(view: &View, image: &Target) -> Result<Purge, StateError> {
     Ok(purge)
 }
 
-/// The other manifests that could not be pulled any more: those with one of the blobs, and indexes that list any.
-/// Also the same manifest in other repositories, which would keep its bytes.
+/// Returns the other manifests that the purge would break: those that reference one of the blobs, and their
+/// parent indexes. Also includes the same manifest in other repositories, which would keep its bytes.
 fn sharers(view: &View, purge: &Purge) -> Result<BTreeSet<(RepoName, Digest)>, StateError> {
     let (mut next, mut all): (Vec<_>, _) = (purge.manifests.iter().cloned().collect(), BTreeSet::new());
-    // These have no links, and the same files.
+    // Cached repositories have no links, but share the same files.
     let cached = view.cached_repos(None, usize::MAX)?;
     next.extend(trow_api_spec::image::manifests_referencing(view, &purge.blobs)?);
     for blob in &purge.blobs {

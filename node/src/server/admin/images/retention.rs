@@ -1,4 +1,4 @@
-//! The rules of retention, what they would delete, and who runs an image.
+//! The retention policy, its deletion plan, and the workloads that use an image.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -41,7 +41,7 @@ pub(super) struct PlanQuery {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct UsersQuery {
-    /// With a host or without.
+    /// The image reference, with or without a registry host.
     image: String,
 }
 
@@ -92,7 +92,7 @@ pub(super) async fn set(
     Ok(changed(PolicySetDocument { revision: log_id, converted: false, warnings, log_id }, &applied))
 }
 
-/// By the rules in `body`, or by those that are set.
+/// Plans deletions under the policy in `body`, or under the current policy.
 pub(super) async fn plan(
     steps: &Steps,
     settings: Settings,
@@ -152,7 +152,7 @@ pub(super) async fn users(
     steps.read(read).await?
 }
 
-/// None if there is no such image.
+/// Returns the workloads that use `image`, or `None` if it does not exist.
 fn users_of(view: &View, image: &Target) -> Result<Option<Vec<UserDocument>>, StateError> {
     let (manifests, time, mut users) = (super::target::manifests(&image, view)?, view.time()?, Vec::new());
     for manifest in &manifests {

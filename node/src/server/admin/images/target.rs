@@ -7,7 +7,7 @@ use trow_raft_types::Digest;
 
 use crate::server::admin::error::AdminError;
 
-/// The manifests that it names now.
+/// Returns the manifests that the target currently resolves to.
 pub(super) fn manifests(target: &Target, view: &View) -> Result<Vec<Digest>, StateError> {
     match &target.reference {
         Some(reference) => Ok(resolve(view, &target.repo, reference)?.into_iter().collect()),
@@ -15,7 +15,7 @@ pub(super) fn manifests(target: &Target, view: &View) -> Result<Vec<Digest>, Sta
     }
 }
 
-/// The blobs that are linked in it, if it is a whole repository.
+/// Returns the linked blobs if the target is a whole repository.
 pub(super) fn links(target: &Target, view: &View) -> Result<Vec<Digest>, StateError> {
     match &target.reference {
         Some(_) => Ok(Vec::new()),

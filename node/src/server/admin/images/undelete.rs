@@ -1,6 +1,7 @@
-//! `POST images/undelete`: puts back what was deleted, with all that it needs to be pulled and verified as before.
+//! `POST images/undelete`: restores deleted images with everything needed to pull and verify them.
 //!
-//! Tags come last, so an interrupted run leaves none without its content. A tag that is in use again stays where it is.
+//! Tags are restored last, so an interrupted run leaves no tag without its content. A tag that has been reused
+//! is left unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,23 +24,23 @@ pub(super) struct UndeleteQuery {
     dry_run: bool,
 }
 
-/// What is put back.
+/// The manifests and tags to restore.
 #[derive(Default)]
 pub(super) struct Restoration {
     manifests: Vec<Digest>,
-    /// As [`Command::Restore`] takes them.
+    /// The tags, in the format of [`Command::Restore`].
     pub(super) tags: Vec<(Tag, Digest, u64)>,
-    /// What indexes among the manifests list, and cannot be put back.
+    /// Child manifests that cannot be restored.
     pub(super) missing: BTreeSet<Digest>,
     /// The attachments of these manifests in other repositories.
     elsewhere: Vec<(RepoName, Restoration)>,
 }
 
-/// All that is deleted in one repository.
+/// The deleted manifests and tags of one repository.
 pub(super) struct Deleted {
     manifests: Vec<Digest>,
     tags: BTreeMap<Tag, Digest>,
-    /// The manifests and tags that are attached to something.
+    /// The attachment manifests and tags, by subject.
     attachments: BTreeMap<Subject, Vec<(Option<Tag>, Digest)>>,
 }
 
@@ -71,7 +72,7 @@ pub(super) async fn undelete(
 impl Deleted {
     pub(super) fn read(view: &View, repo: &RepoName) -> Result<Deleted, StateError> {
         let mut tags = BTreeMap::new();
-        // The last place of each tag comes last.
+        // The latest target of each tag is visited last.
         for found in Page::all(|from| view.former_tags(repo, from)) {
             let (tag, former) = found?;
             match view.tag(repo, &tag)?.is_none() && is_restorable(view, repo, &former.tag.digest)? {
@@ -116,7 +117,7 @@ impl Deleted {
         Ok(all)
     }
 
-    /// What is deleted of an image: itself, what it lists, and what refers to any of these.
+    /// Returns the deleted parts of an image: its manifest, its children and their attachments.
     pub(super) fn parts_of(
         &self,
         view: &View,
@@ -138,7 +139,7 @@ impl Deleted {
                 continue;
             }
             let Some(deleted) = view.deleted(repo, &digest)? else {
-                // A signature that was taken from an image that is there stays away.
+                // A signature that was deleted from an existing image stays deleted.
                 next.extend(view.manifest(repo, &digest)?.into_iter().flat_map(|row| row.children));
                 continue;
             };
@@ -171,7 +172,7 @@ impl Restoration {
     /// does. One that was deleted while any repository had its subject was revoked on purpose.
     fn with_detached_attachments(mut self, view: &View, repo: &RepoName) -> Result<Restoration, StateError> {
         let mut attached: BTreeMap<Subject, Vec<(RepoName, Reference)>> = BTreeMap::new();
-        // The log index since which another repository has had each manifest.
+        // The log index since which another repository has contained each manifest.
         let mut copied_at = BTreeMap::new();
         for digest in &self.manifests {
             let mut first = u64::MAX;
@@ -201,7 +202,7 @@ impl Restoration {
                         .map(Subject::of)
                 }
             };
-            // An attachment beside its own subject belongs to that copy.
+            // An attachment in the same repository as a copy of its subject belongs to that copy.
             if let Some(subject) = subject.filter(|_| other != *repo)
                 && let Some(attachments) = attached.get_mut(&subject)
                 && since.index < copied_at[&subject]
@@ -236,7 +237,7 @@ impl Restoration {
         Ok(self)
     }
 
-    /// Its tags, and its manifests without one.
+    /// Returns the names of the tags and untagged manifests.
     fn names(&self, repo: &RepoName) -> Vec<String> {
         let tagged: BTreeSet<&Digest> = self.tags.iter().map(|(_, digest, _)| digest).collect();
         let untagged = self.manifests.iter().filter(|digest| !tagged.contains(digest));
@@ -248,7 +249,7 @@ impl Restoration {
         let mut all: Vec<_> =
             self.manifests.rchunks(STEP).rev().map(|some| (some.to_vec(), Vec::new())).collect();
         let mut tags = self.tags.chunks(STEP).map(<[_]>::to_vec);
-        // An image and the tags of its signatures come back in one step: once it is there, nothing leads to them.
+        // Restore an image and its signature tags in one step. Once the image exists, a retry would not find them.
         if let Some((_, with_it)) = all.last_mut() {
             *with_it = tags.next().unwrap_or_default();
         }
@@ -258,7 +259,7 @@ impl Restoration {
             .collect()
     }
 
-    /// Takes the steps, at least one, until `is_time_up`.
+    /// Commits the restore in steps until `is_time_up`, and always takes at least one step.
     pub(super) async fn carry_out(
         self,
         steps: &Steps,
@@ -287,7 +288,7 @@ impl Restoration {
     }
 }
 
-/// Whether the manifest is there, or can be put back.
+/// Returns whether the manifest exists or can be restored.
 pub(super) fn is_restorable(view: &View, repo: &RepoName, digest: &Digest) -> Result<bool, StateError> {
     Ok(view.manifest(repo, digest)?.is_some() || view.deleted(repo, digest)?.is_some())
 }

@@ -1,6 +1,7 @@
-//! `POST policy/explain`: what the policy decides about images, or what another one would decide.
+//! `POST policy/explain`: evaluates images against the current policy or a draft.
 //!
-//! A caller without `cluster: view` may ask about images alone, and learns no facts about those that it may not pull.
+//! A caller without `cluster: view` may only submit images, and learns no facts about images that it may not
+//! pull.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,22 +24,22 @@ use crate::server::admin::error::AdminError;
 use crate::server::admin::metadata::read_or_stale;
 use crate::server::admin::{Admin, request};
 
-/// The largest request without a policy, in bytes.
+/// The maximum request size in bytes, excluding a draft policy.
 const REQUEST: usize = 1 << 20;
-/// The most images in a request, with `cluster: [view]` and without. Each may be a question to another registry.
+/// The maximum images per request, with and without `cluster: [view]`. Each may cause an upstream request.
 const IMAGES: usize = 1000;
 const IMAGES_OF_USERS: usize = 64;
-/// How long facts about images are looked up that the rules need.
+/// The timeout for looking up the facts that rules require.
 const FACTS: Duration = Duration::from_secs(10);
-/// Seen images are judged in batches of this size, and so many batches at once.
+/// The batch size for evaluating seen images, and the number of concurrent batches.
 const BATCH: usize = 128;
 const BATCHES_AT_ONCE: usize = 4;
 
-/// A policy with its text.
+/// A parsed policy and its source map.
 struct ReadPolicy {
     policy: Arc<Policy>,
     lines: SourceMap,
-    /// None if it is not set.
+    /// `None` for a draft, or if no policy is set.
     revision: Option<u64>,
 }
 
@@ -52,14 +53,14 @@ impl ReadPolicy {
     }
 }
 
-/// Decides by one policy, and perhaps compares with the one that is set.
+/// Evaluates one policy, and optionally compares it with the current one.
 struct Judge<'a> {
     explainer: &'a Explainer,
     by: ReadPolicy,
     before: Option<ReadPolicy>,
 }
 
-/// Answers the request.
+/// Handles `POST policy/explain`.
 pub(in crate::server::admin) async fn explain(
     admin: &Admin,
     rights: &Permissions,
@@ -107,7 +108,7 @@ pub(in crate::server::admin) async fn explain(
 }
 
 async fn read_request(body: Body, may_view: bool) -> Result<ExplainRequest, AdminError> {
-    // JSON takes two bytes for a newline or a quote.
+    // JSON escapes a newline or a quote as two bytes.
     let limit = if may_view { REQUEST + 2 * LENGTH_MAX } else { REQUEST };
     let text = request::text(body, "a request", limit).await?;
     let request: ExplainRequest =
@@ -128,7 +129,7 @@ async fn read_request(body: Body, may_view: bool) -> Result<ExplainRequest, Admi
     Ok(request)
 }
 
-/// What the webhooks of all members were asked about, by namespace.
+/// Returns the images that the webhooks of all members reviewed, by namespace.
 async fn seen_images(
     observer: &Observer,
 ) -> Result<(BTreeMap<String, Vec<String>>, SeenDocument), AdminError> {
@@ -147,7 +148,7 @@ async fn seen_images(
 }
 
 impl Judge<'_> {
-    /// The decisions, and the labels that the namespace was taken to have.
+    /// Returns the decisions and the namespace labels used.
     async fn decide(
         &self,
         question: ExplainQuery<'_>,
@@ -157,7 +158,7 @@ impl Judge<'_> {
             let question = ExplainQuery { resolve: false, ..question };
             self.explainer.decide(&set.policy, set.revision, question).await.map(|explained| explained.images)
         };
-        // At once, so that both have the same time for their facts.
+        // Evaluate concurrently, so that both policies have the same time for lookups.
         let (explained, before) =
             tokio::try_join!(self.explainer.decide(&self.by.policy, self.by.revision, question), before)?;
         let mut before = before.into_iter();
@@ -189,7 +190,7 @@ impl Judge<'_> {
     }
 
     async fn decide_batch(&self, question: ExplainQuery<'_>) -> Result<Vec<DecisionDocument>, AdminError> {
-        // Most decisions need no facts, and would keep this thread from other requests until all are made.
+        // Most decisions need no lookups, and would otherwise starve other requests on this thread.
         tokio::task::yield_now().await;
         let (mut decisions, _) = self.decide(question).await?;
         decisions.iter_mut().for_each(|decision| decision.namespace = Some(question.namespace.to_owned()));

@@ -1,6 +1,6 @@
-//! Finds the members that do not apply committed entries.
+//! Finds the members that lag in applying committed entries.
 //!
-//! In a busy cluster every follower is a moment behind, so a member that is behind gets a second to catch up.
+//! In a busy cluster every follower lags slightly, so a member gets one second to catch up.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,8 +16,8 @@ const POLL: Duration = Duration::from_millis(50);
 /// An unreachable member holds up each survey for this long.
 const SURVEY_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The members in `reports` that have not applied the entry `confirmed`, and do not do so in time. If this node could not
-/// confirm a read, it may be stalled itself, so the leader's last committed entry counts.
+/// Returns the members in `reports` that do not apply the entry `confirmed` in time. If this node could not
+/// confirm a read, it may be stalled itself, so the leader's commit index is used instead.
 pub(super) async fn find(
     survey: &Survey,
     reports: &[MemberReport],

@@ -7,46 +7,46 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 
-/// The next byte of each reader.
+/// The current offset of each reader.
 #[derive(Default)]
 pub struct Positions {
     all: Mutex<BTreeMap<u64, u64>>,
     next_id: AtomicU64,
-    /// A reader went on, or left.
+    /// Signalled when a reader advances or is removed.
     changed: Notify,
 }
 
 impl Positions {
-    /// Adds a reader at this byte, and returns its id.
+    /// Adds a reader at offset `at` and returns its ID.
     pub fn add(&self, at: u64) -> u64 {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         self.lock().insert(id, at);
         id
     }
 
-    /// The reader went on.
+    /// Updates a reader's offset.
     pub fn moved_to(&self, id: u64, at: u64) {
         self.lock().insert(id, at);
         self.changed.notify_one();
     }
 
-    /// The reader left.
+    /// Removes a reader.
     pub fn remove(&self, id: u64) {
         self.lock().remove(&id);
         self.changed.notify_one();
     }
 
-    /// Whether a reader is within these bytes.
+    /// Returns whether any reader's offset is within `bytes`.
     pub fn any_in(&self, bytes: &Range<u64>) -> bool {
         self.lock().values().any(|at| bytes.contains(at))
     }
 
-    /// Whether a reader waits for byte `at` or a later one.
+    /// Returns whether any reader's offset is `at` or later.
     pub fn any_from(&self, at: u64) -> bool {
         self.lock().values().any(|next| *next >= at)
     }
 
-    /// Waits until a reader went on or left.
+    /// Waits until a reader advances or is removed.
     pub async fn changed(&self) {
         self.changed.notified().await;
     }

@@ -1,8 +1,8 @@
-//! Runs a fill: copies bytes from its sources into the sink.
+//! Runs a fill by copying data from its sources to the sink.
 //!
-//! If the source pauses, buffered bytes are written within [`FLUSH`], so that readers get them. If a body
-//! breaks off, the next one resumes at that byte; after a few tries without progress the fill fails. A fill
-//! continues without readers, unless the source has stalled or the blob cannot be stored.
+//! If the source pauses, buffered data is flushed to readers within [`FLUSH_DELAY`]. An interrupted transfer
+//! resumes at the same offset, and the fill fails after a few attempts without progress. A fill continues
+//! without readers, unless the source has stalled or the blob cannot be stored.
 
 use std::collections::VecDeque;
 use std::io;
@@ -24,21 +24,21 @@ use crate::proxy::cache::local_blobs::LocalBlobs;
 
 /// How long received bytes may stay in the buffer.
 const FLUSH: Duration = Duration::from_millis(20);
-/// The most attempts in a row that yield less than [`PROGRESS`] bytes.
+/// The maximum number of consecutive attempts that yield fewer than [`MIN_PROGRESS`] bytes.
 const TRIES: u32 = 5;
 const PROGRESS: u64 = 64 << 10;
-/// A fill without readers must get [`PROGRESS`] bytes in this time, or it gives up its slot.
+/// A fill without readers releases its slot unless it receives [`MIN_PROGRESS`] bytes in this interval.
 const TRICKLE: Duration = Duration::from_secs(60);
-/// The wait before the first of the [`TRIES`], doubled for each of the next.
+/// The delay before the first retry, which doubles with each further one.
 const PAUSE: Duration = Duration::from_millis(100);
 /// The longest `Retry-After` that a fill waits for, since its readers wait too.
 const RETRY: Duration = Duration::from_secs(5);
 /// How long to wait for the end of a body that had no `Content-Length`.
 const END: Duration = Duration::from_millis(200);
 
-/// Fetches the blob for all readers, and keeps it in `local`.
+/// Fetches the blob for all readers, and stores it in `local`.
 pub async fn run(fill: &Fill, sources: &Sources, local: &LocalBlobs) -> Ended {
-    // Readers are told when the fill ends, also when this task is dropped.
+    // Notify readers that the fill has ended, even if this task is dropped.
     let _guard = Guard(fill);
     let nodes = sources.nodes_with(fill).await;
     let mut transfer = Transfer { fill, sources, nodes, sink: Sink::new(fill, local) };
@@ -67,13 +67,13 @@ struct Transfer<'a> {
     sink: Sink<'a>,
 }
 
-/// Why a body is left.
+/// The reason why reading a response body stopped early.
 enum Left {
-    /// The transfer broke off, and can be resumed from this or another source.
+    /// The transfer was interrupted, and can be resumed from this or another source.
     Broke(String),
-    /// There is no room for more in the file.
+    /// There is no disk space to extend the file.
     Full,
-    /// The fill has failed for good.
+    /// The fill has failed permanently.
     Failed(PullError),
 }
 
@@ -87,7 +87,7 @@ impl From<SinkError> for Left {
 }
 
 impl Transfer<'_> {
-    /// Copies all bytes, and opens another source whenever one breaks off.
+    /// Copies the whole blob, opening another source whenever a transfer is interrupted.
     async fn all(&mut self) -> Result<(), PullError> {
         let (mut tries, mut progress) = (0, 0);
         loop {
@@ -98,7 +98,7 @@ impl Transfer<'_> {
                     match self.body(opened).await {
                         Ok(()) => return Ok(()),
                         Err(Left::Failed(error)) => return Err(error),
-                        // A node that failed is not asked again, so this loop ends.
+                        // A failed node is never retried, so this loop terminates.
                         Err(Left::Broke(why)) if is_node => {
                             tracing::debug!(digest = %self.fill.digest, at = self.sink.at(), why, "blob transfer from peer interrupted");
                             continue;
@@ -131,7 +131,7 @@ impl Transfer<'_> {
         }
     }
 
-    /// Takes what one body gives.
+    /// Copies one response body to the sink.
     async fn body(&mut self, opened: Opened) -> Result<(), Left> {
         let Opened { mut bytes, sent_by, has_length } = opened;
         self.sink.begin(sent_by).await?;
@@ -165,7 +165,7 @@ impl Transfer<'_> {
         Ok(())
     }
 
-    /// The next bytes. While it waits, it flushes the buffer so that readers can go on.
+    /// Returns the next chunk. Flushes the buffer while waiting, so that readers can continue.
     async fn piece(
         &mut self,
         bytes: &mut ByteStream,
@@ -191,7 +191,7 @@ impl Transfer<'_> {
     }
 }
 
-/// Whether any byte is left.
+/// Returns whether the stream has any more data.
 async fn any_left(bytes: &mut ByteStream) -> bool {
     while let Some(Ok(piece)) = bytes.next().await {
         if !piece.is_empty() {

@@ -1,6 +1,6 @@
-//! Where the bytes of a fill go: to a staged file, or without room for one through a window in memory.
+//! The destination of a fill: a staged file, or an in-memory window if there is no disk space.
 //!
-//! The blob is stored only if its digest is right.
+//! The blob is stored only if it matches its digest.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -15,16 +15,16 @@ use super::{Fill, READ};
 use crate::blobs::store::{HoldError, Staged, StoreError};
 use crate::proxy::cache::local_blobs::LocalBlobs;
 
-/// Takes the bytes of one fill.
+/// The writer for one fill.
 pub struct Sink<'a> {
     fill: &'a Fill,
     local: &'a LocalBlobs,
-    /// Bytes taken so far.
+    /// The number of bytes written so far.
     at: u64,
     target: Option<Target>,
-    /// Another node sent some of them.
+    /// Whether some of the data came from another node.
     from_node: bool,
-    /// The repository that they were fetched from, according to the first node that knew it.
+    /// The repository that the data was fetched from, according to the first node that reported one.
     origin: Option<RepoName>,
 }
 
@@ -33,38 +33,38 @@ enum Target {
     Window(Arc<Window>, Hasher),
 }
 
-/// Why bytes were not taken.
+/// A failed write to the sink.
 pub enum SinkError {
-    /// There is no room for more in the file; see [`Sink::go_on_in_window`].
+    /// There is no disk space to extend the file. See [`Sink::switch_to_window`].
     Full,
-    /// The fill fails.
+    /// The fill has failed.
     Failed(PullError),
 }
 
-/// What became of a fill.
+/// The outcome of a fill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
     /// The blob is stored. `from_node` is set if some of its bytes came from another node.
     Kept { from_node: bool },
     /// All bytes were forwarded, and the blob is not stored.
     Passed,
-    /// The readers were told why.
+    /// The fill failed, and its readers received the error.
     Failed,
 }
 
 impl<'a> Sink<'a> {
-    /// A sink that stores the blob of `fill` in `local`.
+    /// Creates a sink that stores the blob of `fill` in `local`.
     pub fn new(fill: &'a Fill, local: &'a LocalBlobs) -> Sink<'a> {
         Sink { fill, local, at: 0, target: None, from_node: false, origin: None }
     }
 
-    /// The next byte that it takes.
+    /// Returns the offset of the next byte to write.
     pub fn at(&self) -> u64 {
         self.at
     }
 
-    /// Prepares for the bytes of a source: opens the file, or the window if there is no room for one, before
-    /// the first byte.
+    /// Prepares for data from a source. Before the first byte, opens the staged file, or the window if there is
+    /// no disk space.
     pub async fn begin(&mut self, sent_by: SentBy) -> Result<(), SinkError> {
         self.fill.comes_from_upstream(matches!(sent_by, SentBy::Upstream));
         if let SentBy::Node { origin } = sent_by {
@@ -90,7 +90,7 @@ impl<'a> Sink<'a> {
         Ok(())
     }
 
-    /// Takes a piece. In a window it waits for slow readers.
+    /// Writes a chunk. When writing to a window, waits for slow readers.
     pub async fn write(&mut self, piece: Bytes) -> Result<(), SinkError> {
         let len = piece.len() as u64;
         match &mut self.target {
@@ -113,14 +113,14 @@ impl<'a> Sink<'a> {
         }
     }
 
-    /// Writes all that was taken to the file, so that readers have it.
+    /// Flushes buffered data to the file, making it available to readers.
     pub async fn flush(&mut self) -> Result<(), SinkError> {
         let Some(Target::File(staged)) = &mut self.target else { return Ok(()) };
         let flushed = staged.flush().await;
         self.show(flushed)
     }
 
-    /// Tells readers how much of the file they may read.
+    /// Publishes the readable length of the file.
     fn show(&mut self, result: Result<(), StoreError>) -> Result<(), SinkError> {
         let Some(Target::File(staged)) = &self.target else { return Ok(()) };
         match result {
@@ -133,8 +133,8 @@ impl<'a> Sink<'a> {
         }
     }
 
-    /// Switches to the memory window, because the file is full. Readers can still read what is in the file.
-    /// Buffered bytes that were not written must be sent again.
+    /// Switches to the memory window because the disk is full. The file's contents remain readable. Buffered
+    /// data that was not written must be fetched again.
     pub async fn go_on_in_window(&mut self) -> Result<(), PullError> {
         let Some(Target::File(mut staged)) = self.target.take() else { return Err(PullError::Failed) };
         let file = staged.reader().await.map_err(|error| self.store_failed(&error))?;
@@ -160,7 +160,7 @@ impl<'a> Sink<'a> {
         self.target = Some(Target::Window(window, hash));
     }
 
-    /// Compares the digest, lets the readers have the rest, and keeps the blob.
+    /// Verifies the digest, releases the withheld bytes to readers, and stores the blob.
     pub async fn finish(mut self) -> Ended {
         let fill = self.fill;
         let mut staged = match self.target.take() {

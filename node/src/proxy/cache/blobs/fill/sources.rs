@@ -1,7 +1,7 @@
-//! Where a fill gets its bytes: from other nodes that have them, else from the upstream.
+//! The sources of a fill: other nodes that have the blob, then the upstream.
 //!
-//! Before the upstream is asked, all other nodes are asked once, in parallel, whether they have the blob. A
-//! node that failed is not asked again. Nothing is verified here.
+//! Before contacting the upstream, the fill queries all other nodes once, in parallel. A failed node is not
+//! retried. This module does not verify data.
 
 use std::collections::VecDeque;
 
@@ -14,7 +14,7 @@ use crate::blobs::peers::{PeerBlobs, Wanted};
 use crate::proxy::cache::blobs::upstream::{NoBytes, Upstream, UpstreamBody};
 use crate::proxy::cache::fetcher_ring::FetcherRing;
 
-/// Other nodes, and the upstreams.
+/// The peers and upstreams that a fill can read from.
 pub struct Sources {
     pub ring: FetcherRing,
     pub peers: PeerBlobs,
@@ -29,20 +29,20 @@ pub struct Opened {
     pub has_length: bool,
 }
 
-/// Who sends the bytes.
+/// The sender of a stream.
 pub enum SentBy {
     /// The upstream itself.
     Upstream,
     /// Another node.
     Node {
-        /// The repository that the node says it fetched the bytes from.
+        /// The repository that the node reports having fetched the blob from.
         origin: Option<RepoName>,
     },
 }
 
 impl Sources {
-    /// The other nodes that have the blob. Those with a complete copy come before those that are still
-    /// fetching it.
+    /// Returns the other nodes that have the blob. Nodes with a complete replica come before those that are
+    /// still fetching it.
     pub async fn nodes_with(&self, fill: &Fill) -> VecDeque<NodeId> {
         let for_user = self.upstream.registries.needs_user(&fill.name);
         let asked = self.ring.others().into_iter().map(|node| async move {
@@ -55,7 +55,7 @@ impl Sources {
         nodes.into_iter().map(|(_, node)| node).collect()
     }
 
-    /// The next source, at byte `at`: the first of `nodes` that sends the bytes, else the upstream.
+    /// Opens the next source at offset `at`: the first of `nodes` that serves the blob, otherwise the upstream.
     pub async fn open(&self, nodes: &mut VecDeque<NodeId>, fill: &Fill, at: u64) -> Result<Opened, NoBytes> {
         let (repo, digest, size) = (fill.name.as_stored(), &fill.digest, fill.size);
         while let Some(node) = nodes.pop_front() {

@@ -1,7 +1,7 @@
-//! A sliding window in memory, for a fill that has no room on disk.
+//! An in-memory sliding window, for a fill that has no disk space.
 //!
-//! It holds at most [`ROOM`] contiguous bytes, plus one piece. A slow reader delays the others for at most
-//! [`PATIENCE`] in total; then the window moves on without it.
+//! It holds at most [`CAPACITY`] contiguous bytes, plus one chunk. A slow reader delays the others for at most
+//! [`READER_TIMEOUT`] in total, after which the window advances without it.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -13,12 +13,12 @@ use tokio::time::{Instant, timeout};
 
 use super::positions::Positions;
 
-/// The most that is kept.
+/// The window's size in bytes.
 const ROOM: usize = 4 << 20;
 /// How long the window waits for a reader that makes no progress.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// A stretch of the blob.
+/// A contiguous range of the blob in memory.
 #[derive(Default)]
 pub struct Window(Mutex<Stretch>);
 
@@ -27,23 +27,23 @@ struct Stretch {
     start: u64,
     len: usize,
     pieces: VecDeque<Bytes>,
-    /// How long the present slow readers have delayed the others.
+    /// How long the current slow readers have delayed the others.
     waited: Duration,
 }
 
 impl Window {
-    /// One that is empty at `at`.
+    /// Creates an empty window at offset `at`.
     pub fn at(at: u64) -> Window {
         Window(Mutex::new(Stretch { start: at, ..Stretch::default() }))
     }
 
-    /// Whether byte `at` is in the window, or soon will be.
+    /// Returns whether offset `at` is in the window, or soon will be.
     pub fn passes(&self, at: u64) -> bool {
         let stretch = self.lock();
         (stretch.start..=stretch.start + (stretch.len + ROOM) as u64).contains(&at)
     }
 
-    /// Up to `most` bytes from `at` on. `None` if they are not in the window.
+    /// Reads up to `most` bytes at offset `at`. Returns `None` if they are not in the window.
     pub fn read(&self, at: u64, most: u64) -> Option<Bytes> {
         let stretch = self.lock();
         let mut skip = usize::try_from(at.checked_sub(stretch.start)?).ok()?;
@@ -63,11 +63,11 @@ impl Window {
         (!found.is_empty()).then(|| found.freeze())
     }
 
-    /// Adds a piece as soon as there is room. The oldest piece is dropped when all readers are past it, or
+    /// Appends a chunk once there is space. The oldest chunk is dropped when all readers have passed it, or
     /// when the wait for them times out.
     pub async fn push(&self, readers: &Positions, piece: Bytes) {
         while let Some((oldest, end)) = self.in_the_way(piece.len()) {
-            // Only wait for readers of the oldest piece, not for those behind or ahead of it.
+            // Wait only for readers within the oldest chunk, not for those behind or ahead of it.
             if readers.any_in(&oldest) && self.wait(readers, end).await {
                 continue;
             }
@@ -78,7 +78,7 @@ impl Window {
         stretch.pieces.push_back(piece);
     }
 
-    /// If `len` more bytes do not fit: the range of the oldest piece, and the end of the window.
+    /// If `len` more bytes do not fit, returns the range of the oldest chunk and the end of the window.
     fn in_the_way(&self, len: usize) -> Option<(Range<u64>, u64)> {
         let stretch = self.lock();
         let oldest = stretch.pieces.front().filter(|_| stretch.len + len > ROOM)?;

@@ -1,6 +1,6 @@
-//! One attempt to record a cached manifest or a tag of it: what to propose, and what came of it.
+//! A single attempt to record a cached manifest or tag: builds the command and interprets its outcome.
 //!
-//! Always holds: a tag is recorded only if it is still where it was when the upstream was asked.
+//! **Invariant:** a tag is recorded only if it has not moved since before the upstream request.
 
 use tracing::{debug, warn};
 use trow_raft_consensus::ProposeError;
@@ -13,26 +13,26 @@ use super::NewRecord;
 use crate::blobs::AgreedState;
 use crate::proxy::cache::meter::{Meter, Recorded};
 
-/// What came of an attempt.
+/// The outcome of an attempt.
 pub enum Attempt {
-    /// The state has it, as of this log index.
+    /// The record is in the metadata store as of this log index.
     Done(u64),
-    /// The tag was moved by somebody else.
+    /// The tag was moved concurrently.
     Moved,
-    /// The state will not take it.
+    /// The metadata store will not accept the record.
     Never,
-    /// It may work the next time.
+    /// A retry may succeed.
     Later,
 }
 
-/// Proposes to the agreed state.
+/// Proposes cache changes through Raft.
 pub struct Proposer {
     pub agreed: AgreedState,
     pub meter: Meter,
 }
 
 impl Proposer {
-    /// Proposes it, unless the state has it already or could not take it.
+    /// Proposes the record, unless the metadata store already has it or would reject it.
     pub async fn attempt(&self, repo: &RepoName, record: &NewRecord, manifest: &NewManifest) -> Attempt {
         match self.already(repo, record) {
             Ok(Some(attempt)) => return attempt,
@@ -74,7 +74,7 @@ impl Proposer {
             }
             // The manifest was just purged. The next attempt sends its bytes again.
             Rejection::NotFound => Attempt::Later,
-            // The leader makes room and logs that (`proxy/expiry.rs`).
+            // The leader frees space and logs the condition (see `expiry.rs`).
             Rejection::TooMany { .. } => {
                 self.meter.recorded(Recorded::Failed);
                 debug!(%repo, digest = %record.digest, %refusal, "cache metadata limit reached, keeping manifest in memory only");
@@ -88,7 +88,7 @@ impl Proposer {
         }
     }
 
-    /// The outcome, if the state has it already or the tag was moved by somebody else.
+    /// Returns the outcome if the record already exists or the tag was moved concurrently.
     fn already(&self, repo: &RepoName, record: &NewRecord) -> Result<Option<Attempt>, StateError> {
         let state = (self.agreed.view)()?;
         let Some((tag, seen)) = &record.tag else {
@@ -107,8 +107,8 @@ impl Proposer {
         })
     }
 
-    /// The command to propose. `None` if the state has no room, since even a refused entry takes space in
-    /// every log.
+    /// Returns the command to propose, or `None` if a metadata limit is reached. Even a rejected entry would
+    /// take space in every node's log.
     fn command(
         &self,
         repo: &RepoName,
@@ -123,7 +123,7 @@ impl Proposer {
         if state.requested_at(&repo, &digest)?.is_some()
             && let Some((tag, seen)) = record.tag.clone()
         {
-            // The state has the manifest's bytes already, and the entry has the tag alone.
+            // The manifest's body is already stored, so the entry carries only the tag.
             return Ok(Some(Command::TagCached { repo, digest, tag, seen }));
         }
         if state.cached_bytes()? + trow_raft_state::ManifestRow::weight_of(manifest) > CACHED_MAX {

@@ -1,4 +1,4 @@
-//! What is attached to an image: as a referrer, under one of cosign's tags, or in the index as BuildKit does it.
+//! Finds an image's attachments: referrers, cosign tags and BuildKit attestations in the index.
 
 use trow_api_admin::types::browse::AttachedDocument;
 use trow_raft_state::StateError;
@@ -16,7 +16,7 @@ pub(super) fn read(
 ) -> Result<Vec<AttachedDocument>, StateError> {
     let (view, repo, mut found) = (manifests.view, manifests.repo, Vec::new());
     let prefix = trow_api_spec::image::attachment::Subject::of(digest).to_string();
-    // The bare prefix is an index of the referrers, for registries that cannot list them.
+    // The tag equal to the bare prefix is the referrers index, for registries without the referrers API.
     for tag in
         view.tags(repo, Some(&prefix), ATTACHED_MAX)?.iter().filter(|tag| tag.as_str().starts_with(&prefix))
     {

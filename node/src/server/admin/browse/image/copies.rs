@@ -1,4 +1,4 @@
-//! Which nodes should have the blobs of an image, and whether they do.
+//! Checks whether the owners of an image's blobs store their replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,17 +10,17 @@ use trow_raft_types::{Digest, NodeId};
 use crate::server::admin::browse::manifests::{Manifest, Manifests};
 use crate::server::admin::survey::{ASK, Holds};
 
-/// Of an image with more manifests or blobs than this, nobody is asked.
+/// Members are not queried for an image with more manifests or blobs than this.
 const MANIFESTS_MAX: usize = 256;
 const BLOBS_MAX: usize = 4096;
 
-/// The blobs of an image, and who owns them.
+/// The blobs of an image and their owners.
 #[derive(Default)]
 pub(super) struct Owners {
     blobs: Vec<Digest>,
-    /// By name, each with its blobs as places in `blobs`.
+    /// The owners, sorted by name, each with its blobs as indexes into `blobs`.
     nodes: BTreeMap<(String, NodeId), Vec<usize>>,
-    /// How many manifests and blobs the repository lacks, or has lost.
+    /// The number of manifests and blobs that are missing from the repository or lost.
     pub(super) missing: u64,
 }
 
