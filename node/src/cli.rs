@@ -57,7 +57,7 @@ pub use serve::Collector;
 #[derive(Debug, Parser)]
 #[command(name = "trow", version, after_help = EXIT_CODES, max_term_width = 100)]
 pub struct Cli {
-    /// Log level (error, warn, info, debug, trace) or a filter such as `info,crate::access=off`; logs go to standard
+    /// Log level (error, warn, info, debug, trace) or a filter such as `info,trow::access=off`; logs go to standard
     /// error
     #[arg(long, env = "TROW_LOG", value_name = "FILTER", default_value = LOG, global = true, help_heading = LOGGING)]
     pub log: String,
@@ -296,7 +296,7 @@ mod tests {
         for (typed, passed_on) in [
             (&[][..], &[][..]),
             (&["--log", "info", "--log-format", "text"], &[]),
-            (&["--log", "info,crate::access=off"], &["--log", "info,crate::access=off"]),
+            (&["--log", "info,trow::access=off"], &["--log", "info,crate::access=off"]),
             (&["--log-format", "json"], &["--log-format", "json"]),
         ] {
             let cli = Cli::try_parse_from([&["trow", "dev"], typed].concat()).unwrap();

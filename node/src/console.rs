@@ -35,7 +35,6 @@ use trow_raft_types::Member;
 
 use api::ApiError;
 use failure::Failure;
-use links::route;
 use page::{Page, Reply};
 use routes::Section;
 use visit::Visit;

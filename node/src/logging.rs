@@ -82,7 +82,7 @@ mod tests {
     #[test]
     fn a_level_is_trows_and_what_follows_is_added() {
         assert!(directives("info").ends_with("trow=info,trow_api=info,trow_raft=info"));
-        assert!(directives("info,crate::access=off").ends_with("trow_raft=info,crate::access=off"));
+        assert!(directives("info,trow::access=off").ends_with("trow_raft=info,crate::access=off"));
         assert_eq!(directives("trow=debug,hyper=info"), "trow=debug,hyper=info");
     }
 }

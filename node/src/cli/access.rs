@@ -6,8 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::{Args, Subcommand};
-use reqwest::Method;
 use serde::{Deserialize, Serialize};
+use trow_api_admin::client::Call;
+use trow_api_admin::client::IntoCall;
+use trow_api_admin::endpoints::access::RevokeSessions;
+use trow_api_admin::endpoints::access::{ExplainAccess, GetAccessPolicy, SetAccessPolicy};
 use trow_api_admin::text::human_duration;
 use trow_api_admin::types::access::{AccessAnswer, AccessQuestion, LogIdDocument};
 use trow_api_policy::access::{AccessPolicy, AccessRules, AnonymousLimits, Verb, explain};
@@ -19,7 +22,7 @@ use super::failure::Failure;
 use super::output::{Output, note};
 
 const ACCESS: Document = Document {
-    route: "access",
+    get: || GetAccessPolicy {}.into_call(),
     name: "the access policy",
     none: "no access policy is set: these defaults follow from the auth settings",
     stale: "no quorum: the result is based on the last known access policy",
@@ -153,7 +156,9 @@ impl Access {
         };
         match self {
             Access::Get { common } => ACCESS.get(&common),
-            Access::Set { file, revision, force, common } => ACCESS.set_with(&file, revision, force, &common),
+            Access::Set { file, revision, force, common } => {
+                ACCESS.set(&file, |text| Call::yaml(SetAccessPolicy { revision, force }, text), &common)
+            }
             Access::Diff { file, common } => ACCESS.diff(&valid(&file, &common)?.1, &common),
             Access::Test { who, verb, repo, assumed, common } => {
                 test(&assumed.ask(who, &repo, &common)?, verb, &common)
@@ -178,7 +183,7 @@ impl Access {
             Access::Who { repo, common } => show(ask(&repo, AccessQuestion::default(), &common)?, &common),
             Access::Login { common } => login(&common),
             Access::LogOut { common } => {
-                let done: LogIdDocument = common.ask(Method::POST, "access/log-out")?;
+                let done: LogIdDocument = common.call(RevokeSessions {})?;
                 done.warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
                 common.print(&done, |_| "revoked all sessions and tokens".to_owned())
             }
@@ -210,7 +215,7 @@ impl Assumed {
 
 fn ask(repo: &str, question: AccessQuestion, common: &Common) -> Result<AccessAnswer, Failure> {
     let repository = explain::repository(repo, &Default::default()).map_err(Failure::Usage)?.to_string();
-    common.send(Method::POST, "access/explain", &AccessQuestion { repository, ..question })
+    common.call(Call::json(ExplainAccess {}, &AccessQuestion { repository, ..question }))
 }
 
 fn valid(path: &Path, common: &Common) -> Result<(AccessPolicy, String), Failure> {

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use clap::Args;
 use trow_api_admin::audit::filter::{RepoFilter, any_types as types, since};
 use trow_api_admin::audit::line::{Data, Line, PREFIX};
+use trow_api_admin::endpoints::audit::QueryAudit;
 
 use super::client::block_on;
 use super::common::Common;
@@ -37,7 +38,15 @@ impl Audit {
     pub(super) fn run(self) -> Result<(), Failure> {
         let client = self.common.server.client()?;
         let (mut unread, mut is_first) = (Vec::new(), true);
-        block_on(client.download(&self.path(), |piece| {
+        let query = QueryAudit {
+            since: Some(self.since.clone()),
+            who: self.who.clone(),
+            repo: self.repo.clone().map(String::from),
+            types: self.types.clone(),
+            follow: self.follow,
+            ..QueryAudit::default()
+        };
+        block_on(client.download(query, |piece| {
             unread.extend_from_slice(piece);
             let whole = unread.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
             let mut shown = Vec::new();
@@ -59,16 +68,6 @@ impl Audit {
             note(&format!("no matching audit records for --since {}", self.since));
         }
         Ok(())
-    }
-
-    fn path(&self) -> String {
-        let mut query = url::form_urlencoded::Serializer::new(String::new());
-        query.append_pair("since", &self.since);
-        query.extend_pairs(self.who.iter().map(|who| ("who", who)));
-        query.extend_pairs(self.repo.iter().map(|repo| ("repo", String::from(repo.clone()))));
-        query.extend_pairs(self.types.iter().map(|kind| ("type", kind)));
-        query.extend_pairs(self.follow.then_some(("follow", "true")));
-        format!("audit?{}", query.finish())
     }
 }
 

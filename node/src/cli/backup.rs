@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use clap::Args;
-use reqwest::Method;
 use serde::Serialize;
-use serde::de::IgnoredAny;
 use tokio::signal::unix::{SignalKind, signal};
+use trow_api_admin::endpoints::backup::BeginBackup;
+use trow_api_admin::endpoints::backup::{RecordBackup, ReleaseBackupHold};
 use trow_api_admin::text::{counted, human_bytes};
 use trow_api_admin::types::backup::BackupDocument;
 use trow_raft_types::{ClusterId, Digest};
@@ -29,7 +29,7 @@ use super::transfer::{in_background, with_outcome};
 use crate::backup::{Backups, Description, Pruned, Pruning};
 use crate::image_layout::LayoutWriter;
 use copy::{Copied, Copier};
-use hold::{lasts, renew};
+use hold::{renew, try_renew};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -135,12 +135,11 @@ impl Backup {
     /// Runs one backup attempt. Returns `None` if the hold ended early.
     async fn attempt(&self, client: &Client, attempts: &mut Attempts) -> Result<Option<Report>, Failure> {
         let began_at = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
-        let begun: BackupDocument = client.ask(Method::POST, "backups").await?;
+        let begun: BackupDocument = client.call(BeginBackup {}).await?;
         if attempts.cluster != begun.clusters.first().copied() {
             *attempts = Attempts { cluster: begun.clusters.first().copied(), ..Attempts::default() };
         }
-        let (hold, backups, listed) =
-            (format!("backups/{}", begun.id), Backups::at(&self.dir), &attempts.listed);
+        let (hold, backups, listed) = (begun.id.to_string(), Backups::at(&self.dir), &attempts.listed);
         let prune = async |writer: &Arc<LayoutWriter>, is_finished, must_free| {
             let (history, attempted) = (begun.history.clone(), listed.borrow().clone());
             self.prune(writer, Pruning { keep: self.keep.get(), history, attempted, is_finished, must_free })
@@ -170,10 +169,10 @@ impl Backup {
             () = interrupted() => Err(Failure::Failed("interrupted: run the backup again to resume it".to_owned())),
         };
         // An intact hold proves that the copy contains nothing purged. If releasing it fails, it expires.
-        let renewed = async || Ok(lasts(client.ask(Method::PUT, &hold).await)?);
+        let renewed = async || Ok(try_renew(client, &hold).await?);
         let has_lasted =
             if copied.is_ok() { with_retries(renewed).await? } else { renewed().await.unwrap_or(true) };
-        let _ = client.ask::<IgnoredAny>(Method::DELETE, &hold).await;
+        let _ = client.call(ReleaseBackupHold { id: hold.clone() }).await;
         if !has_lasted {
             return Ok(None);
         }
@@ -257,7 +256,7 @@ impl Backup {
 }
 
 async fn record_success(client: &Client, hold: &str) {
-    let record = async || Ok(client.ask::<IgnoredAny>(Method::POST, &format!("{hold}/success")).await?);
+    let record = async || Ok(client.call(RecordBackup { id: hold.to_owned() }).await?);
     if let Err(why) = with_retries(record).await {
         note(&format_args!("the backup is complete, but the cluster has not recorded its time: {why}"));
     }

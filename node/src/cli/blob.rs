@@ -1,7 +1,7 @@
 //! `trow blob`: locates the replicas of a blob.
 
 use clap::Subcommand;
-use reqwest::Method;
+use trow_api_admin::endpoints::cluster::LocateBlob;
 use trow_api_admin::text::human_bytes;
 use trow_api_admin::types::status::BlobDocument;
 
@@ -31,7 +31,7 @@ impl Blob {
             digest.parse().map_err(|error| Failure::Usage(format!("{digest:?} is not a digest: {error}")))?;
         let client = server.client()?;
         let found: BlobDocument = block_on(async {
-            client.ask(Method::GET, &format!("blobs/{digest}")).await.map_err(Failure::from)
+            client.call(LocateBlob { digest: digest.to_string() }).await.map_err(Failure::from)
         })?;
         match output {
             Output::Json => print_json(&found),

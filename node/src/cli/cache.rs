@@ -1,12 +1,15 @@
 //! `trow cache`: manages the pull-through cache.
 
 use clap::{Args, Subcommand};
-use reqwest::{Method, Url};
+use trow_api_admin::client::IntoCall;
+use trow_api_admin::endpoint::Json;
+use trow_api_admin::endpoints::cache::{ListCachedImages, PinImage, PurgeCache, UnpinImage};
 use trow_api_admin::text::{counted, human_bytes, human_duration};
 use trow_api_admin::types::cache::{CacheDocument, CachedDocument, PinDocument, PurgedDocument};
 use trow_api_spec::{Host, UpstreamImage};
 
-use super::client::{Client, Server, block_on};
+use super::client::{Client, block_on};
+use super::common::Common;
 use super::failure::Failure;
 use super::output::{Output, print_json, print_line};
 use super::table::Table;
@@ -48,16 +51,6 @@ pub enum Cache {
     },
 }
 
-/// The flags of every command.
-#[derive(Debug, Args)]
-pub struct Common {
-    /// Output format
-    #[arg(long, default_value = "table")]
-    output: Output,
-    #[command(flatten)]
-    server: Server,
-}
-
 /// Which images to purge: one of the three.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
@@ -76,21 +69,10 @@ impl Cache {
     pub(super) fn run(self) -> Result<(), Failure> {
         match self {
             Cache::List { host, common } => list(host.as_ref(), &common),
-            Cache::Pin { image, common } => pin(Method::PUT, &image, &common),
-            Cache::Unpin { image, common } => pin(Method::DELETE, &image, &common),
+            Cache::Pin { image, common } => pin(PinImage { image: image.to_string() }, &common),
+            Cache::Unpin { image, common } => pin(UnpinImage { image: image.to_string() }, &common),
             Cache::Purge { images, common } => purge(&images, &common),
         }
-    }
-}
-
-/// Appends the pairs that have a value to `path` as a query string.
-fn with_query(path: &str, pairs: &[(&str, Option<String>)]) -> String {
-    let pairs = pairs.iter().filter_map(|(name, value)| Some((*name, value.as_ref()?)));
-    // Only the query of this URL is used.
-    let url = Url::parse_with_params("http://query", pairs);
-    match url.as_ref().ok().and_then(|url| url.query()) {
-        Some(query) if !query.is_empty() => format!("{path}?{query}"),
-        _ => path.to_owned(),
     }
 }
 
@@ -100,8 +82,8 @@ fn list(host: Option<&Host>, common: &Common) -> Result<(), Failure> {
         let mut all = CacheDocument::default();
         loop {
             let host = host.map(ToString::to_string);
-            let path = with_query("cache", &[("host", host), ("after", all.next.take())]);
-            let page: CacheDocument = client.ask(Method::GET, &path).await?;
+            let page =
+                client.call(ListCachedImages { host, after: all.next.take(), ..Default::default() }).await?;
             all.images.extend(page.images);
             all.pins.extend(page.pins);
             all.next = page.next;
@@ -116,10 +98,8 @@ fn list(host: Option<&Host>, common: &Common) -> Result<(), Failure> {
     }
 }
 
-fn pin(method: Method, image: &UpstreamImage, common: &Common) -> Result<(), Failure> {
-    let client = common.server.client()?;
-    let path = with_query("cache/pins", &[("image", Some(image.to_string()))]);
-    let done: PinDocument = block_on(async { client.ask(method, &path).await.map_err(Failure::from) })?;
+fn pin(call: impl IntoCall<Response = Json<PinDocument>>, common: &Common) -> Result<(), Failure> {
+    let done = common.call(call)?;
     match common.output {
         Output::Json => print_json(&done),
         Output::Table if done.pinned => print_line(&format!("{} is pinned", done.image)),
@@ -146,16 +126,13 @@ fn purge(images: &Selection, common: &Common) -> Result<(), Failure> {
 async fn purge_all(client: &Client, images: &Selection) -> Result<PurgedDocument, Failure> {
     let mut all = PurgedDocument::default();
     loop {
-        let path = with_query(
-            "cache",
-            &[
-                ("image", images.image.as_ref().map(ToString::to_string)),
-                ("host", images.host.as_ref().map(ToString::to_string)),
-                ("all", images.all.then(|| "true".to_owned())),
-                ("after", all.next.take()),
-            ],
-        );
-        let part: PurgedDocument = client.ask(Method::DELETE, &path).await?;
+        let request = PurgeCache {
+            image: images.image.as_ref().map(ToString::to_string),
+            host: images.host.as_ref().map(ToString::to_string),
+            all: images.all,
+            after: all.next.take(),
+        };
+        let part = client.call(request).await?;
         all.dropped += part.dropped;
         all.pinned += part.pinned;
         all.log_id = part.log_id.or(all.log_id);
@@ -257,15 +234,5 @@ pins  docker.io/library/nginx:1
       quay.io/a:2"
         );
         assert_eq!(shown(&CacheDocument::default()), "the cache is empty");
-    }
-
-    #[test]
-    fn queries_are_encoded() {
-        assert_eq!(with_query("cache", &[("host", None), ("after", None)]), "cache");
-        let after = Some("f/quay.io/a@sha256:00".to_owned());
-        assert_eq!(
-            with_query("cache", &[("host", Some("a:1".to_owned())), ("after", after)]),
-            "cache?host=a%3A1&after=f%2Fquay.io%2Fa%40sha256%3A00"
-        );
     }
 }

@@ -9,16 +9,17 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use clap::Args;
-use reqwest::{Body, Method, RequestBuilder, Response, StatusCode, Url};
+use reqwest::{Body, RequestBuilder, Response, StatusCode, Url};
 use rustls::pki_types::ServerName;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
+use trow_api_admin::client::{Call, IntoCall};
+use trow_api_admin::endpoint::{Json, JsonLines};
+use trow_api_admin::types::errors::{ErrorResponse, NO_QUORUM};
 use trow_api_policy::image_policy::Invalid;
 
 use super::connect_error;
 use super::failure::Failure;
-use crate::server::admin::error::{NO_QUORUM, POLICY_INVALID};
 use crate::tls::{server_certificate, trusted_certificates};
 
 /// The default locations of the admin token, for `trow serve`, `trow dev` and the Debian package.
@@ -172,25 +173,23 @@ impl Server {
 }
 
 impl Client {
-    /// Sends a request without a body to `path` of the admin API.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
-    pub async fn ask<T: DeserializeOwned>(&self, method: Method, path: &str) -> Result<T, ClientError> {
-        self.answer(self.request(method, path)).await
+    /// Calls an endpoint and returns its response.
+    pub async fn call<T: DeserializeOwned>(
+        &self,
+        call: impl IntoCall<Response = Json<T>>,
+    ) -> Result<T, ClientError> {
+        let call = call.into_call();
+        self.answer(&call, self.request(&call)).await
     }
 
-    /// Sends `body` to `path` of the admin API.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
-    pub async fn send<T: DeserializeOwned>(
+    /// Calls an endpoint that may take long to respond. `stream` replaces the request body.
+    pub async fn call_and_wait<T: DeserializeOwned>(
         &self,
-        method: Method,
-        path: &str,
-        body: String,
+        call: Call<Json<T>>,
+        stream: Option<Body>,
     ) -> Result<T, ClientError> {
-        self.answer(self.request(method, path).body(body)).await
+        let body = stream.unwrap_or_else(|| call.body.clone().into());
+        self.answer(&call, self.request(&call).body(body).timeout(STREAM_MAX)).await
     }
 
     /// Posts a form to `/v2/token`, without the credentials of the token file.
@@ -212,7 +211,11 @@ impl Client {
         }
     }
 
-    async fn answer<T: DeserializeOwned>(&self, request: RequestBuilder) -> Result<T, ClientError> {
+    async fn answer<T: DeserializeOwned>(
+        &self,
+        call: &Call<Json<T>>,
+        request: RequestBuilder,
+    ) -> Result<T, ClientError> {
         let no_server = |error| self.no_server(&error);
         let reply = request.send().await.map_err(no_server)?;
         let status = reply.status();
@@ -220,7 +223,7 @@ impl Client {
         if !status.is_success() {
             return Err(self.refusal(status, &body));
         }
-        serde_json::from_slice(&body).map_err(not_understood)
+        call.decode(&body).map_err(not_understood)
     }
 
     /// Posts `question` to `path` of the admin API, and passes each response line to `on_line` as it arrives.
@@ -229,11 +232,10 @@ impl Client {
     /// See [`ClientError`]. Fails if the server sends nothing for [`READ_TIMEOUT`].
     pub async fn lines<T: DeserializeOwned>(
         &self,
-        path: &str,
-        question: &impl Serialize,
+        call: Call<JsonLines<T>>,
         mut on_line: impl FnMut(T),
     ) -> Result<(), ClientError> {
-        let mut reply = self.begin_stream(self.request(Method::POST, path).json(question)).await?;
+        let mut reply = self.begin_stream(self.request(&call)).await?;
         let mut unread = BytesMut::new();
         while let Some(piece) = self.in_time(reply.chunk()).await? {
             unread.extend_from_slice(&piece);
@@ -244,29 +246,16 @@ impl Client {
         Ok(())
     }
 
-    /// Sends `body` to `path` of the admin API, and waits for a long-running operation to respond.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
-    pub async fn send_and_wait<T: DeserializeOwned>(
-        &self,
-        method: Method,
-        path: &str,
-        body: Body,
-    ) -> Result<T, ClientError> {
-        self.answer(self.request(method, path).body(body).timeout(STREAM_MAX)).await
-    }
-
     /// Gets `path` of the admin API, and streams the response to `on_piece`.
     ///
     /// # Errors
     /// See [`ClientError`]. Also fails if `on_piece` does, or the server sends nothing for [`READ_TIMEOUT`].
     pub async fn download(
         &self,
-        path: &str,
+        call: impl IntoCall,
         mut on_piece: impl FnMut(&[u8]) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let mut reply = self.begin_stream(self.request(Method::GET, path)).await?;
+        let mut reply = self.begin_stream(self.request(&call.into_call())).await?;
         while let Some(piece) = self.in_time(reply.chunk()).await? {
             on_piece(&piece)?;
         }
@@ -289,9 +278,12 @@ impl Client {
         ClientError::NoServer { url: self.base.to_string(), why: "the server stopped responding".to_owned() }
     }
 
-    fn request(&self, method: Method, path: &str) -> RequestBuilder {
-        let url = format!("{}/-/trow/v1/{path}", self.base.as_str().trim_end_matches('/'));
-        let request = self.http.request(method, &url);
+    fn request<R>(&self, call: &Call<R>) -> RequestBuilder {
+        let url = format!("{}{}", self.base.as_str().trim_end_matches('/'), call.uri);
+        let mut request = self.http.request(call.method.clone(), &url);
+        if !call.body.is_empty() {
+            request = request.body(call.body.clone());
+        }
         match &self.token {
             Some(token) => token.sign(request),
             None => request,
@@ -304,11 +296,11 @@ impl Client {
 
     /// Converts an error response.
     fn refusal(&self, status: StatusCode, body: &[u8]) -> ClientError {
-        let answer = serde_json::from_slice::<serde_json::Value>(body).ok();
-        if let Some(invalid) = answer.as_ref().and_then(wrong_places) {
+        let response = ErrorResponse::parse(body);
+        if let Some(invalid) = response.policy_errors() {
             return ClientError::Invalid(invalid);
         }
-        match (status, answer.as_ref().and_then(messages)) {
+        match (status, response.message("\n")) {
             (StatusCode::UNAUTHORIZED, why) => ClientError::Refused(match &self.token {
                 // These are not in the format of a generated admin token.
                 Some(token) if token.text.contains([':', '.']) || token.text.starts_with("trow_") => format!(
@@ -339,25 +331,6 @@ impl Client {
             (status, None) => ClientError::Refused(format!("the server returned {status}")),
         }
     }
-}
-
-/// Returns the error messages in a response, one per line.
-fn messages(answer: &serde_json::Value) -> Option<String> {
-    let errors = answer.get("errors")?.as_array()?.iter();
-    let messages: Option<Vec<&str>> = errors.map(|error| error.get("message")?.as_str()).collect();
-    messages.filter(|messages| !messages.is_empty()).map(|messages| messages.join("\n"))
-}
-
-/// Returns the policy errors, if the response reports an invalid policy.
-fn wrong_places(answer: &serde_json::Value) -> Option<Vec<Invalid>> {
-    let errors = answer.get("errors")?.as_array()?.iter();
-    let places: Option<Vec<Invalid>> = errors
-        .map(|error| {
-            let detail = error.get("detail").filter(|_| error["code"] == POLICY_INVALID)?;
-            serde_json::from_value(detail.clone()).ok()
-        })
-        .collect();
-    places.filter(|places| !places.is_empty())
 }
 
 fn not_understood(error: serde_json::Error) -> ClientError {

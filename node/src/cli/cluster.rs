@@ -6,7 +6,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Subcommand;
-use reqwest::Method;
+use trow_api_admin::endpoints::cluster::FinishUpgrade;
+use trow_api_admin::endpoints::cluster::GetStatus;
+use trow_api_admin::endpoints::cluster::{DrainMember, RemoveMember};
 use trow_api_admin::types::status::{StatusDocument, UpgradeDocument};
 
 use super::client::{Client, ClientError, Server, block_on};
@@ -107,16 +109,13 @@ impl Cluster {
             }
             Cluster::Drain { node, timeout, output, server } => {
                 let client = server.client()?;
-                let path = format!("members/{}/drain", encoded(&node));
-                let done: serde_json::Value = block_on(async { Ok(client.ask(Method::POST, &path).await?) })?;
+                let done = block_on(async { Ok(client.call(DrainMember { node: node.clone() }).await?) })?;
                 block_on(wait::until_left(&client, &node, timeout))?;
                 print_result(output, &done, &format!("{node} has left the cluster"))
             }
             Cluster::Remove { node, output, server } => {
                 let client = server.client()?;
-                let path = format!("members/{}", encoded(&node));
-                let done: serde_json::Value =
-                    block_on(async { Ok(client.ask(Method::DELETE, &path).await?) })?;
+                let done = block_on(async { Ok(client.call(RemoveMember { node: node.clone() }).await?) })?;
                 print_result(output, &done, &format!("{node} was removed"))
             }
             Cluster::Upgrade { finish, output, server } => {
@@ -128,7 +127,7 @@ impl Cluster {
 }
 
 async fn print_status(client: &Client, output: Output) -> Result<(), Failure> {
-    let status: StatusDocument = client.ask(Method::GET, "status").await?;
+    let status: StatusDocument = client.call(GetStatus::default()).await?;
     let printed = match output {
         Output::Json => print_json(&status),
         Output::Table => print_line(&(report(&status) + &super::gc::advice(client, &status).await)),
@@ -142,7 +141,7 @@ async fn repeat_status(client: &Client, output: Output, interval: Duration) -> R
     // In a file or pipe, reports are separated by an empty line.
     let mut printed_before = false;
     loop {
-        let answer: Result<StatusDocument, ClientError> = client.ask(Method::GET, "status").await;
+        let answer: Result<StatusDocument, ClientError> = client.call(GetStatus::default()).await;
         if clear {
             // Moves the cursor to the upper left corner and clears the screen.
             print(b"\x1b[H\x1b[2J")?;
@@ -163,7 +162,7 @@ async fn repeat_status(client: &Client, output: Output, interval: Duration) -> R
 }
 
 fn finish_upgrade(client: &Client, output: Output) -> Result<(), Failure> {
-    let done: UpgradeDocument = block_on(async { Ok(client.ask(Method::POST, "upgrade/finish").await?) })?;
+    let done: UpgradeDocument = block_on(async { Ok(client.call(FinishUpgrade {}).await?) })?;
     let line = match done {
         UpgradeDocument { level, raised: true } => {
             format!("the feature level is now {level}; rollback is no longer possible")
@@ -176,7 +175,7 @@ fn finish_upgrade(client: &Client, output: Output) -> Result<(), Failure> {
 }
 
 fn print_upgrade(client: &Client, output: Output) -> Result<(), Failure> {
-    let status: StatusDocument = block_on(async { Ok(client.ask(Method::GET, "status").await?) })?;
+    let status: StatusDocument = block_on(async { Ok(client.call(GetStatus::default()).await?) })?;
     let waits = level(&status);
     let all = || format!("the feature level is {}, the highest that the members support", status.level);
     let line = if waits.is_empty() { all() } else { waits.join("\n") };
@@ -200,10 +199,4 @@ fn init(out: &std::path::Path) -> Result<(), Failure> {
          access to the cluster.",
         out.display()
     ))
-}
-
-/// Percent-encodes a member's name or ID for a path.
-fn encoded(node: &str) -> String {
-    let plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_');
-    node.bytes().map(|b| if plain(b) { char::from(b).to_string() } else { format!("%{b:02X}") }).collect()
 }

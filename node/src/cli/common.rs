@@ -1,9 +1,10 @@
 //! Flags and helpers shared by the commands that call a server.
 
 use clap::Args;
-use reqwest::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use trow_api_admin::client::IntoCall;
+use trow_api_admin::endpoint::Json;
 
 use super::client::{Server, block_on};
 use super::failure::Failure;
@@ -20,23 +21,13 @@ pub struct Common {
 }
 
 impl Common {
-    /// Calls `path` of the admin API.
-    pub(super) fn ask<T: DeserializeOwned>(&self, method: Method, path: &str) -> Result<T, Failure> {
-        let client = self.server.client()?;
-        block_on(async { Ok(client.ask(method, path).await?) })
-    }
-
-    /// Sends `question` as JSON to `path` of the admin API.
-    pub(super) fn send<T: DeserializeOwned>(
+    /// Calls an endpoint and blocks until it responds.
+    pub(super) fn call<T: DeserializeOwned>(
         &self,
-        method: Method,
-        path: &str,
-        question: &impl Serialize,
+        call: impl IntoCall<Response = Json<T>>,
     ) -> Result<T, Failure> {
         let client = self.server.client()?;
-        let body = serde_json::to_string(question)
-            .map_err(|error| Failure::Failed(format!("write JSON: {error}")))?;
-        block_on(async { Ok(client.send(method, path, body).await?) })
+        block_on(async { Ok(client.call(call).await?) })
     }
 
     /// Prints a result as JSON, or as formatted by `text`.

@@ -3,9 +3,13 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use reqwest::Method;
+use trow_api_admin::client::IntoCall;
+use trow_api_admin::endpoint::Json;
+use trow_api_admin::endpoints::cluster::LocateBlob;
+use trow_api_admin::endpoints::images::ListPendingPurges;
+use trow_api_admin::endpoints::images::{DeleteImages, PurgeImages, UndeleteImages};
 use trow_api_admin::text::counted;
-use trow_api_admin::types::images::{ChangedDocument, PurgeDocument};
+use trow_api_admin::types::images::ChangedDocument;
 use trow_api_admin::types::target::Target;
 use trow_raft_types::Digest;
 
@@ -59,11 +63,12 @@ pub struct Undelete {
 impl Delete {
     pub(super) fn run(self) -> Result<(), Failure> {
         let Delete { image, force, dry_run, common, .. } = &self;
-        let query = format!("image={image}&force={force}&dry_run={dry_run}");
+
         if self.purge {
-            return self.purge(&query);
+            return self.purge();
         }
-        let deleted = to_the_end(common, &Method::DELETE, &format!("images?{query}"))?;
+        let deleted =
+            to_the_end(common, DeleteImages { image: image.clone(), force: *force, dry_run: *dry_run })?;
         for index in &deleted.incomplete {
             note(&format_args!(
                 "warning: {index} lists this manifest, and cannot be pulled or exported completely without it"
@@ -77,15 +82,15 @@ impl Delete {
         })
     }
 
-    fn purge(&self, query: &str) -> Result<(), Failure> {
-        let layer = self.layer.map(|layer| format!("&layer={layer}")).unwrap_or_default();
-        let path = format!("images/purge?{query}&with_shared={}{layer}", self.with_shared);
-        let mut purged: PurgeDocument = self.common.ask(Method::POST, &path)?;
+    fn purge(&self) -> Result<(), Failure> {
+        let Delete { layer, with_shared, force, dry_run, .. } = *self;
+        let request = PurgeImages { image: self.image.clone(), layer, with_shared, force, dry_run };
+        let mut purged = self.common.call(request)?;
         let (began, bar) = (Instant::now(), spinner(String::new()));
         while !self.dry_run && !purged.holders.is_empty() && began.elapsed() < self.timeout {
             bar.set_message(format!("waiting for {}", purged.holders.join(", ")));
             std::thread::sleep(POLL);
-            purged.holders = self.common.ask(Method::GET, "images/purge").unwrap_or(purged.holders);
+            purged.holders = self.common.call(ListPendingPurges {}).unwrap_or(purged.holders);
         }
         drop(bar);
         let printed = self.common.print(&purged, |purged| {
@@ -97,9 +102,7 @@ impl Delete {
                 if self.dry_run { "would be" } else { "were" }
             )
         });
-        let is_back = |blob: &&Digest| {
-            self.common.ask::<serde_json::Value>(Method::GET, &format!("blobs/{blob}")).is_ok()
-        };
+        let is_back = |blob: &&Digest| self.common.call(LocateBlob { digest: blob.to_string() }).is_ok();
         if !self.dry_run
             && let Some(blob) = purged.blobs.iter().find(is_back)
         {
@@ -123,8 +126,7 @@ impl Delete {
 impl Undelete {
     pub(super) fn run(self) -> Result<(), Failure> {
         let Undelete { image, dry_run, common } = self;
-        let restored =
-            to_the_end(&common, &Method::POST, &format!("images/undelete?image={image}&dry_run={dry_run}"))?;
+        let restored = to_the_end(&common, UndeleteImages { image: image.clone(), dry_run })?;
         for part in &restored.missing {
             note(&format_args!(
                 "warning: an index lists {part}, which was permanently deleted: that platform cannot be pulled"
@@ -138,10 +140,13 @@ impl Undelete {
 }
 
 /// Repeats the request until the operation is complete.
-fn to_the_end(common: &Common, method: &Method, path: &str) -> Result<ChangedDocument, Failure> {
+fn to_the_end(
+    common: &Common,
+    call: impl IntoCall<Response = Json<ChangedDocument>> + Clone,
+) -> Result<ChangedDocument, Failure> {
     let (bar, mut all) = (spinner(String::new()), ChangedDocument::default());
     while !all.done {
-        let more: ChangedDocument = common.ask(method.clone(), path)?;
+        let more: ChangedDocument = common.call(call.clone())?;
         all.manifests.extend(more.manifests);
         all.tags.extend(more.tags);
         all.missing.extend(more.missing);

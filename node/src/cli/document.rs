@@ -5,8 +5,9 @@ pub(super) mod file;
 
 use std::path::Path;
 
-use reqwest::Method;
+use trow_api_admin::client::Call;
 use trow_api_admin::diff;
+use trow_api_admin::endpoint::Json;
 use trow_api_admin::types::policy::{PolicyDocument, PolicySetDocument};
 
 use super::client::{ClientError, block_on};
@@ -17,8 +18,8 @@ use file::REVISION;
 
 /// The route and messages of one kind of policy.
 pub(super) struct Document {
-    /// The path in the admin API.
-    pub route: &'static str,
+    /// Returns the request that gets it.
+    pub get: fn() -> Call<Json<PolicyDocument>>,
     /// The name used in messages.
     pub name: &'static str,
     /// The message if no policy is set.
@@ -34,7 +35,7 @@ impl Document {
     }
 
     pub(super) fn get(&self, common: &Common) -> Result<(), Failure> {
-        let current: PolicyDocument = common.ask(Method::GET, self.route)?;
+        let current: PolicyDocument = common.call((self.get)())?;
         let stale = if current.stale { ", stale: not confirmed by a quorum" } else { "" };
         let printed = match (common.output, &current.document) {
             (Output::Json, _) => print_json(&current),
@@ -50,25 +51,16 @@ impl Document {
         self.finish(printed, current.stale)
     }
 
-    pub(super) fn set(&self, path: &Path, revision: Option<u64>, common: &Common) -> Result<(), Failure> {
-        self.set_with(path, revision, false, common)
-    }
-
-    /// Like [`PolicyKind::set`]. `force` overrides the server's lockout protection.
-    pub(super) fn set_with(
+    /// Sets the policy in the file at `path`, with the request that `request` builds from its text.
+    pub(super) fn set(
         &self,
         path: &Path,
-        revision: Option<u64>,
-        force: bool,
+        request: impl FnOnce(String) -> Call<Json<PolicySetDocument>>,
         common: &Common,
     ) -> Result<(), Failure> {
         let text = file::read(path)?;
         let client = common.server.client()?;
-        let query = revision.map(|revision| format!("revision={revision}")).into_iter();
-        let query: Vec<String> = query.chain(force.then(|| "force=true".to_owned())).collect();
-        let route = format!("{}?{}", self.route, query.join("&"));
-        let route = route.trim_end_matches('?');
-        let set = block_on(async { Ok(client.send::<PolicySetDocument>(Method::PUT, route, text).await) })?;
+        let set = block_on(async { Ok(client.call(request(text)).await) })?;
         let set = set.map_err(|error| match error {
             ClientError::Invalid(problems) => errors::refused(path, &problems, common.output),
             other => errors::other(other, common.output),
@@ -89,7 +81,7 @@ impl Document {
 
     /// Prints a diff between the current policy and `text`.
     pub(super) fn diff(&self, text: &str, common: &Common) -> Result<(), Failure> {
-        let current: PolicyDocument = common.ask(Method::GET, self.route)?;
+        let current: PolicyDocument = common.call((self.get)())?;
         let lines = diff::lines(current.document.as_deref().unwrap_or_default(), text);
         let printed = match common.output {
             Output::Json => print_json(&serde_json::json!({

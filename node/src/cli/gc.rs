@@ -4,8 +4,10 @@ mod files;
 
 use clap::Subcommand;
 use indicatif::ProgressBar;
-use reqwest::Method;
 use serde::Serialize;
+use trow_api_admin::endpoints::storage::CountUntagged;
+use trow_api_admin::endpoints::storage::GetGcStatus;
+use trow_api_admin::endpoints::storage::RunGc;
 use trow_api_admin::text::{counted, human_bytes, human_duration};
 use trow_api_admin::types::gc::{DeletedFiles, GcDocument, MemberFiles, Reclaimed, Report, Untagged};
 use trow_api_admin::types::status::StatusDocument;
@@ -47,7 +49,7 @@ pub enum Gc {
 impl Gc {
     pub(super) fn run(self) -> Result<(), Failure> {
         match self {
-            Gc::Status { common } => common.print(&common.ask(Method::GET, "gc")?, status),
+            Gc::Status { common } => common.print(&common.call(GetGcStatus {})?, status),
             Gc::ReleaseHold(release) => release.run(),
             Gc::Run { dry_run, now, common } => run(&common, dry_run, now),
         }
@@ -66,14 +68,14 @@ struct Run {
 }
 
 fn run(common: &Common, dry_run: bool, now: bool) -> Result<(), Failure> {
-    let gc: GcDocument = common.ask(Method::GET, "gc")?;
+    let gc: GcDocument = common.call(GetGcStatus {})?;
     let Report { due, undo, log_id, .. } = gc.report;
-    let (mut expected, mut path) =
-        (Reclaimed { blobs: due.blobs, bytes: due.bytes, done: false }, "gc/run".to_owned());
+    let (mut expected, mut request) =
+        (Reclaimed { blobs: due.blobs, bytes: due.bytes, done: false }, RunGc::default());
     if now && !(dry_run && gc.report.migration_pending) {
         (expected.blobs, expected.bytes) = (due.blobs + undo.blobs, due.bytes + undo.bytes);
         // Anything deleted after this listing remains restorable.
-        path = format!("{path}?give_up={log_id}");
+        request.give_up = Some(log_id);
         if !gc.report.undoable.is_empty() {
             note(&format_args!("--now permanently deletes the following:\n{}", undoable(&gc.report)));
         }
@@ -113,7 +115,7 @@ fn run(common: &Common, dry_run: bool, now: bool) -> Result<(), Failure> {
         let deleted = if deletes_unknown { files::deleted(deleted) } else { Vec::new() };
         [deleted, files::remaining(nodes)].concat()
     };
-    let all = collect(common, &path, expected.blobs).inspect_err(|_| {
+    let all = collect(common, &request, expected.blobs).inspect_err(|_| {
         if deletes_unknown {
             note(&files(&nodes, deleted).join("\n"));
         }
@@ -140,11 +142,11 @@ fn run(common: &Common, dry_run: bool, now: bool) -> Result<(), Failure> {
 }
 
 /// Repeats the request to `path` until nothing more is due.
-fn collect(common: &Common, path: &str, expected: u64) -> Result<Reclaimed, Failure> {
+fn collect(common: &Common, request: &RunGc, expected: u64) -> Result<Reclaimed, Failure> {
     let (bar, mut all) = (ProgressBar::new(expected), Reclaimed::default());
     while !all.done {
         bar.set_position(all.blobs);
-        let more: Reclaimed = common.ask(Method::POST, path)?;
+        let more: Reclaimed = common.call(request.clone())?;
         all = Reclaimed { blobs: all.blobs + more.blobs, bytes: all.bytes + more.bytes, done: more.done };
     }
     Ok(all)
@@ -222,5 +224,5 @@ pub(super) async fn advice(client: &Client, status: &StatusDocument) -> String {
         return String::new();
     }
     // A node of an earlier version does not have this route.
-    client.ask(Method::GET, "gc/untagged").await.map(untagged).unwrap_or_default()
+    client.call(CountUntagged {}).await.map(untagged).unwrap_or_default()
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use reqwest::Method;
 use serde::Serialize;
+use trow_api_admin::endpoints::storage::ListLostBlobs;
 use trow_api_admin::health::HEAL_LOST;
 use trow_api_admin::text::{counted, human_bytes};
 use trow_api_admin::types::recovery::{LostBlob, LostDocument};
@@ -60,7 +60,7 @@ impl Lost {
     pub(super) fn run(self) -> Result<(), Failure> {
         match self {
             Lost::List { common } => {
-                let lost: LostDocument = common.ask(Method::GET, "lost")?;
+                let lost: LostDocument = common.call(ListLostBlobs {})?;
                 let printed = common.print(&lost, list);
                 if lost.stale { Err(Failure::Stale.after(printed)) } else { printed }
             }
@@ -99,7 +99,7 @@ async fn repair(dir: &Path, common: &Common) -> Result<Repaired, Failure> {
         return Err(LayoutError::NoLayout(dir.to_owned()).into());
     }
     let (layout, client) = (Layout::at(dir), common.server.client()?);
-    let lost: LostDocument = client.ask(Method::GET, "lost").await?;
+    let lost: LostDocument = client.call(ListLostBlobs {}).await?;
     let registry = Login::as_admin(common.server.clone()).connect().await?;
     let file_of = |lost: &LostBlob| Blob { digest: lost.digest, size: lost.size };
     let bar = progress::of_bytes("blobs", &lost.blobs.iter().map(file_of).collect::<Vec<_>>());
@@ -130,7 +130,7 @@ async fn repair(dir: &Path, common: &Common) -> Result<Repaired, Failure> {
     for (digest, is_repaired) in uploads.await?.into_iter().flatten() {
         if is_repaired { &mut repaired } else { &mut failed }.push(digest);
     }
-    Ok(Repaired { repaired, failed, still_lost: client.ask(Method::GET, "lost").await? })
+    Ok(Repaired { repaired, failed, still_lost: client.call(ListLostBlobs {}).await? })
 }
 
 fn list(lost: &LostDocument) -> String {

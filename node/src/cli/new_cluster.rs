@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use reqwest::Method;
 use tokio::time::{Instant, sleep};
+use trow_api_admin::endpoints::cluster::GetStatus;
 use trow_api_admin::types::status::{MemberDocument, StatusDocument};
 use trow_raft_types::ClusterId;
 use trow_raft_types::limits::VOTERS_MAX;
@@ -23,7 +23,7 @@ pub(super) async fn wait(client: &Client, cluster: ClusterId, names: &[String]) 
     let mut late = names.join(", ");
     while Instant::now() < until {
         // The node is briefly unreachable during the switch.
-        if let Ok(status) = client.ask::<StatusDocument>(Method::GET, "status").await
+        if let Ok(status) = client.call(GetStatus::default()).await
             && status.cluster_id == Some(cluster.to_string())
             && status.quorum
         {

@@ -8,7 +8,9 @@ mod offline;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use reqwest::Method;
+use trow_api_admin::client::Call;
+use trow_api_admin::client::IntoCall;
+use trow_api_admin::endpoints::policy::{ExplainImages, GetImagePolicy, SetImagePolicy};
 use trow_api_admin::text::counted;
 use trow_api_admin::types::policy::{DEFAULT_NAMESPACE, DecisionDocument, ExplainDocument, ExplainRequest};
 use trow_api_policy::image_policy::{self as language, Invalid, Label, Labels, Policy as Rules};
@@ -22,7 +24,7 @@ use super::table::Table;
 use offline::OfflineFlags;
 
 const POLICY: Document = Document {
-    route: "policy",
+    get: || GetImagePolicy {}.into_call(),
     name: "the policy",
     none: "no policy is set: every image is allowed",
     stale: STALE,
@@ -142,7 +144,9 @@ impl Policy {
     pub(super) fn run(self) -> Result<(), Failure> {
         match self {
             Policy::Get { common } => POLICY.get(&common),
-            Policy::Set { file, revision, common } => POLICY.set(&file, revision, &common),
+            Policy::Set { file, revision, common } => {
+                POLICY.set(&file, |text| Call::yaml(SetImagePolicy { revision }, text), &common)
+            }
             Policy::Diff { file, common } => difference(&file, &common),
             Policy::Test { images, file, offline, namespace, common } => {
                 test(images, file.as_deref(), &offline, namespace, &common)
@@ -170,8 +174,8 @@ fn ask(client: &Client, images: Vec<String>, namespace: Namespace) -> Result<Exp
     let labels = namespace.labels();
     let request =
         ExplainRequest { images, namespace: Some(namespace.namespace), labels, ..Default::default() };
-    let question = serde_json::to_string(&request).map_err(|error| Failure::Failed(error.to_string()))?;
-    block_on(async { Ok(client.send(Method::POST, "policy/explain", question).await?) })
+
+    block_on(async { Ok(client.call(Call::json(ExplainImages {}, &request)).await?) })
 }
 
 fn test(

@@ -1,7 +1,8 @@
 //! `trow recover`: recovers from the permanent loss of a majority of nodes.
 
 use clap::Args;
-use reqwest::Method;
+use trow_api_admin::client::Call;
+use trow_api_admin::endpoints::backup;
 use trow_api_admin::text::{counted, human_bytes};
 use trow_api_admin::types::recovery::{RecoveryDocument, RecoveryRequest};
 
@@ -74,8 +75,8 @@ impl Recover {
     async fn ask(&self, client: &Client, dry_run: bool) -> Result<RecoveryDocument, Failure> {
         let _at_work =
             spinner(if dry_run { "contacting the nodes" } else { "writing the new metadata" }.to_owned());
-        let request = serde_json::json!(RecoveryRequest { lost: self.lost.clone(), dry_run });
-        Ok(client.send_and_wait(Method::POST, "recovery", request.to_string().into()).await?)
+        let request = RecoveryRequest { lost: self.lost.clone(), dry_run };
+        Ok(client.call_and_wait(Call::json(backup::Recover {}, &request), None).await?)
     }
 }
 

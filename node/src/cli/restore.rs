@@ -6,11 +6,16 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use reqwest::{Body, Method};
+use reqwest::Body;
 use serde::Serialize;
-use serde::de::IgnoredAny;
 use tokio::time::{Instant, sleep};
 use tokio_util::io::ReaderStream;
+use trow_api_admin::client::Call;
+use trow_api_admin::endpoints::backup::AllowBootstrap;
+use trow_api_admin::endpoints::backup::CancelRestore;
+use trow_api_admin::endpoints::backup::{BeginRestore, FinishRestore, GetRestore};
+use trow_api_admin::endpoints::cluster::GetStatus;
+use trow_api_admin::endpoints::policy::SetImagePolicy;
 use trow_api_admin::text::counted;
 use trow_api_admin::types::backup::RestoreDocument;
 use trow_api_admin::types::status::StatusDocument;
@@ -119,7 +124,7 @@ impl Report {
 impl Restore {
     pub(super) fn run(self) -> Result<(), Failure> {
         let Some(dir) = &self.dir else {
-            let _: IgnoredAny = self.common.ask(Method::DELETE, "restore")?;
+            self.common.call(CancelRestore {})?;
             return self.common.print(&serde_json::json!({ "cancelled": true }), |_| {
                 "No restore is running, and the cluster accepts pushes.".to_owned()
             });
@@ -144,7 +149,7 @@ impl Restore {
         let (backups, unchanged) = (Backups::at(dir), with_outcome(UNCHANGED));
         let Backup { name, description } =
             backups.choose(self.backup.as_deref()).map_err(|why| unchanged(why.into()))?;
-        let (layout, path) = (backups.layout(), format!("restore/{}", description.id));
+        let (layout, id) = (backups.layout(), description.id.to_string());
         let mut report = Report {
             name,
             backup: description,
@@ -159,17 +164,17 @@ impl Restore {
         }
         let client = self.common.server.client()?;
         // Check this before reading the files, which may take hours.
-        let looked = client.ask(Method::GET, &path).await.map_err(|why| unchanged(why.into()))?;
+        let looked = client.call(GetRestore { id }).await.map_err(|why| unchanged(why.into()))?;
         if let RestoreDocument::Done { cluster_id } = looked {
             return Ok(Report { cluster_id: Some(cluster_id), was_restored_before: true, ..report });
         }
         let blobs = self.whole_blobs(&layout, &mut report).await.map_err(&unchanged)?;
-        begin(&client, &path, &report.backup).await?;
+        begin(&client, &report.backup).await?;
         self.push(&layout, blobs).await.map_err(with_outcome(UNFINISHED))?;
-        let status: StatusDocument = with_retries(async || Ok(client.ask(Method::GET, "status").await?))
+        let status: StatusDocument = with_retries(async || Ok(client.call(GetStatus::default()).await?))
             .await
             .map_err(with_outcome(UNFINISHED))?;
-        let cluster = finish(&client, &path, &layout, &report).await.map_err(with_outcome(UNFINISHED))?;
+        let cluster = finish(&client, &layout, &report).await.map_err(with_outcome(UNFINISHED))?;
         let up: Vec<String> = status
             .members
             .into_iter()
@@ -233,24 +238,23 @@ impl Restore {
     }
 }
 
-async fn begin(client: &Client, path: &str, backup: &Description) -> Result<(), Failure> {
+async fn begin(client: &Client, backup: &Description) -> Result<(), Failure> {
     let (_at_work, until) =
         (spinner("waiting for the cluster to bootstrap".to_owned()), Instant::now() + FOUNDING);
-    let ask = async |method: Method| {
-        with_retries(async || Ok(client.ask::<RestoreDocument>(method.clone(), path).await?)).await
-    };
-    while ask(Method::GET).await? == RestoreDocument::NoCluster {
+    let id = || backup.id.to_string();
+    let status = async || Ok(client.call(GetRestore { id: id() }).await?);
+    while with_retries(status).await? == RestoreDocument::NoCluster {
         if Instant::now() >= until {
             return Err(Failure::Unanswered("the cluster did not bootstrap: see the nodes' logs".to_owned()));
         }
-        let _: IgnoredAny = with_retries(async || Ok(client.ask(Method::POST, "restore").await?)).await?;
+        with_retries(async || Ok(client.call(AllowBootstrap {}).await?)).await?;
         sleep(Duration::from_millis(500)).await;
     }
     // Set the policy first, or every image would be allowed during the upload. This is rejected if the cluster
     // already has one.
     if let Some(policy) = backup.documents.get("policy") {
         let set = async || match client
-            .send::<IgnoredAny>(Method::PUT, "policy?revision=0", policy.clone())
+            .call(Call::yaml(SetImagePolicy { revision: Some(0) }, policy.clone()))
             .await
         {
             Ok(_) | Err(ClientError::Refused(_)) => Ok(()),
@@ -258,17 +262,15 @@ async fn begin(client: &Client, path: &str, backup: &Description) -> Result<(), 
         };
         with_retries(set).await?;
     }
-    ask(Method::POST).await.map(drop)
+    with_retries(async || Ok(client.call(BeginRestore { id: id() }).await?)).await.map(drop)
 }
 
-async fn finish(client: &Client, path: &str, layout: &Layout, report: &Report) -> Result<ClusterId, Failure> {
+async fn finish(client: &Client, layout: &Layout, report: &Report) -> Result<ClusterId, Failure> {
     let (_at_work, file) = (spinner("metadata".to_owned()), layout.path(&report.backup.metadata.digest));
     let rows = tokio::fs::File::open(&file).await.map_err(LayoutError::disk(&file))?;
     let rows = Body::wrap_stream(ReaderStream::with_capacity(rows, 256 << 10));
-    match client
-        .send_and_wait(Method::PUT, &format!("{path}?may_lack={}", report.damaged.len()), rows)
-        .await?
-    {
+    let request = FinishRestore { id: report.backup.id.to_string(), may_lack: report.damaged.len() };
+    match client.call_and_wait(Call::streamed(request), Some(rows)).await? {
         RestoreDocument::Done { cluster_id } => Ok(cluster_id),
         other => Err(Failure::Failed(format!("invalid response from the server: {other:?}"))),
     }

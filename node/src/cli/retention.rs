@@ -3,9 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use reqwest::Method;
+use trow_api_admin::client::Call;
+use trow_api_admin::client::IntoCall;
+use trow_api_admin::endpoints::images::ListImageUsers;
+use trow_api_admin::endpoints::policy::{
+    GetRetentionPlan, GetRetentionPolicy, PreviewRetentionPlan, SetRetentionPolicy,
+};
 use trow_api_admin::text::{human_bytes, human_duration};
-use trow_api_admin::types::images::{PlanDocument, RunningList, UsersDocument};
+use trow_api_admin::types::images::{PlanDocument, RunningList};
 use trow_api_policy::retention::RetentionPolicy;
 
 use super::client::block_on;
@@ -16,7 +21,7 @@ use super::spinner::spinner;
 use super::table::Table;
 
 const RULES: Document = Document {
-    route: "retention",
+    get: || GetRetentionPolicy {}.into_call(),
     name: "the retention policy",
     none: "no retention policy is set: nothing is deleted, and there are no quotas",
     stale: "no quorum: this is the last known retention policy",
@@ -70,7 +75,9 @@ impl Retention {
     pub(super) fn run(self) -> Result<(), Failure> {
         match self {
             Retention::Get { common } => RULES.get(&common),
-            Retention::Set { file, revision, common } => RULES.set(&file, revision, &common),
+            Retention::Set { file, revision, common } => {
+                RULES.set(&file, |text| Call::yaml(SetRetentionPolicy { revision }, text), &common)
+            }
             Retention::Diff { file, common } => RULES.diff(&valid(&file, &common)?, &common),
             Retention::Plan { file, common } => {
                 let rules = file.map(|file| valid(&file, &common)).transpose()?;
@@ -88,15 +95,15 @@ fn valid(path: &Path, common: &Common) -> Result<String, Failure> {
 
 fn plan(rules: Option<&str>, common: &Common) -> Result<PlanDocument, Failure> {
     let (client, bar) = (common.server.client()?, spinner("planning".to_owned()));
-    let part = async |path: &str| match rules {
-        Some(rules) => client.send::<PlanDocument>(Method::POST, path, rules.to_owned()).await,
-        None => client.ask(Method::GET, path).await,
+    let part = async |after| match rules {
+        Some(rules) => client.call(Call::yaml(PreviewRetentionPlan { after }, rules.to_owned())).await,
+        None => client.call(GetRetentionPlan { after }).await,
     };
     block_on(async {
-        let mut plan = part("retention/plan").await?;
+        let mut plan = part(None).await?;
         while let Some(after) = plan.next {
             bar.set_message(format!("planned up to {after}"));
-            let more = part(&format!("retention/plan?after={after}")).await?;
+            let more = part(Some(after)).await?;
             plan.due.extend(more.due);
             plan.next = more.next;
         }
@@ -142,8 +149,7 @@ fn shown(plan: &PlanDocument) -> String {
 
 impl WhoUses {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let image: String = url::form_urlencoded::byte_serialize(self.image.as_bytes()).collect();
-        let found: UsersDocument = self.common.ask(Method::GET, &format!("images/users?image={image}"))?;
+        let found = self.common.call(ListImageUsers { image: self.image.clone() })?;
         self.common.print(&found, |found| {
             let mut table = Table::new(["WORKLOAD", "DIGEST", "SEEN"]);
             for one in &found.users {

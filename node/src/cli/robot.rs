@@ -1,7 +1,9 @@
 //! `trow robot`: manages robot accounts.
 
 use clap::Subcommand;
-use reqwest::Method;
+use trow_api_admin::client::Call;
+use trow_api_admin::endpoints::access::ListRobots;
+use trow_api_admin::endpoints::access::{CreateRobot, DeleteRobot, RotateRobotSecret};
 use trow_api_admin::types::access::{LogIdDocument, RobotRequest, RobotSecretDocument, RobotsDocument};
 use trow_api_policy::access::{ROBOT_PREFIX, is_valid_name};
 
@@ -66,14 +68,14 @@ impl Robot {
         match self {
             Robot::Create { name, expires, group, common } => {
                 let request = RobotRequest { expires: Some(expires), groups: Some(group), overlap: None };
-                print_secret(&common.send(Method::PUT, &format!("robots/{name}"), &request)?, &common)
+                print_secret(&common.call(Call::json(CreateRobot { name }, &request))?, &common)
             }
             Robot::Rotate { name, overlap, expires, common } => {
                 let request = RobotRequest { expires, groups: None, overlap: Some(overlap) };
-                print_secret(&common.send(Method::POST, &format!("robots/{name}/secret"), &request)?, &common)
+                print_secret(&common.call(Call::json(RotateRobotSecret { name }, &request))?, &common)
             }
             Robot::List { common } => {
-                let list: RobotsDocument = common.ask(Method::GET, "robots")?;
+                let list: RobotsDocument = common.call(ListRobots {})?;
                 let printed = common.print(&list, table);
                 let stale = || {
                     Failure::Unanswered("no quorum: this is the last known list of robot accounts".to_owned())
@@ -81,7 +83,7 @@ impl Robot {
                 if list.stale { Err(stale().after(printed)) } else { printed }
             }
             Robot::Delete { name, common } => {
-                let done: LogIdDocument = common.ask(Method::DELETE, &format!("robots/{name}"))?;
+                let done: LogIdDocument = common.call(DeleteRobot { name: name.clone() })?;
                 done.warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
                 common.print(&done, |_| format!("deleted {ROBOT_PREFIX}{name}"))
             }

@@ -5,8 +5,9 @@ mod report;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use http::Method;
 use indicatif::{ProgressBar, ProgressStyle};
+use trow_api_admin::endpoints::storage::GetScrub;
+use trow_api_admin::endpoints::storage::StartScrub;
 use trow_api_admin::types::scrub::{MemberPasses, ScrubDocument};
 
 use super::client::{Client, Server, block_on};
@@ -59,7 +60,7 @@ impl Scrub {
 }
 
 async fn follow(client: &Client, bar: &ProgressBar) -> Result<Report, Failure> {
-    let begun: ScrubDocument = client.ask(Method::POST, "scrub").await?;
+    let begun: ScrubDocument = client.call(StartScrub {}).await?;
     if begun.members.is_empty() {
         let why = "this node has not joined a cluster yet: see `trow cluster status`";
         return Err(Failure::Unanswered(why.to_owned()));
@@ -77,7 +78,7 @@ async fn follow(client: &Client, bar: &ProgressBar) -> Result<Report, Failure> {
         let metadata = if passes().any(|pass| pass.state.is_none()) { ", checking metadata" } else { "" };
         bar.set_message(format!("{done} of {} nodes done{metadata}", members.len()));
         tokio::time::sleep(POLL).await;
-        let now: ScrubDocument = client.ask(Method::GET, "scrub").await?;
+        let now: ScrubDocument = client.call(GetScrub {}).await?;
         lost = now.lost;
         members.iter_mut().filter(|member| !member.is_done()).for_each(|member| member.hear(&now));
     }

@@ -1,7 +1,7 @@
 //! `trow tag`: shows the history of a tag and rolls it back.
 
 use clap::Subcommand;
-use reqwest::Method;
+use trow_api_admin::endpoints::images::{GetTagHistory, RestoreTag};
 use trow_api_admin::types::images::PlaceDocument;
 use trow_api_admin::types::target::Target;
 use trow_raft_types::Digest;
@@ -36,14 +36,11 @@ impl Tag {
     pub(super) fn run(self) -> Result<(), Failure> {
         match self {
             Tag::History { image, common } => {
-                let places: Vec<PlaceDocument> =
-                    common.ask(Method::GET, &format!("images/history?image={image}"))?;
+                let places: Vec<PlaceDocument> = common.call(GetTagHistory { image })?;
                 common.print(&places, |places| history(places).to_string())
             }
             Tag::Restore { image, to, common } => {
-                let to = to.map(|to| format!("&to={to}")).unwrap_or_default();
-                let place: PlaceDocument =
-                    common.ask(Method::POST, &format!("images/restore?image={image}{to}"))?;
+                let place = common.call(RestoreTag { image: image.clone(), to })?;
                 common.print(&place, |place| format!("restored {image} to {}", place.digest))
             }
         }

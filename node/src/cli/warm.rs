@@ -6,6 +6,8 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
+use trow_api_admin::client::Call;
+use trow_api_admin::endpoints::cache::WarmCache;
 use trow_api_admin::text::{counted, human_bytes};
 use trow_api_admin::types::platform::Platform;
 use trow_api_admin::types::warm::{Event, Request};
@@ -109,7 +111,7 @@ impl Warm {
             progress.note(&event);
             record(&mut rows, event);
         };
-        let ended = block_on(async { Ok(client.lines("cache/warm", &request, on_event).await?) });
+        let ended = block_on(async { Ok(client.lines(Call::json(WarmCache {}, &request), on_event).await?) });
         progress.bar.finish_and_clear();
         ended?;
         // The response ends early if the server stops.

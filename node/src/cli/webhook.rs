@@ -1,7 +1,8 @@
 //! `trow webhook`: manages the CA bundle that the API server needs to trust the webhook.
 
 use clap::Subcommand;
-use reqwest::Method;
+use trow_api_admin::client::IntoCall;
+use trow_api_admin::endpoints::cluster::{GetWebhookCa, ReplaceWebhookCa};
 use trow_api_admin::types::status::WebhookCaDocument;
 
 use super::client::{Server, block_on};
@@ -28,9 +29,8 @@ impl Webhook {
     pub(super) fn run(self) -> Result<(), Failure> {
         let Webhook::Ca { replace, output, server } = self;
         let client = server.client()?;
-        let method = if replace { Method::POST } else { Method::GET };
-        let found: WebhookCaDocument =
-            block_on(async { client.ask(method, "webhook/ca").await.map_err(Failure::from) })?;
+        let call = if replace { ReplaceWebhookCa {}.into_call() } else { GetWebhookCa {}.into_call() };
+        let found: WebhookCaDocument = block_on(async { client.call(call).await.map_err(Failure::from) })?;
         match output {
             Output::Json => print_json(&found),
             Output::Table => print(found.pem.as_bytes()),

@@ -7,10 +7,11 @@ use http::StatusCode;
 use maud::{Markup, html};
 use serde::Deserialize as _;
 use trow_api_admin::audit::line::{Line, kind};
+use trow_api_admin::endpoints::audit::{CountBy, QueryAudit};
 use trow_api_admin::types::audit::{CountsDocument, EventsDocument, GapDocument};
 
 use super::markup::{self, State};
-use super::{Failure, Page, Reply, Visit, route};
+use super::{Failure, Page, Reply, Visit};
 use filter::Filter;
 
 const TITLE: &str = "Audit log";
@@ -31,11 +32,10 @@ pub(super) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> 
         return Ok(Page::unchanged(TITLE, visit).into());
     }
     let filter = Filter::of(visit);
-    let totals: Vec<_> =
-        TOTALS.iter().map(|(kind, ..)| ("type", *kind)).chain([("count_by", "type")]).collect();
-    let (totals, entries) = (route("audit", &totals), filter.route(visit.field("after").unwrap_or_default()));
-    let (totals, found) =
-        tokio::join!(visit.get::<CountsDocument>(&totals), visit.get::<EventsDocument>(&entries));
+    let types: Vec<&str> = TOTALS.iter().map(|(kind, ..)| *kind).collect();
+    let totals = QueryAudit::of_types(&types).count(CountBy::Type);
+    let entries = QueryAudit { after: visit.field("after").map(str::to_owned), ..filter.query() }.newest(50);
+    let (totals, found) = tokio::join!(visit.call(totals), visit.call(entries));
     let totals = totals?;
     let (found, status) = match found {
         Ok(found) => (Ok(found), StatusCode::OK),
@@ -61,7 +61,7 @@ pub(super) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> 
     Ok(Page::new(TITLE, main)
         .status(status)
         .command(filter.command())
-        .json("GET", &filter.short_route())
+        .json(&filter.query())
         .stale(visit.why_no_change().is_some())
         .into())
 }

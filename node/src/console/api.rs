@@ -5,16 +5,16 @@ use std::net::SocketAddr;
 use axum::body::Body;
 use axum::extract::ConnectInfo;
 use bytes::Bytes;
-use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{HeaderValue, Request, Response, StatusCode, header};
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 use tower::ServiceExt as _;
 use tracing::Instrument as _;
+use trow_api_admin::client::{Call, IntoCall};
+use trow_api_admin::endpoint::Json;
+use trow_api_admin::types::errors::{ErrorEntry, ErrorResponse};
 
 use super::Visit;
 
-/// The path prefix of the admin API.
-pub(super) const ADMIN: &str = "/-/trow/v1/";
 /// The maximum size of an API response.
 const ANSWER_MAX: usize = 32 << 20;
 /// The headers that identify the client, forwarded for the audit log.
@@ -28,39 +28,30 @@ pub(super) struct ApiError {
     /// The messages of all errors.
     pub(super) message: String,
     /// The `errors` array of the response.
-    pub(super) errors: Vec<Value>,
+    pub(super) errors: Vec<ErrorEntry>,
 }
 
 impl Visit {
-    /// Gets and deserializes an admin API route.
-    pub(super) async fn get<T: DeserializeOwned>(&self, route: &str) -> Result<T, ApiError> {
-        document(&self.administer(Method::GET, route, Bytes::new()).await?)
-    }
-
-    /// Sends `body` to an admin API route. An empty response deserializes as null.
-    pub(super) async fn send<T: DeserializeOwned>(
+    /// Calls an endpoint of the admin API as the user, and returns its response.
+    pub(super) async fn call<T: DeserializeOwned>(
         &self,
-        method: Method,
-        route: &str,
-        body: impl Into<Bytes>,
+        call: impl IntoCall<Response = Json<T>>,
     ) -> Result<T, ApiError> {
-        document(&self.administer(method, route, body.into()).await?)
+        let call = call.into_call();
+        call.decode(&self.call_raw(call.clone()).await?).map_err(|error| {
+            ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("failed to read the response: {error}"))
+        })
     }
 
-    /// Calls an admin API route and returns the raw response body.
-    pub(super) async fn administer(
-        &self,
-        method: Method,
-        route: &str,
-        body: Bytes,
-    ) -> Result<Bytes, ApiError> {
-        let request = Request::builder().method(method).uri(format!("{ADMIN}{route}")).body(body);
+    /// Calls an endpoint of the admin API as the user, and returns the response body.
+    pub(super) async fn call_raw<R>(&self, call: Call<R>) -> Result<Bytes, ApiError> {
+        let request = Request::builder().method(call.method).uri(call.uri).body(call.body);
         let request = request.map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
-        Ok(self.call(request).await?.into_body())
+        Ok(self.send(request).await?.into_body())
     }
 
     /// Sends an API request with a full path.
-    pub(super) async fn call(&self, request: Request<Bytes>) -> Result<Response<Bytes>, ApiError> {
+    pub(super) async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, ApiError> {
         // Use a separate span, or each call would add the caller's name to the page's log line again.
         let answer = self.console().api.clone().oneshot(self.as_visitor(request));
         let Ok(response) = answer.instrument(tracing::info_span!("api")).await;
@@ -101,17 +92,8 @@ impl ApiError {
     }
 
     fn read(status: StatusCode, body: &[u8]) -> ApiError {
-        let answer: Value = serde_json::from_slice(body).unwrap_or_default();
-        let errors = answer["errors"].as_array().cloned().unwrap_or_default();
-        let messages: Vec<&str> = errors.iter().filter_map(|error| error["message"].as_str()).collect();
-        let message =
-            if messages.is_empty() { format!("the API returned {status}") } else { messages.join("; ") };
-        ApiError { status, message, errors }
+        let response = ErrorResponse::parse(body);
+        let message = response.message("; ").unwrap_or_else(|| format!("the API returned {status}"));
+        ApiError { status, message, errors: response.errors }
     }
-}
-
-fn document<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
-    serde_json::from_slice(if body.is_empty() { b"null" } else { body }).map_err(|error| {
-        ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("failed to read the response: {error}"))
-    })
 }

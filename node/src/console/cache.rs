@@ -5,9 +5,9 @@ mod images;
 mod registries;
 
 use maud::html;
-use trow_api_admin::types::cache::{CacheDocument, RegistriesDocument};
+use trow_api_admin::endpoints::cache::{CacheOrder, ListCachedImages, ListUpstreams};
 
-use super::{Failure, Page, Reply, Visit, markup, route};
+use super::{Failure, Page, Reply, Visit, markup};
 
 const TITLE: &str = "Cache";
 
@@ -21,15 +21,14 @@ pub(super) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> 
 }
 
 async fn page(visit: &Visit) -> Result<Page, Failure> {
-    let (host, after) = (visit.field("host"), visit.field("after").unwrap_or_default());
-    let list = route(
-        "cache",
-        &[("order", "recent"), ("n", "50"), ("host", host.unwrap_or_default()), ("after", after)],
-    );
-    let (all, cached) = tokio::try_join!(
-        visit.get::<RegistriesDocument>("cache/registries"),
-        visit.get::<CacheDocument>(&list)
-    )?;
+    let (host, after) = (visit.field("host"), visit.field("after").map(str::to_owned));
+    let list = ListCachedImages {
+        order: Some(CacheOrder::Recent),
+        n: Some(50),
+        host: host.map(str::to_owned),
+        after,
+    };
+    let (all, cached) = tokio::try_join!(visit.call(ListUpstreams {}), visit.call(list))?;
     let shown = all.registries.iter().filter(|registry| host.is_none_or(|host| registry.host == host));
     let total = shown.map(|registry| registry.images).sum();
     let main = html! {
@@ -46,6 +45,6 @@ async fn page(visit: &Visit) -> Result<Page, Failure> {
         (images::table(visit, &cached, total))
         (actions::fetch_form(visit))
     };
-    let page = Page::new(TITLE, main).command("trow cache list").json("GET", "cache/registries");
+    let page = Page::new(TITLE, main).command("trow cache list").json(&ListUpstreams {});
     Ok(page.stale(all.stale || cached.stale))
 }

@@ -8,6 +8,7 @@ pub(super) mod picture;
 
 use http::StatusCode;
 use maud::{Markup, html};
+use trow_api_admin::endpoints::cluster::{GetPartitions, GetStatus};
 use trow_api_admin::health::NOT_BORN;
 use trow_api_admin::text::human_duration;
 use trow_api_admin::types::cluster::{PlacementDocument, VerdictDocument};
@@ -18,14 +19,14 @@ use trow_raft_types::member::write_quorum;
 use super::{Failure, Page, Reply, Visit, markup};
 
 /// The status route. All open pages of a node share one cached status.
-const STATUS: &str = "status?shared=true";
+const STATUS: GetStatus = GetStatus { shared: true };
 
 pub(super) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> {
     if rest == "nodes" {
         return leave::answer(visit).await;
     }
-    let status: StatusDocument = visit.get(STATUS).await?;
-    let placement: PlacementDocument = visit.get("partitions").await?;
+    let status: StatusDocument = visit.call(STATUS).await?;
+    let placement: PlacementDocument = visit.call(GetPartitions {}).await?;
     let verdict = status.verdict.clone().unwrap_or_default();
     let main = html! {
         (picture::patterns())
@@ -40,7 +41,7 @@ pub(super) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> 
     };
     let page = Page::new(title(&verdict), main)
         .command("trow cluster status")
-        .json("GET", "status")
+        .json(&GetStatus::default())
         .stale(status.stale);
     Ok(Reply::Page(match visit.may_cluster(ClusterPermission::Audit) {
         true => page.later(lately::events(visit.clone())),

@@ -1,9 +1,7 @@
 //! The storage page: disk usage by node and repository.
 
-use bytes::Bytes;
-use http::Method;
 use maud::{Markup, html};
-use serde::de::IgnoredAny;
+use trow_api_admin::endpoints::storage::{GetUsage, RecountUsage};
 use trow_api_admin::text::{human_bytes, human_duration};
 use trow_api_admin::types::usage::{NodeUsageDocument, RepoUsageDocument, UsageDocument};
 use trow_api_policy::access::ClusterPermission;
@@ -20,10 +18,10 @@ pub(super) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> 
         return Ok(Page::unchanged(TITLE, visit).into());
     }
     if visit.is_post() {
-        visit.send::<IgnoredAny>(Method::POST, "usage", Bytes::new()).await?;
+        visit.call(RecountUsage {}).await?;
         return Ok(Reply::SeeOther(visit.link("disk/", &[])));
     }
-    let usage: UsageDocument = visit.get("usage").await?;
+    let usage: UsageDocument = visit.call(GetUsage {}).await?;
     let main = html! {
         h1.wrap { (headline(&usage)) }
         p.lede { (growth(&usage)) }
@@ -31,7 +29,7 @@ pub(super) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> 
         (what_could_go(&usage))
         (repositories(visit, &usage))
     };
-    Ok(Page::new(TITLE, main).json("GET", "usage").stale(usage.stale).into())
+    Ok(Page::new(TITLE, main).json(&GetUsage {}).stale(usage.stale).into())
 }
 
 fn headline(usage: &UsageDocument) -> Markup {

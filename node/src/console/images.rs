@@ -59,6 +59,11 @@ impl ImageName {
         }
     }
 
+    /// Returns the name as the admin API takes it.
+    fn target(&self) -> Target {
+        Target::of(&self.repo, self.reference.clone())
+    }
+
     /// Returns the repository and reference, without the host.
     fn full(&self) -> String {
         format!("{}{}", self.repo, self.suffix())

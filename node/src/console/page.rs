@@ -4,9 +4,10 @@ use axum::response::{IntoResponse as _, Response};
 use futures::future::BoxFuture;
 use http::{HeaderValue, StatusCode, header};
 use maud::Markup;
+use trow_api_admin::client;
+use trow_api_admin::endpoint::Endpoint;
 
 use super::Visit;
-use super::api::ADMIN;
 
 /// The response to a console request.
 pub(super) enum Reply {
@@ -69,8 +70,8 @@ impl Page {
     }
 
     /// Sets the equivalent admin API route.
-    pub(super) fn json(mut self, method: &str, route: &str) -> Page {
-        self.footer.json = Some(format!("{method} {ADMIN}{route}"));
+    pub(super) fn json<E: Endpoint>(mut self, endpoint: &E) -> Page {
+        self.footer.json = Some(format!("{} {}", E::METHOD, client::uri(endpoint)));
         self
     }
 

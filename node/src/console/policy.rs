@@ -9,22 +9,22 @@ mod text;
 
 use std::time::Duration;
 
-use http::Method;
 use maud::{Markup, html};
 use serde_json::Value;
 use tokio::time::timeout;
-use trow_api_admin::types::audit::EventsDocument;
+use trow_api_admin::client::Call;
+use trow_api_admin::endpoints::audit::QueryAudit;
+use trow_api_admin::endpoints::policy::{ExplainImages, GetImagePolicy};
 use trow_api_admin::types::policy::{DEFAULT_NAMESPACE, ExplainDocument, ExplainRequest, PolicyDocument};
 use trow_api_policy::access::ClusterPermission;
 use trow_api_policy::image_policy::Policy;
 
 use super::markup::{self, State};
-use super::{ApiError, Failure, Page, Reply, Visit, route};
+use super::{ApiError, Failure, Page, Reply, Visit};
 use crate::blobs::store::blocking;
 use denied::Denials;
 
 const TITLE: &str = "Policy";
-const EXPLAIN: &str = "policy/explain";
 /// The timeout for searching the audit log for who set the policy.
 const LAST_SET: Duration = Duration::from_millis(1500);
 
@@ -50,7 +50,7 @@ async fn page(visit: &Visit) -> Result<Page, Failure> {
     };
     let (answered, policy, denials, last_set) = tokio::join!(
         only_if(!images.is_empty(), answer::ask(visit, question)),
-        only_if(may_view, visit.get::<PolicyDocument>("policy")),
+        only_if(may_view, visit.call(GetImagePolicy {})),
         only_if(may_audit, Denials::read(visit)),
         only_if(may_view && may_audit, last_set(visit)),
     );
@@ -77,14 +77,14 @@ async fn page(visit: &Visit) -> Result<Page, Failure> {
         policy.as_ref().is_some_and(|policy| policy.stale) || explained.is_some_and(|answer| answer.stale);
     let page = Page::new(TITLE, main).stale(stale);
     Ok(match explained.and_then(|explained| explained.decisions.first()) {
-        None if may_view => page.command("trow policy get").json("GET", "policy"),
-        None => page.command("trow policy explain IMAGE").json("POST", EXPLAIN),
+        None if may_view => page.command("trow policy get").json(&GetImagePolicy {}),
+        None => page.command("trow policy explain IMAGE").json(&ExplainImages {}),
         Some(decision) => {
             let (image, namespace) =
                 (markup::shell_word(&decision.image), namespace.unwrap_or(DEFAULT_NAMESPACE));
             let command =
                 format!("trow policy explain {image} --namespace {}", markup::shell_word(namespace));
-            page.command(command).json("POST", EXPLAIN)
+            page.command(command).json(&ExplainImages {})
         }
     })
 }
@@ -94,8 +94,7 @@ async fn only_if<T>(is_wanted: bool, read: impl Future<Output = T>) -> Option<T>
 }
 
 async fn explain(visit: &Visit, request: &ExplainRequest) -> Result<ExplainDocument, ApiError> {
-    let body = serde_json::to_vec(request).expect("texts and flags are JSON");
-    visit.send(Method::POST, EXPLAIN, body).await
+    visit.call(Call::json(ExplainImages {}, request)).await
 }
 
 fn headline(denials: Option<&Denials>, policy: Option<&PolicyDocument>) -> String {
@@ -125,9 +124,8 @@ async fn lede(policy: Option<&PolicyDocument>) -> &'static str {
 
 /// Returns the latest audit record of a policy change, unless the query times out.
 async fn last_set(visit: &Visit) -> Option<Value> {
-    let route =
-        route("audit", &[("type", "policy.changed"), ("since", "90d"), ("order", "newest"), ("n", "1")]);
-    timeout(LAST_SET, visit.get::<EventsDocument>(&route)).await.ok()?.ok()?.events.pop()
+    let query = QueryAudit { since: Some("90d".to_owned()), ..QueryAudit::of_types(&["policy.changed"]) };
+    timeout(LAST_SET, visit.call(query.newest(1))).await.ok()?.ok()?.events.pop()
 }
 
 fn question_form(visit: &Visit) -> Markup {

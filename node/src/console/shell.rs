@@ -9,6 +9,7 @@ use http::header;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use tracing::Instrument as _;
 use trow_api_admin::clock::millis;
+use trow_api_admin::endpoints::cluster::GetPartitions;
 use trow_api_admin::types::cluster::PlacementDocument;
 use trow_api_policy::access::ClusterPermission;
 use trow_raft_types::Member;
@@ -20,7 +21,7 @@ use super::{Page, Section, Visit, assets, markup};
 /// Renders the full page. The ready part is sent immediately, and the deferred part when it completes.
 pub(super) async fn around(visit: &Visit, page: Page) -> Response {
     let placement: Option<PlacementDocument> = match visit.may_cluster(ClusterPermission::View) {
-        true => visit.get("partitions").await.ok(),
+        true => visit.call(GetPartitions {}).await.ok(),
         false => None,
     };
     let others = other_nodes(visit);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use http::Method;
 use http::request::Parts;
+use serde::de::DeserializeOwned;
 use trow_api_oci::auth::{Client, Session};
 use trow_api_policy::access::{ClusterPermission, Permissions};
 use trow_api_spec::Error;
@@ -93,6 +94,12 @@ impl Visit {
     /// Parses a form field or query parameter.
     pub(super) fn parsed<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, Failure> {
         let parsed = self.field(name).map(|text| text.trim().parse()).transpose();
+        parsed.map_err(|why| Failure::bad_request(format!("`{name}` is invalid: {why}")))
+    }
+
+    /// Parses a field that names a variant of one of the admin API's enums.
+    pub(super) fn choice<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Failure> {
+        let parsed = self.field(name).map(|text| serde_json::from_value(text.into())).transpose();
         parsed.map_err(|why| Failure::bad_request(format!("`{name}` is invalid: {why}")))
     }
 

@@ -1,6 +1,7 @@
 //! The account page: the session's expiry and the user's permissions.
 
 use maud::{Markup, html};
+use trow_api_admin::endpoints::access::ExplainAccess;
 use trow_api_policy::access::{Caller, CallerRule, ClusterPermission};
 
 use super::{Failure, Page, Reply, Visit, markup};
@@ -37,7 +38,7 @@ pub(super) fn answer(visit: &Visit) -> Result<Reply, Failure> {
     Ok(Reply::Page(match visit.may_cluster(ClusterPermission::View) {
         true => page
             .command(format!("trow access explain {} REPOSITORY", markup::shell_word(name)))
-            .json("POST", "access/explain"),
+            .json(&ExplainAccess {}),
         false => page,
     }))
 }

@@ -50,3 +50,13 @@ pub struct EventsDocument {
     /// False if the query timed out before the page was full.
     pub complete: bool,
 }
+
+/// The response to an audit query with `count_by` or `order`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged)]
+pub enum AuditResult {
+    /// The response with `count_by`.
+    Counts(CountsDocument),
+    /// The response with `order`.
+    Page(EventsDocument),
+}

@@ -5,6 +5,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use trow_raft_types::NodeId;
 
 use crate::types::cluster::VerdictDocument;
 use crate::types::node::{LOG_INCOMPLETE, NodeProblem, PeerInodes, PeerScrub, PeerSpeed};
@@ -319,4 +320,15 @@ pub struct WebhookCertificate {
     pub not_before: Option<String>,
     /// The end of the validity period (RFC 3339).
     pub not_after: Option<String>,
+}
+
+/// The response to draining or removing a member.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct MemberChange {
+    /// The member's name.
+    pub node: String,
+    /// The member's node ID.
+    pub node_id: NodeId,
+    /// The log index of the change.
+    pub log_id: u64,
 }

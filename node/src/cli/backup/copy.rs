@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use trow_api_admin::endpoints::backup::{DownloadBlob, DownloadMetadata};
 use trow_raft_state::backup::Reader;
 use trow_raft_types::{Algorithm, Digest, Hasher};
 
@@ -19,7 +20,7 @@ use crate::image_layout::{Blob, Layout, LayoutWriter, PartialBlob};
 /// The source and destination of a backup.
 pub(super) struct Copier<'a> {
     pub client: &'a Client,
-    /// The path of the backup in the admin API.
+    /// The ID of the backup.
     pub hold: &'a str,
     pub layout: Layout,
     pub writer: Arc<LayoutWriter>,
@@ -94,7 +95,7 @@ impl Copier<'_> {
             size += piece.len() as u64;
             reader.push(piece, |item| contents.add(item)).map_err(unreadable)
         };
-        self.client.download(&format!("{}/metadata", self.hold), read).await?;
+        self.client.download(DownloadMetadata { id: self.hold.to_owned() }, read).await?;
         reader.finish().map_err(unreadable)?;
         self.list(Blob { digest: hasher.finish(), size }, &contents);
         Ok(())
@@ -102,7 +103,9 @@ impl Copier<'_> {
 
     async fn metadata(&self) -> Result<Blob, Failure> {
         let mut file = self.writer.begin_new()?;
-        self.client.download(&format!("{}/metadata", self.hold), |piece| Ok(file.append(piece)?)).await?;
+        self.client
+            .download(DownloadMetadata { id: self.hold.to_owned() }, |piece| Ok(file.append(piece)?))
+            .await?;
         Ok(in_background(move || file.finish()).await?)
     }
 
@@ -112,13 +115,13 @@ impl Copier<'_> {
             if !partial.needs_more() {
                 return Ok(());
             }
-            let path = format!("blobs/{}/bytes?from={}", blob.digest, partial.written());
+            let rest = DownloadBlob { digest: blob.digest.to_string(), from: partial.written() };
             let append = |piece: &[u8]| {
                 partial.append(piece)?;
                 on_progress(partial.written());
                 Ok(())
             };
-            self.client.download(&path, append).await
+            self.client.download(rest, append).await
         };
         let retried =
             async |partial: &mut PartialBlob| with_retries(async || fetch_rest(partial).await).await;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use clap::Args;
-use reqwest::Method;
 use serde::Serialize;
-use serde::de::IgnoredAny;
 use tokio::time::sleep;
+use trow_api_admin::endpoints::backup::ListBackupHolds;
+use trow_api_admin::endpoints::backup::{ReleaseBackupHold, RenewBackupHold};
 use trow_api_admin::text::human_duration;
 use trow_api_admin::types::backup::{HoldDocument, HoldsDocument};
 use trow_raft_types::BackupId;
@@ -39,7 +39,7 @@ struct Released {
 
 impl ReleaseHold {
     pub(in crate::cli) fn run(self) -> Result<(), Failure> {
-        let HoldsDocument { mut holds } = self.common.ask(Method::GET, "backups")?;
+        let HoldsDocument { mut holds } = self.common.call(ListBackupHolds {})?;
         if let Some(wanted) = self.backup {
             holds.retain(|hold| hold.id == wanted);
             if holds.is_empty() {
@@ -50,7 +50,7 @@ impl ReleaseHold {
             }
         }
         for hold in holds.iter().filter(|_| !self.dry_run) {
-            let _: IgnoredAny = self.common.ask(Method::DELETE, &format!("backups/{}", hold.id))?;
+            self.common.call(ReleaseBackupHold { id: hold.id.to_string() })?;
         }
         self.common.print(&Released { holds, dry_run: self.dry_run }, |Released { holds, dry_run }| {
             let line = |HoldDocument { id, expires_in_ms }: &HoldDocument| match dry_run {
@@ -68,20 +68,20 @@ impl ReleaseHold {
     }
 }
 
-/// Returns whether the response to a renewal shows that the hold is still active.
-pub(super) fn lasts(answer: Result<IgnoredAny, ClientError>) -> Result<bool, ClientError> {
-    match answer {
-        Err(ClientError::Refused(_)) => Ok(false),
-        answer => answer.map(|_| true),
-    }
-}
-
 /// Renews the hold periodically, and returns once it has ended.
 pub(super) async fn renew(client: &Client, hold: &str) {
     loop {
         sleep(RENEW).await;
-        if let Ok(false) = lasts(client.ask(Method::PUT, hold).await) {
+        if let Ok(false) = try_renew(client, hold).await {
             return;
         }
+    }
+}
+
+/// Renews the hold of the backup `id`. Returns `false` if the hold has ended.
+pub(super) async fn try_renew(client: &Client, id: &str) -> Result<bool, ClientError> {
+    match client.call(RenewBackupHold { id: id.to_owned() }).await {
+        Err(ClientError::Refused(_)) => Ok(false),
+        response => response.map(|()| true),
     }
 }

@@ -13,9 +13,10 @@ use bytes::{Bytes, BytesMut};
 use clap::Args;
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
 use tokio::time::sleep;
+use trow_api_admin::types::errors::ErrorResponse;
 use trow_raft_types::limits::MANIFEST_MAX;
 
-use super::{Client, STREAM_MAX, Server, messages};
+use super::{Client, STREAM_MAX, Server};
 use crate::cli::failure::Failure;
 
 /// The delays between attempts, in seconds.
@@ -115,8 +116,8 @@ impl Registry {
         if status.is_success() {
             return Ok(reply);
         }
-        let answer = serde_json::from_slice(&self.body(&mut reply).await.unwrap_or_default()).ok();
-        let why = answer.as_ref().and_then(messages).map(|why| format!(": {why}")).unwrap_or_default();
+        let response = ErrorResponse::parse(&self.body(&mut reply).await.unwrap_or_default());
+        let why = response.message("\n").map(|why| format!(": {why}")).unwrap_or_default();
         let what = format!("the server returned {status} for {}{why}", reply.url().path());
         Err(match status.as_u16() {
             401 => Failure::Denied(format!(

@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
-use reqwest::Method;
+use trow_api_admin::endpoints::cluster::GetStatus;
+use trow_api_admin::endpoints::cluster::{CheckHealth, HealthCondition};
 use trow_api_admin::types::status::{HealthDocument, StatusDocument};
 
 use crate::cli::client::{Client, ClientError};
@@ -56,15 +57,13 @@ pub(super) async fn until(
     let mut last: Option<(HealthDocument, Failure)> = None;
     let mut status = std::pin::pin!(async {
         tokio::time::sleep(SLOW).await;
-        client.ask::<StatusDocument>(Method::GET, "status").await.ok()
+        client.call(GetStatus::default()).await.ok()
     });
     // `None` until the status request completes.
     let mut known: Option<Option<StatusDocument>> = None;
     loop {
         let left = end.saturating_duration_since(Instant::now());
-        let since_query = since.map_or_else(String::new, |since| format!("&since={since}"));
-        let path = format!("health?for={}{since_query}", condition.as_str());
-        let ask = client.ask::<HealthDocument>(Method::GET, &path);
+        let ask = client.call(CheckHealth { condition: condition.into(), since });
         let mut ask = std::pin::pin!(tokio::time::timeout(left.max(POLL), ask));
         let answer = loop {
             tokio::select! {
@@ -120,7 +119,7 @@ pub(super) async fn until_left(client: &Client, node: &str, timeout: Duration) -
     let mut why = String::new();
     while Instant::now() < end {
         // Ignore a stale status: without a quorum, the server may not know the current members.
-        match client.ask::<StatusDocument>(Method::GET, "status").await {
+        match client.call(GetStatus::default()).await {
             Ok(status) if !status.stale && !status.has_member(node) => return Ok(()),
             Ok(status) => {
                 why = obstacle(&status);
@@ -152,6 +151,15 @@ fn obstacle(status: &StatusDocument) -> String {
         match status.partitions.moving {
             1 => ": 1 partition is moving".to_owned(),
             moving => format!(": {moving} partitions are moving"),
+        }
+    }
+}
+
+impl From<Condition> for HealthCondition {
+    fn from(condition: Condition) -> HealthCondition {
+        match condition {
+            Condition::Healthy => HealthCondition::Healthy,
+            Condition::Settled => HealthCondition::Settled,
         }
     }
 }

@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use reqwest::Method;
+use trow_api_admin::endpoints::storage::DeleteUnknownFiles;
+use trow_api_admin::endpoints::storage::ListGcFiles;
 use trow_api_admin::text::{counted, human_bytes, human_duration};
 use trow_api_admin::types::file_count::FileCount;
 use trow_api_admin::types::gc::{DeletedFiles, FilesReport, MemberFiles};
@@ -23,7 +24,7 @@ pub(super) fn delete_unknown(
     deleted: &mut DeletedFiles,
 ) -> Result<Vec<MemberFiles>, Failure> {
     loop {
-        let nodes: Vec<MemberFiles> = common.ask(Method::POST, "gc/delete-unknown")?;
+        let nodes: Vec<MemberFiles> = common.call(DeleteUnknownFiles {})?;
         deleted.unknown += total(&nodes, |files| files.deleted.unknown);
         deleted.quarantined += total(&nodes, |files| files.deleted.quarantined);
         deleted.uploads += total(&nodes, |files| files.deleted.uploads);
@@ -48,7 +49,7 @@ pub(super) fn wait_for_deletion(
     let (until, mut is_outdated) = (Instant::now() + WAIT, is_outdated);
     while std::mem::take(&mut is_outdated) || (reports(&nodes).any(is_deleting) && Instant::now() < until) {
         std::thread::sleep(POLL);
-        match common.ask(Method::GET, "gc/files") {
+        match common.call(ListGcFiles {}) {
             Ok(latest) => nodes = latest,
             // The collection is committed, so the command has not failed. Only the state of the files is unknown.
             Err(_) => nodes.iter_mut().for_each(|node| node.files = None),

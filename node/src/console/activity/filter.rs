@@ -1,8 +1,9 @@
 //! The filter form of the audit log page.
 
 use maud::{Markup, html};
+use trow_api_admin::endpoints::audit::QueryAudit;
 
-use crate::console::{Visit, markup, route};
+use crate::console::{Visit, markup};
 
 /// An option of the action filter: its query value, its label and its event types.
 type What = (&'static str, &'static str, &'static [&'static str]);
@@ -46,14 +47,15 @@ impl<'a> Filter<'a> {
         pairs
     }
 
-    /// Returns the API route for one page of records.
-    pub(super) fn route(&self, after: &str) -> String {
-        route("audit", &[&self.pairs()[..], &[("order", "newest"), ("n", "50"), ("after", after)]].concat())
-    }
-
-    /// Returns the API route for all matching records.
-    pub(super) fn short_route(&self) -> String {
-        route("audit", &self.pairs())
+    /// Returns the audit query for this filter.
+    pub(super) fn query(&self) -> QueryAudit {
+        let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+        QueryAudit {
+            since: given(self.since),
+            who: given(self.who),
+            repo: given(self.repo),
+            ..QueryAudit::of_types(self.what.2)
+        }
     }
 
     pub(super) fn command(&self) -> String {

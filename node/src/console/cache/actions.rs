@@ -1,14 +1,13 @@
 //! The cache page's actions: pin, unpin, purge and prefetch.
 
-use bytes::Bytes;
-use http::Method;
 use maud::{Markup, html};
-use serde::de::IgnoredAny;
+use trow_api_admin::client::Call;
+use trow_api_admin::endpoints::cache::{PinImage, PurgeCache, UnpinImage, WarmCache};
 use trow_api_admin::types::warm::{self as event, Event};
 use trow_api_policy::access::ClusterPermission;
 
 use crate::console::markup::{self, State};
-use crate::console::{Failure, Page, Reply, Visit, route};
+use crate::console::{Failure, Page, Reply, Visit};
 
 const PLATFORMS: [&str; 3] = ["linux/amd64", "linux/arm64", ALL];
 const ALL: &str = "all";
@@ -20,18 +19,17 @@ pub(super) fn may_change(visit: &Visit) -> bool {
 pub(super) async fn answer(visit: &Visit, action: &str) -> Result<Reply, Failure> {
     visit.require(ClusterPermission::Admin)?;
     let list = visit.link_here(&[("do", ""), ("image", "")]);
-    let (method, path, image) = match (action, visit.is_post(), visit.field("image").map(str::trim)) {
-        ("pin", true, Some(image)) => (Method::PUT, "cache/pins", image),
-        ("unpin", true, Some(image)) => (Method::DELETE, "cache/pins", image),
-        ("forget", true, Some(image)) => (Method::DELETE, "cache", image),
+    match (action, visit.is_post(), visit.field("image").map(str::trim)) {
+        ("pin", true, Some(image)) => drop(visit.call(PinImage { image: image.to_owned() }).await?),
+        ("unpin", true, Some(image)) => drop(visit.call(UnpinImage { image: image.to_owned() }).await?),
+        ("forget", true, Some(image)) => drop(visit.call(purge(image)).await?),
         ("forget", false, Some(image)) => return Ok(before_forgetting(visit, image, &list).into()),
         ("fetch", true, Some(image)) => return Ok(fetching(visit, image, list).into()),
         (_, true, _) => {
             return Err(Failure::bad_request("the form has no image or no action"));
         }
         (_, false, _) => return Ok(Reply::SeeOther(list)),
-    };
-    visit.send::<IgnoredAny>(method, &route(path, &[("image", image)]), Bytes::new()).await?;
+    }
     Ok(Reply::SeeOther(list))
 }
 
@@ -50,7 +48,11 @@ fn before_forgetting(visit: &Visit, image: &str, list: &str) -> Page {
     };
     let page =
         Page::new("Purge an image", main).command(format!("trow cache purge {}", markup::shell_word(image)));
-    page.json("DELETE", &route("cache", &[("image", image)]))
+    page.json(&purge(image))
+}
+
+fn purge(image: &str) -> PurgeCache {
+    PurgeCache { image: Some(image.to_owned()), ..PurgeCache::default() }
 }
 
 pub(super) fn fetch_form(visit: &Visit) -> Markup {
@@ -84,12 +86,11 @@ fn fetching(visit: &Visit, image: &str, list: String) -> Page {
         html! { div #result { (result) } p.acts { a.button href=(list) { "Back to the cache" } } }
     };
     let page = Page::new("Fetch an image", main).command(format!("trow warm {}", markup::shell_word(image)));
-    page.json("POST", "cache/warm").later(result)
+    page.json(&WarmCache {}).later(result)
 }
 
 async fn fetch(visit: &Visit, asked: &event::Request) -> Markup {
-    let body = Bytes::from(serde_json::to_vec(asked).expect("texts and flags are JSON"));
-    let lines = match visit.administer(Method::POST, "cache/warm", body).await {
+    let lines = match visit.call_raw(Call::json(WarmCache {}, asked)).await {
         Ok(lines) => lines,
         Err(error) => return markup::remark(State::Bad, &error.message),
     };

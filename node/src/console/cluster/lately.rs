@@ -2,23 +2,23 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use http::Method;
 use maud::{Markup, html};
 use serde_json::Value;
 use trow_api_admin::audit::line::kind;
+use trow_api_admin::client::IntoCall;
+use trow_api_admin::endpoints::audit::QueryAudit;
 
 use crate::console::Visit;
 use crate::console::markup::{self, State};
 
-const ROUTE: &str = "audit?type=member.changed&since=7d";
 /// The maximum number of changes shown.
 const SHOWN: usize = 8;
 /// The query timeout. The audit log waits for unreachable nodes, but the page must finish loading.
 const WAIT: Duration = Duration::from_secs(3);
 
 pub(super) async fn events(visit: Visit) -> Markup {
-    let lines = tokio::time::timeout(WAIT, visit.administer(Method::GET, ROUTE, Bytes::new())).await;
+    let query = QueryAudit { since: Some("7d".to_owned()), ..QueryAudit::of_types(&["member.changed"]) };
+    let lines = tokio::time::timeout(WAIT, visit.call_raw(query.into_call())).await;
     html! {
         h2 { "Recent activity" }
         @match lines {

@@ -1,33 +1,32 @@
 //! Drains or removes a node, each after a confirmation page.
 
-use bytes::Bytes;
-use http::Method;
 use maud::{Markup, html};
+use trow_api_admin::client::IntoCall;
+use trow_api_admin::endpoints::cluster::{DrainMember, GetStatus, RemoveMember};
 use trow_api_admin::types::status::{MemberDocument, StatusDocument};
 use trow_api_policy::access::ClusterPermission;
 
 use super::nodes::condition;
-use crate::console::{Failure, Page, Reply, Visit, route};
+use crate::console::{Failure, Page, Reply, Visit};
 
 pub(super) async fn answer(visit: &Visit) -> Result<Reply, Failure> {
     visit.require(ClusterPermission::Admin)?;
-    let status: StatusDocument = visit.get(super::STATUS).await?;
+    let status: StatusDocument = visit.call(super::STATUS).await?;
     // Match by ID, since a new node may have taken the name after the page was rendered.
     let Some(id) = visit.field("node") else { return Ok(choice(visit, &status).into()) };
     let member = status.members.iter().find(|member| member.id == id);
     let member =
         member.ok_or_else(|| Failure::not_found("This node is no longer a member of the cluster"))?;
-    let (method, path, page) = match visit.field("do") {
-        Some("leave") => {
-            (Method::POST, format!("members/{id}/drain"), before_leaving(visit, &status, member))
-        }
-        Some("remove") => (Method::DELETE, format!("members/{id}"), before_removing(visit, member)),
+    let (drain, remove) = (DrainMember { node: id.to_owned() }, RemoveMember { node: id.to_owned() });
+    let (page, call) = match visit.field("do") {
+        Some("leave") => (before_leaving(visit, &status, member).json(&drain), drain.into_call()),
+        Some("remove") => (before_removing(visit, member).json(&remove), remove.into_call()),
         _ => return Err(Failure::no_such_page()),
     };
     if !visit.is_post() {
-        return Ok(page.json(method.as_str(), &path).stale(status.stale).into());
+        return Ok(page.stale(status.stale).into());
     }
-    visit.administer(method, &route(&path, &[]), Bytes::new()).await?;
+    visit.call(call).await?;
     Ok(Reply::SeeOther(visit.link("", &[])))
 }
 
@@ -56,7 +55,7 @@ fn choice(visit: &Visit, status: &StatusDocument) -> Page {
             }
         }
     };
-    Page::new("Nodes", main).command("trow cluster status").json("GET", "status").stale(status.stale)
+    Page::new("Nodes", main).command("trow cluster status").json(&GetStatus::default()).stale(status.stale)
 }
 
 fn before_leaving(visit: &Visit, status: &StatusDocument, member: &MemberDocument) -> Page {

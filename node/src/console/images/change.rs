@@ -7,13 +7,14 @@ use bytes::Bytes;
 use http::request::Builder;
 use http::{Request, Response, StatusCode, header};
 use maud::{Markup, html};
+use trow_api_admin::endpoints::browse::GetImage;
 use trow_api_admin::types::browse::DetailDocument;
 use trow_api_policy::access::ClusterPermission;
 use trow_raft_types::{Digest, Reference};
 
 use super::{ImageName, called, pullers, pushed, repo_link, short, trail};
 use crate::console::markup::{self, counted, number};
-use crate::console::{Failure, Page, Reply, Visit, route};
+use crate::console::{Failure, Page, Reply, Visit};
 
 #[derive(Clone, Copy)]
 enum Change {
@@ -51,8 +52,8 @@ async fn ask(visit: &Visit, name: &ImageName, change: Change) -> Result<Page, Fa
         let is_wanted = visit.may_cluster(ClusterPermission::Audit) && !visit.is_poll();
         if is_wanted { Some(pullers::ask(visit, name).await) } else { None }
     };
-    let route = route("image", &[("name", &name.full())]);
-    let (detail, pulled) = tokio::join!(visit.get::<DetailDocument>(&route), pulled);
+
+    let (detail, pulled) = tokio::join!(visit.call(GetImage { name: name.target() }), pulled);
     let detail = detail?;
     let (is_allowed, question) = match change {
         Change::DeleteTag => (detail.may.delete_tag, before_deleting_tag(name, &detail)),
@@ -210,7 +211,7 @@ async fn carry_out(visit: &Visit, name: &ImageName, change: Change) -> Result<Re
         Change::DeleteTag => send(visit, name, if_unmoved(delete), nothing).await?,
         Change::DeleteImage => {
             // `/v2` has no precondition for this, so a tag added right after this check is still deleted.
-            let now: DetailDocument = visit.get(&route("image", &[("name", &name.full())])).await?;
+            let now: DetailDocument = visit.call(GetImage { name: name.target() }).await?;
             if visit.field("tags") != Some(mark_of_tags(&now).as_str()) {
                 let why = "The image's tags were changed by someone else. Reload and try again";
                 return Err(Failure::Other(StatusCode::CONFLICT, why.to_owned()));
@@ -252,7 +253,7 @@ async fn send(
     body: Bytes,
 ) -> Result<Response<Bytes>, Failure> {
     let request = request.body(body).map_err(|error| Failure::bad_request(error.to_string()))?;
-    visit.call(request).await.map_err(|error| match error.status {
+    visit.send(request).await.map_err(|error| match error.status {
         StatusCode::PRECONDITION_FAILED => Failure::Other(
             StatusCode::CONFLICT,
             format!("{} was changed or deleted by someone else. Reload and try again", name.full()),

@@ -4,22 +4,22 @@ mod parts;
 mod states;
 
 use maud::{Markup, html};
+use trow_api_admin::endpoints::browse::GetImage;
 use trow_api_admin::types::browse::{DetailDocument, IMAGE};
 use trow_api_policy::access::ClusterPermission;
 use trow_raft_types::Reference;
 
 use super::{ImageName, artifact, commands, pullers, pushed, trail};
 use crate::console::markup::{self, counted, number};
-use crate::console::{Failure, Page, Visit, route};
+use crate::console::{Failure, Page, Visit};
 
 pub(super) async fn page(visit: &Visit, name: &ImageName) -> Result<Page, Failure> {
-    let route = route("image", &[("name", &name.full())]);
-    let (detail, may_run) = tokio::join!(visit.get::<DetailDocument>(&route), states::may_run(visit, name));
+    let request = GetImage { name: name.target() };
+    let (detail, may_run) = tokio::join!(visit.call(request.clone()), states::may_run(visit, name));
     let detail = detail?;
     let main = main(visit, name, &detail, may_run.filter(|_| detail.image.kind == IMAGE));
-    let page = super::page(format!("{}{}", name.repo, name.short_suffix()), main)
-        .json("GET", &route)
-        .stale(detail.stale);
+    let page =
+        super::page(format!("{}{}", name.repo, name.short_suffix()), main).json(&request).stale(detail.stale);
     if !visit.may_cluster(ClusterPermission::Audit) {
         return Ok(page);
     }

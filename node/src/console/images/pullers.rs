@@ -1,11 +1,12 @@
 //! The recent pulls of an image. They are shown only to users who may read the audit log.
 
 use maud::{Markup, html};
+use trow_api_admin::endpoints::browse::GetImagePulls;
 use trow_api_admin::types::browse::PullersDocument;
 
 use super::ImageName;
+use crate::console::Visit;
 use crate::console::markup::{self, State, counted, number};
-use crate::console::{Visit, route};
 
 /// The maximum number of users named in the summary sentence.
 const NAMED: usize = 3;
@@ -14,7 +15,7 @@ const NAMED: usize = 3;
 pub(super) type Pullers = Result<PullersDocument, String>;
 
 pub(super) async fn ask(visit: &Visit, name: &ImageName) -> Pullers {
-    match visit.get::<PullersDocument>(&route("image/pulls", &[("name", &name.full())])).await {
+    match visit.call(GetImagePulls { name: name.target() }).await {
         Ok(pulls) if pulls.hours == 0 => Err("the audit log query timed out".to_owned()),
         answer => answer.map_err(|error| error.message),
     }

@@ -1,22 +1,23 @@
 //! The images page: the list of repositories and their sizes.
 
 use maud::{Markup, html};
+use trow_api_admin::endpoints::browse::ListRepositories;
 use trow_api_admin::types::browse::{RepoDocument, ReposDocument};
 use trow_api_policy::access::{ClusterPermission, Verb};
 use trow_raft_types::Digest;
 
 use super::{commands, pushed, repo_link};
 use crate::console::markup::{self, State, counted, number};
-use crate::console::{Failure, Page, Visit, route};
+use crate::console::{Failure, Page, Visit};
 
 const WEEK_MS: u64 = 7 * 24 * 3_600_000;
 
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
-    let asked = ["order", "after"].map(|name| (name, visit.field(name).unwrap_or_default()));
-    let route = route("repos", &asked);
-    let repos: ReposDocument = visit.get(&route).await?;
+    let after = visit.field("after").map(str::to_owned);
+    let request = ListRepositories { order: visit.choice("order")?, after, ..ListRepositories::default() };
+    let repos = visit.call(request.clone()).await?;
     let main = if repos.total == 0 { empty(visit) } else { list(visit, &repos) };
-    Ok(super::page("Images", main).json("GET", &route).stale(repos.stale))
+    Ok(super::page("Images", main).json(&request).stale(repos.stale))
 }
 
 fn empty(visit: &Visit) -> Markup {

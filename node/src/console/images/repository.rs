@@ -4,13 +4,15 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
-use trow_api_admin::types::browse::{IMAGE, ImageDocument, ImagesDocument, PlatformDocument, ReposDocument};
+use trow_api_admin::endpoints::browse::sees_untagged;
+use trow_api_admin::endpoints::browse::{ListImages, ListRepositories};
+use trow_api_admin::types::browse::{IMAGE, ImageDocument, ImagesDocument, PlatformDocument};
+use trow_api_admin::types::target::Target;
 use trow_raft_types::{Reference, RepoName};
 
 use super::{ImageName, artifact, pushed, repos, short, trail};
 use crate::console::markup::{self, State, counted, number};
-use crate::console::{Failure, Page, Visit, route};
-use crate::server::admin::browse::sees_untagged;
+use crate::console::{Failure, Page, Visit};
 
 /// The maximum number of platform columns, and of tags per row.
 const COLUMNS_MAX: usize = 3;
@@ -25,17 +27,20 @@ struct Columns<'i> {
 }
 
 pub(super) async fn page(visit: &Visit, repo: &RepoName) -> Result<Page, Failure> {
-    let field = |name| visit.field(name).unwrap_or_default();
-    let text = field("tag").trim();
+    let text = visit.field("tag").unwrap_or_default().trim();
     let pattern = if text.is_empty() || text.contains('*') { text.to_owned() } else { format!("*{text}*") };
-    let asked = |n| {
-        let given = ["order", "untagged", "after"].map(|name| (name, field(name)));
-        route("images", &[&[("repo", repo.as_str()), ("tag", &*pattern), ("n", n)], &given[..]].concat())
+    let request = ListImages {
+        repo: Target { repo: repo.clone(), reference: None },
+        tag: Some(pattern).filter(|pattern| !pattern.is_empty()),
+        n: None,
+        order: visit.choice("order")?,
+        untagged: visit.parsed("untagged")?.unwrap_or(false),
+        after: visit.field("after").map(str::to_owned),
     };
     // A poll needs only the totals.
-    let images: ImagesDocument = visit.get(&asked(if visit.is_poll() { "1" } else { "" })).await?;
-    let page =
-        super::page(repo.as_str(), main(visit, repo, &images)).json("GET", &asked("")).stale(images.stale);
+    let images: ImagesDocument =
+        visit.call(ListImages { n: visit.is_poll().then_some(1), ..request.clone() }).await?;
+    let page = super::page(repo.as_str(), main(visit, repo, &images)).json(&request).stale(images.stale);
     Ok(page.later(figures(visit.clone(), repo.clone())))
 }
 
@@ -198,7 +203,8 @@ impl<'i> Columns<'i> {
 
 /// Renders the size and pull count, which are slow because they wait for a count and for other nodes.
 async fn figures(visit: Visit, repo: RepoName) -> Markup {
-    let Ok(found) = visit.get::<ReposDocument>(&route("repos", &[("match", repo.as_str())])).await else {
+    let request = ListRepositories { pattern: Some(repo.to_string()), ..ListRepositories::default() };
+    let Ok(found) = visit.call(request).await else {
         return html! {};
     };
     let Some(this) = found.repos.first() else { return html! {} };

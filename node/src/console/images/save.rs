@@ -5,12 +5,13 @@ use bytes::Bytes;
 use http::{Request, StatusCode, header};
 use maud::{Markup, html};
 use tokio::sync::{Semaphore, SemaphorePermit};
+use trow_api_admin::endpoints::browse::GetImage;
 use trow_api_admin::types::browse::{DetailDocument, LayerDocument};
 use trow_api_policy::access::Verb;
 use trow_raft_types::Digest;
 
 use super::ImageName;
-use crate::console::{Failure, Reply, Visit, route};
+use crate::console::{Failure, Reply, Visit};
 
 /// The maximum file size. A file is buffered in memory until it is sent.
 const FILE_MAX: u64 = 16 << 20;
@@ -42,7 +43,7 @@ pub(super) fn link(visit: &Visit, name: &ImageName, layer: &LayerDocument) -> Ma
 
 pub(super) async fn layer(visit: &Visit, name: &ImageName) -> Result<Reply, Failure> {
     let digest: Digest = visit.parsed("layer")?.ok_or_else(Failure::no_such_page)?;
-    let detail: DetailDocument = visit.get(&route("image", &[("name", &name.full())])).await?;
+    let detail: DetailDocument = visit.call(GetImage { name: name.target() }).await?;
     let mut layers =
         detail.image.platforms.iter().flat_map(|one| &one.inside).flat_map(|inside| &inside.layers);
     let layer = layers
@@ -59,7 +60,7 @@ pub(super) async fn layer(visit: &Visit, name: &ImageName) -> Result<Reply, Fail
     let turn = if visit.is_logged_in() { &WITH_LOGIN } else { &WITHOUT_LOGIN }.try_acquire().map_err(busy)?;
     let request = Request::get(format!("/v2/{}/blobs/{digest}", name.repo)).body(Bytes::new());
     let bytes =
-        visit.call(request.map_err(|error| Failure::bad_request(error.to_string()))?).await?.into_body();
+        visit.send(request.map_err(|error| Failure::bad_request(error.to_string()))?).await?.into_body();
     let disposition = format!("attachment; filename=\"{}\"", file_name(layer));
     let headers =
         [(header::CONTENT_TYPE, "application/octet-stream"), (header::CONTENT_DISPOSITION, &disposition)];

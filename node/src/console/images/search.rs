@@ -1,20 +1,21 @@
 //! The search results page.
 
 use maud::{Markup, html};
+use trow_api_admin::endpoints::browse::Search;
 use trow_api_admin::types::browse::{DigestKind, FoundDigest, SearchDocument};
 
 use super::{repo_link, short, trail};
 use crate::console::markup::{self, counted};
-use crate::console::{Failure, Page, Visit, route};
+use crate::console::{Failure, Page, Visit};
 
 pub(super) async fn page(visit: &Visit, text: &str) -> Result<Page, Failure> {
-    let (route, title) = (route("search", &[("q", text)]), format!("Search: {text}"));
+    let (request, title) = (Search { q: text.to_owned() }, format!("Search: {text}"));
     // Nothing on this page is live, and a search may read all tags.
     if visit.is_poll() {
         return Ok(Page::unchanged(&title, visit));
     }
-    let found: SearchDocument = visit.get(&route).await?;
-    Ok(super::page(title, main(visit, text, &found)).json("GET", &route).stale(found.stale))
+    let found: SearchDocument = visit.call(request.clone()).await?;
+    Ok(super::page(title, main(visit, text, &found)).json(&request).stale(found.stale))
 }
 
 fn main(visit: &Visit, text: &str, found: &SearchDocument) -> Markup {

@@ -5,10 +5,11 @@ use std::collections::{BTreeSet, HashMap};
 use maud::{Markup, html};
 use serde::Deserialize as _;
 use trow_api_admin::audit::line::{Data, Line};
+use trow_api_admin::endpoints::audit::QueryAudit;
 use trow_api_admin::types::audit::{EventsDocument, GapDocument};
 
 use super::answer::fault;
-use crate::console::{ApiError, Visit, activity, markup, route};
+use crate::console::{ApiError, Visit, activity, markup};
 
 /// The maximum number of rows.
 const ROWS: usize = 50;
@@ -58,8 +59,8 @@ impl Denial {
 
 impl Denials {
     pub(super) async fn read(visit: &Visit) -> Result<Denials, ApiError> {
-        let route = route("audit", &[("type", "admission.denied"), ("order", "newest"), ("n", "1000")]);
-        Ok(Denials::of(visit.get(&route).await?))
+        let query = QueryAudit::of_types(&["admission.denied"]).newest(1000);
+        Ok(Denials::of(visit.call(query).await?))
     }
 
     fn of(found: EventsDocument) -> Denials {

@@ -1,14 +1,16 @@
 //! The policy editor: previews and applies a draft. On any error, the text stays in the form.
 
-use http::{Method, StatusCode};
+use http::StatusCode;
 use maud::{Markup, html};
+use trow_api_admin::client::Call;
+use trow_api_admin::endpoints::policy::{ExplainImages, GetImagePolicy, SetImagePolicy};
 use trow_api_admin::types::policy::{ExplainRequest, PolicyDocument, PolicySetDocument};
 use trow_api_policy::access::ClusterPermission;
 
 use super::effects::Effects;
-use super::{EXPLAIN, explain, text};
+use super::{explain, text};
 use crate::console::markup::{self, State};
-use crate::console::{ApiError, Failure, Page, Reply, Visit, route};
+use crate::console::{ApiError, Failure, Page, Reply, Visit};
 
 const TITLE: &str = "Edit policy";
 /// The initial draft if no policy is set. It blocks nothing.
@@ -27,7 +29,7 @@ pub(super) async fn answer(visit: &Visit) -> Result<Reply, Failure> {
         return Ok(Page::unchanged(TITLE, visit).into());
     }
     if !visit.is_post() {
-        let current: PolicyDocument = visit.get("policy").await?;
+        let current: PolicyDocument = visit.call(GetImagePolicy {}).await?;
         let draft = Draft { text: current.document.as_deref().unwrap_or(FIRST), base: revision(&current) };
         let top = html! {
             h1 { "Preview a change before you apply it." }
@@ -50,7 +52,7 @@ fn revision(policy: &PolicyDocument) -> u64 {
 async fn try_out(visit: &Visit, draft: &Draft<'_>) -> Result<Page, Failure> {
     let request =
         ExplainRequest { document: Some(draft.text.to_owned()), seen: true, ..ExplainRequest::default() };
-    let (current, tried) = tokio::join!(visit.get::<PolicyDocument>("policy"), explain(visit, &request));
+    let (current, tried) = tokio::join!(visit.call(GetImagePolicy {}), explain(visit, &request));
     let current = current?;
     let tried = match tried {
         Ok(tried) => tried,
@@ -65,13 +67,13 @@ async fn try_out(visit: &Visit, draft: &Draft<'_>) -> Result<Page, Failure> {
 }
 
 async fn set(visit: &Visit, draft: Draft<'_>) -> Result<Reply, Failure> {
-    let route = route("policy", &[("revision", &draft.base.to_string())]);
-    let error = match visit.send::<PolicySetDocument>(Method::PUT, &route, draft.text.to_owned()).await {
+    let request = Call::yaml(SetImagePolicy { revision: Some(draft.base) }, draft.text.to_owned());
+    let error = match visit.call(request).await {
         Ok(set) if set.warnings.is_empty() => return Ok(Reply::SeeOther(visit.link("policy/", &[]))),
         Ok(set) => return Ok(set_with_warnings(visit, &set).into()),
         Err(error) => error,
     };
-    let current: PolicyDocument = visit.get("policy").await?;
+    let current: PolicyDocument = visit.call(GetImagePolicy {}).await?;
     if error.status == StatusCode::CONFLICT && revision(&current) != draft.base {
         let top = html! {
             h1 { "The policy was changed by someone else." }
@@ -103,7 +105,7 @@ fn set_with_warnings(visit: &Visit, set: &PolicySetDocument) -> Page {
 }
 
 fn refusal(headline: &str, error: &ApiError) -> Markup {
-    let messages: Vec<&str> = error.errors.iter().filter_map(|error| error["message"].as_str()).collect();
+    let messages: Vec<&str> = error.errors.iter().map(|error| error.message.as_str()).collect();
     html! {
         h1 { (headline) }
         @for message in &messages { (markup::remark(State::Bad, message)) }
@@ -122,7 +124,7 @@ fn page(visit: &Visit, current: &PolicyDocument, draft: &Draft<'_>, top: &Markup
         (visit.form(&visit.link("policy/try", &[("do", "set")]), "", fields(visit, draft)))
     };
     let command = format!("trow policy diff FILE, trow policy set FILE --revision {}", draft.base);
-    Page::new(TITLE, main).command(command).json("POST", EXPLAIN).stale(current.stale)
+    Page::new(TITLE, main).command(command).json(&ExplainImages {}).stale(current.stale)
 }
 
 fn fields(visit: &Visit, draft: &Draft<'_>) -> Markup {

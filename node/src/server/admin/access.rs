@@ -5,16 +5,14 @@
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::response::Response;
 use futures::future::join_all;
-use http::{Method, Uri};
-use serde::Deserialize;
+use trow_api_admin::endpoints::access::SetAccessPolicy;
 use trow_api_admin::types::access::{AccessAnswer, AccessQuestion, LogIdDocument};
 use trow_api_admin::types::policy::{PolicyDocument, PolicySetDocument};
 use trow_api_oci::Auth;
 use trow_api_policy::access::check::{Accounts, Validator};
 use trow_api_policy::access::oidc::{ProviderProblem, TokenRejection};
-use trow_api_policy::access::{AccessPolicy, Caller, Permissions, explain};
+use trow_api_policy::access::{AccessPolicy, Caller, explain};
 use trow_api_policy::image_policy::{Invalid, LENGTH_MAX};
 use trow_api_spec::Prefixes;
 use trow_raft_types::command::ACCESS_LEVEL;
@@ -22,40 +20,12 @@ use trow_raft_types::{Command, Outcome, Rejection};
 
 use super::error::AdminError;
 use super::metadata::{CONFIRM_FOR_CHANGE, accepted, change, changed, propagate_access, read_or_stale};
-use super::{json, request};
+use super::request;
 use crate::blobs::store::blocking;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct SetQuery {
-    /// The expected current revision. If absent, any revision is replaced.
-    revision: Option<u64>,
-    /// Sets the policy even if only the admin token could change it afterwards.
-    #[serde(default)]
-    force: bool,
-}
-
-/// Handles the routes under `access`.
-pub(super) async fn answer(
-    auth: &Auth,
-    prefixes: &Prefixes,
-    rights: &Permissions,
-    route: (&Method, &[&str]),
-    uri: &Uri,
-    body: Body,
-) -> Result<Response, AdminError> {
-    match route {
-        (&Method::GET, []) => get(auth, prefixes).await.map(json),
-        (&Method::PUT, []) => set(auth, prefixes, rights.caller(), request::query(uri)?, body).await,
-        (&Method::POST, ["explain"]) => explain(auth, prefixes, request::json(body).await?).await.map(json),
-        (&Method::POST, ["log-out"]) => log_out(auth, rights.caller()).await,
-        (_, [] | ["explain" | "log-out"]) => Err(AdminError::Method),
-        _ => Err(AdminError::NoSuchPath),
-    }
-}
+use crate::server::admin::metadata::Committed;
 
 /// Returns the access policy or, if none is set, the default derived from the configuration.
-async fn get(auth: &Auth, prefixes: &Prefixes) -> Result<PolicyDocument, AdminError> {
+pub(super) async fn get(auth: &Auth, prefixes: &Prefixes) -> Result<PolicyDocument, AdminError> {
     let (view, stale) = read_or_stale(&auth.parts().metadata).await;
     let (rules, accounts) = (&auth.parts().rules, auth.accounts()?);
     let Some(row) = view.access()? else {
@@ -75,13 +45,13 @@ async fn get(auth: &Auth, prefixes: &Prefixes) -> Result<PolicyDocument, AdminEr
     blocking(get).await
 }
 
-async fn set(
+pub(super) async fn set(
     auth: &Auth,
     prefixes: &Prefixes,
     caller: &Caller,
-    query: SetQuery,
+    query: SetAccessPolicy,
     body: Body,
-) -> Result<Response, AdminError> {
+) -> Result<Committed<PolicySetDocument>, AdminError> {
     let (metadata, limits) = (&auth.parts().metadata, auth.parts().rules.limits());
     let text = request::text(body, "an access policy", LENGTH_MAX).await?;
     metadata.check_level(ACCESS_LEVEL)?;
@@ -136,7 +106,7 @@ fn check_lockout(current: &str, accounts: &Accounts, caller: &Caller, force: boo
     }
 }
 
-async fn explain(
+pub(super) async fn explain(
     auth: &Auth,
     prefixes: &Prefixes,
     question: AccessQuestion,
@@ -174,7 +144,7 @@ async fn explain(
     Ok(answer)
 }
 
-async fn log_out(auth: &Auth, caller: &Caller) -> Result<Response, AdminError> {
+pub(super) async fn log_out(auth: &Auth, caller: &Caller) -> Result<Committed<LogIdDocument>, AdminError> {
     let metadata = &auth.parts().metadata;
     let applied = change(metadata, caller.name(), Command::LogOut).await?;
     let warnings = Vec::from_iter(propagate_access(metadata, applied.index).await);

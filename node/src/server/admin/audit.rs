@@ -7,6 +7,7 @@ mod scan;
 use std::io;
 use std::time::Duration;
 
+use axum::Json;
 use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
 use http::header::CONTENT_TYPE;
@@ -16,14 +17,14 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use trow_api_admin::audit::filter::{Filter, any_types, since};
+use trow_api_admin::endpoints::audit::CountBy;
+use trow_api_admin::types::audit::AuditResult;
 use trow_api_oci::Auth;
 use trow_api_policy::access::ClusterPermission;
 
 use super::error::AdminError;
-use super::json;
 use crate::audit::nodes::Trails;
 use crate::audit::query::Query;
-use counts::CountBy;
 use scan::Scan;
 
 /// The default for `since`.
@@ -47,10 +48,15 @@ pub struct AuditQueries {
 impl AuditQueries {
     pub(super) async fn get(&self, auth: &Auth, head: &Parts) -> Result<Response, AdminError> {
         let (filter, shape) = parse(head.uri.query().unwrap_or_default()).map_err(AdminError::BadRequest)?;
+        let json = |result: AuditResult| Json(result).into_response();
         Ok(match shape {
             Shape::Lines { follow } => self.lines(auth, head, filter, follow),
-            Shape::Counts(by) => json(Box::pin(counts::count(Scan::new(&self.trails), filter, by)).await?),
-            Shape::Newest(page) => json(Box::pin(newest::page(Scan::new(&self.trails), filter, page)).await?),
+            Shape::Counts(by) => {
+                json(AuditResult::Counts(Box::pin(counts::count(Scan::new(&self.trails), filter, by)).await?))
+            }
+            Shape::Newest(page) => {
+                json(AuditResult::Page(Box::pin(newest::page(Scan::new(&self.trails), filter, page)).await?))
+            }
         })
     }
 

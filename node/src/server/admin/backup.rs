@@ -7,9 +7,7 @@ use std::io::{self, BufWriter, Write};
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
-use serde::Deserialize;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -28,14 +26,6 @@ use crate::blobs::ClusterBlobs;
 /// The interval at which a metadata stream checks its hold while the client is not reading.
 const LOOK: Duration = Duration::from_millis(200);
 const PIECE: usize = 256 << 10;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct BytesQuery {
-    /// The offset of the first byte.
-    #[serde(default)]
-    from: u64,
-}
 
 pub(super) async fn begin(
     metadata: &Metadata,
@@ -115,7 +105,7 @@ fn holds(metadata: &Metadata, backup: BackupId) -> bool {
 }
 
 /// Streams the metadata, including all acknowledged writes. The body is aborted if the hold ends.
-pub(super) async fn rows(metadata: &Metadata, id: BackupId) -> Result<Response, AdminError> {
+pub(super) async fn rows(metadata: &Metadata, id: BackupId) -> Result<Body, AdminError> {
     let view = metadata.read_for_backup(CONFIRM_FOR_CHANGE).await?;
     if !holds(metadata, id) {
         return Err(hold_is_gone());
@@ -133,7 +123,7 @@ pub(super) async fn rows(metadata: &Metadata, id: BackupId) -> Result<Response, 
             let _ = pieces.send(Err(error)).await;
         }
     });
-    Ok(Body::from_stream(ReceiverStream::new(body)).into_response())
+    Ok(Body::from_stream(ReceiverStream::new(body)))
 }
 
 /// Forwards bytes from a blocking thread to a response body.
@@ -166,8 +156,8 @@ pub(super) async fn bytes(
     metadata: &Metadata,
     blobs: &ClusterBlobs,
     digest: Digest,
-    query: BytesQuery,
-) -> Result<Response, AdminError> {
+    from: u64,
+) -> Result<Body, AdminError> {
     let row = match metadata.local().blob(&digest)? {
         Some(row) => Some(row),
         None => metadata.read(CONFIRM_FOR_CHANGE).await?.blob(&digest)?,
@@ -176,12 +166,12 @@ pub(super) async fn bytes(
         .filter(|row| !row.lost)
         .ok_or_else(|| AdminError::NotFound(format!("the cluster does not have the blob {digest}")))?
         .size;
-    if query.from >= size.max(1) {
+    if from >= size.max(1) {
         return Err(AdminError::BadRequest(format!("the blob has only {size} bytes")));
     }
-    let bytes = blobs.open(&digest, size, query.from..size).await;
+    let bytes = blobs.open(&digest, size, from..size).await;
     let bytes = bytes.map_err(|error| {
         AdminError::Unavailable(format!("{digest}: {error}; see `trow blob locate {digest}`"))
     })?;
-    Ok(Body::from_stream(bytes).into_response())
+    Ok(Body::from_stream(bytes))
 }

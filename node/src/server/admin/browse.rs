@@ -23,8 +23,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::response::{IntoResponse as _, Response};
-use http::request::Parts;
 use tokio::sync::Semaphore;
+use trow_api_admin::endpoints::browse::sees_untagged;
+use trow_api_admin::endpoints::browse::{GetImage, ListImages, ListRepositories, Search};
+use trow_api_admin::types::browse::{DetailDocument, ImagesDocument, ReposDocument, SearchDocument};
 use trow_api_policy::access::{ClusterPermission, Permissions, Verb};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
@@ -32,13 +34,10 @@ use trow_raft_types::RepoName;
 
 use super::error::AdminError;
 use super::metadata::CONFIRM;
-use super::request::query;
-use super::{Admin, json};
+use super::request::Request;
 use crate::blobs::store::blocking;
 pub use sizes::Sizes;
 
-/// The paths whose GET requests this module handles.
-pub(super) const PATHS: [&str; 4] = ["repos", "images", "image", "search"];
 /// The default and maximum page size.
 const PAGE: usize = 50;
 const PAGE_MAX: usize = 500;
@@ -152,49 +151,57 @@ impl<E: Into<AdminError>> From<E> for Refused {
     }
 }
 
-/// Handles a GET request for one of [`PATHS`].
-pub(super) async fn serve(admin: &Admin, path: &str, head: &Parts) -> Response {
-    let client = admin.auth.client(head);
-    let viewer = match admin.auth.identify(head, &client).await {
-        Ok(rights) => Viewer::new(rights),
-        Err(refused) => return refused.into_response(),
+pub(super) async fn list_repositories(request: Request<ListRepositories>) -> Result<ReposDocument, Response> {
+    let viewer = Viewer::new(request.permissions.clone());
+    serve(&request, &viewer, async { Ok(repos::list(&request.admin, &viewer, request.parameters()?).await?) })
+        .await
+}
+
+pub(super) async fn list_images(request: Request<ListImages>) -> Result<ImagesDocument, Response> {
+    let viewer = Viewer::new(request.permissions.clone());
+    serve(&request, &viewer, async { images::list(&request.admin, &viewer, request.parameters()?).await })
+        .await
+}
+
+pub(super) async fn get_image(request: Request<GetImage>) -> Result<DetailDocument, Response> {
+    let viewer = Viewer::new(request.permissions.clone());
+    serve(&request, &viewer, async { image::get(&request.admin, &viewer, request.parameters()?).await }).await
+}
+
+pub(super) async fn search(request: Request<Search>) -> Result<SearchDocument, Response> {
+    let (browse, viewer) = (&request.admin.browse, Viewer::new(request.permissions.clone()));
+    serve(&request, &viewer, async { Ok(search::search(browse, &viewer, request.parameters()?).await?) })
+        .await
+}
+
+/// Runs `handler` if the viewer can see any repository, and records denials in the audit log.
+async fn serve<E, T>(
+    request: &Request<E>,
+    viewer: &Viewer,
+    handler: impl Future<Output = Result<T, Refused>>,
+) -> Result<T, Response> {
+    let Request { admin, permissions, head, .. } = request;
+    let result = if permissions.is_authenticated() {
+        handler.await
+    } else if viewer.sees_all || permissions.may_below(Verb::Pull, "") {
+        let _permit = admin.browse.strangers.acquire().await;
+        handler.await
+    } else {
+        Err(Refused::Hidden(None))
     };
-    match answer(admin, &viewer, path, head).await {
-        Ok(response) => response,
-        Err(Refused::Failed(error)) => error.into_response(),
-        Err(Refused::Untagged(repo)) => {
-            let why = format!("listing the untagged images of {repo} requires push or delete permission");
-            admin.auth.deny(&viewer.rights, head, &client, why).into_response()
-        }
-        Err(Refused::Hidden(repo)) => {
-            let (who, what) =
-                (viewer.rights.caller().name(), repo.as_ref().map_or("any repository", RepoName::as_str));
-            let why = format!("{who} may not pull from {what}: this requires a rule with `can: [pull]`");
-            admin.auth.deny(&viewer.rights, head, &client, why).into_response()
-        }
-    }
-}
-
-async fn answer(admin: &Admin, viewer: &Viewer, path: &str, head: &Parts) -> Result<Response, Refused> {
-    if !(viewer.sees_all || viewer.rights.is_authenticated() || viewer.rights.may_below(Verb::Pull, "")) {
-        return Err(Refused::Hidden(None));
-    }
-    let _turn =
-        if viewer.rights.is_authenticated() { None } else { admin.browse.strangers.acquire().await.ok() };
-    let uri = &head.uri;
-    Ok(match path {
-        "repos" => json(repos::list(admin, viewer, query(uri)?).await?),
-        "images" => json(images::list(admin, viewer, query(uri)?).await?),
-        "image" => json(image::get(admin, viewer, query(uri)?).await?),
-        _ => json(search::search(&admin.browse, viewer, query(uri)?).await?),
+    result.map_err(|error| {
+        let why = match error {
+            Refused::Failed(error) => return error.into_response(),
+            Refused::Untagged(repo) => {
+                format!("listing the untagged images of {repo} requires push or delete permission")
+            }
+            Refused::Hidden(repo) => {
+                let (who, what) = (request.actor(), repo.as_ref().map_or("any repository", RepoName::as_str));
+                format!("{who} may not pull from {what}: this requires a rule with `can: [pull]`")
+            }
+        };
+        admin.auth.deny(permissions, head, &admin.auth.client(head), why).into_response()
     })
-}
-
-/// Returns whether the caller may see the digests of untagged images. `/v2` does not list them, so removing
-/// a tag hides an accidental push from pull-only users.
-pub fn sees_untagged(rights: &Permissions, repo: &RepoName) -> bool {
-    let may_change = [Verb::Create, Verb::Delete].into_iter().any(|verb| rights.may(verb, repo));
-    may_change || rights.decide_cluster(ClusterPermission::View).is_some()
 }
 
 fn page_size(n: Option<usize>) -> usize {

@@ -9,9 +9,6 @@ mod purge;
 mod recent;
 mod registries;
 
-use axum::response::Response;
-use http::Uri;
-use serde::Deserialize;
 use trow_api_admin::types::cache::PinDocument;
 use trow_api_spec::UpstreamImage;
 use trow_raft_consensus::Metadata;
@@ -19,27 +16,29 @@ use trow_raft_types::Command;
 
 use super::error::AdminError;
 use super::metadata::{CONFIRM_FOR_CHANGE, SPREAD, change, changed};
-use super::request::query;
+use crate::server::admin::metadata::Committed;
 pub(super) use list::list;
 use names::image;
 pub(super) use purge::purge;
 pub(super) use registries::registries;
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct PinQuery {
-    image: String,
-}
-
 /// Pins an image, whether or not it is cached yet.
-pub(super) async fn pin(metadata: &Metadata, actor: &str, uri: &Uri) -> Result<Response, AdminError> {
-    let image = image(&query::<PinQuery>(uri)?.image)?;
+pub(super) async fn pin(
+    metadata: &Metadata,
+    actor: &str,
+    name: &str,
+) -> Result<Committed<PinDocument>, AdminError> {
+    let image = image(name)?;
     set_pin(metadata, actor, &image, true).await
 }
 
 /// Removes a pin.
-pub(super) async fn unpin(metadata: &Metadata, actor: &str, uri: &Uri) -> Result<Response, AdminError> {
-    let image = image(&query::<PinQuery>(uri)?.image)?;
+pub(super) async fn unpin(
+    metadata: &Metadata,
+    actor: &str,
+    name: &str,
+) -> Result<Committed<PinDocument>, AdminError> {
+    let image = image(name)?;
     let view = metadata.read(CONFIRM_FOR_CHANGE).await?;
     if !view.is_pinned(image.name.as_stored(), &image.reference)? {
         return Err(AdminError::NotFound(format!("{image} is not pinned: see `trow cache list`")));
@@ -53,7 +52,7 @@ async fn set_pin(
     actor: &str,
     image: &UpstreamImage,
     pinned: bool,
-) -> Result<Response, AdminError> {
+) -> Result<Committed<PinDocument>, AdminError> {
     let pin = vec![(image.name.as_stored().clone(), image.reference.clone())];
     let (add, remove) = if pinned { (pin, Vec::new()) } else { (Vec::new(), pin) };
     let applied = change(metadata, actor, Command::SetPins { add, remove }).await?;

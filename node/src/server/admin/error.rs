@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
+use trow_api_admin::types::errors::{ErrorResponse, NO_QUORUM};
 use trow_api_policy::image_policy::Invalid;
 use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::{ProposeError, Unconfirmed};
@@ -10,12 +11,6 @@ use trow_raft_types::Rejection;
 
 use crate::reclaim::steps::ReclaimError;
 use crate::recovery::RecoveryError;
-
-/// The message for quorum loss. The CLI also prints it for a 503 response without a message.
-pub const NO_QUORUM: &str = "the cluster has no quorum: see `trow cluster status` for the nodes to start";
-
-/// The error code for each error in a policy. The error's `detail` holds its location.
-pub const POLICY_INVALID: &str = "POLICY_INVALID";
 
 /// The reason that an admin request failed.
 #[derive(Debug, thiserror::Error)]
@@ -114,24 +109,15 @@ impl IntoResponse for AdminError {
             AdminError::Denied(_) => (StatusCode::FORBIDDEN, "DENIED"),
             AdminError::Conflict(_) => (StatusCode::CONFLICT, "CONFLICT"),
             AdminError::TooLarge(_) => (StatusCode::PAYLOAD_TOO_LARGE, "SIZE_INVALID"),
-            AdminError::Policy(invalid) => return invalid_policy(invalid),
+            AdminError::Policy(errors) => {
+                return (StatusCode::BAD_REQUEST, Json(ErrorResponse::invalid_policy(errors)))
+                    .into_response();
+            }
             AdminError::Unavailable(why) => {
                 return Error::new(Problem::Unavailable, why.clone()).into_response();
             }
             AdminError::State(error) => return Error::internal(error).into_response(),
         };
-        let body = serde_json::json!({ "errors": [{ "code": code, "message": self.to_string() }] });
-        (status, Json(body)).into_response()
+        (status, Json(ErrorResponse::new(code, self.to_string()))).into_response()
     }
-}
-
-/// Builds the response to an invalid policy, with one entry per error.
-fn invalid_policy(invalid: &[Invalid]) -> Response {
-    let errors: Vec<serde_json::Value> = invalid
-        .iter()
-        .map(|wrong| {
-            serde_json::json!({ "code": POLICY_INVALID, "message": wrong.to_string(), "detail": wrong })
-        })
-        .collect();
-    (StatusCode::BAD_REQUEST, Json(serde_json::json!({ "errors": errors }))).into_response()
 }

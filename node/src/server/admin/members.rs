@@ -1,16 +1,21 @@
 //! `members/<node>`: drains and removes members.
 
-use axum::response::Response;
 use trow_api_admin::health::MAY_BE_GONE;
+use trow_api_admin::types::status::MemberChange;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::{Command, Member, MemberState, NodeId};
 
 use super::error::AdminError;
 use super::metadata::{CONFIRM_FOR_CHANGE, SPREAD, change, changed};
 use super::survey::{ASK, Question, Survey};
+use crate::server::admin::metadata::Committed;
 
 /// Drains a member: its partitions are reassigned, then it leaves the cluster.
-pub(super) async fn drain(metadata: &Metadata, actor: &str, node: &str) -> Result<Response, AdminError> {
+pub(super) async fn drain(
+    metadata: &Metadata,
+    actor: &str,
+    node: &str,
+) -> Result<Committed<MemberChange>, AdminError> {
     let member = find(metadata, node).await?;
     if let Some(why) = nobody_takes_over(&member, &metadata.local().members()?) {
         return Err(AdminError::Conflict(why));
@@ -25,7 +30,7 @@ pub(super) async fn remove(
     actor: &str,
     survey: &Survey,
     node: &str,
-) -> Result<Response, AdminError> {
+) -> Result<Committed<MemberChange>, AdminError> {
     let member = find(metadata, node).await?;
     check_quorum_without(metadata, survey, &member).await?;
     change_member(metadata, actor, &member, Command::RemoveMember { node: member.id }).await
@@ -82,11 +87,11 @@ async fn change_member(
     actor: &str,
     member: &Member,
     command: Command,
-) -> Result<Response, AdminError> {
+) -> Result<Committed<MemberChange>, AdminError> {
     let applied = change(metadata, actor, command).await?;
     metadata.wait_applied_everywhere(applied.index, SPREAD).await;
     tracing::info!(member = %member.id, name = member.name, index = applied.index, "membership changed");
-    let body = serde_json::json!({ "node": member.name, "node_id": member.id, "log_id": applied.index });
+    let body = MemberChange { node: member.name.clone(), node_id: member.id, log_id: applied.index };
     Ok(changed(body, &applied))
 }
 

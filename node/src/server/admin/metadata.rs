@@ -2,9 +2,6 @@
 
 use std::time::Duration;
 
-use axum::Json;
-use axum::response::{IntoResponse as _, Response};
-use http::HeaderValue;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::View;
 use trow_raft_types::{Applied, Command, Outcome};
@@ -57,9 +54,13 @@ pub(super) fn accepted(applied: Applied) -> Result<Applied, AdminError> {
     }
 }
 
-/// Builds the response to a write, with its log index in the `trow-log-id` header.
-pub(super) fn changed(body: impl serde::Serialize, applied: &Applied) -> Response {
-    let mut response = Json(body).into_response();
-    response.headers_mut().insert("trow-log-id", HeaderValue::from(applied.index));
-    response
+/// The response to a committed change. The `Trow-Log-Id` header carries its log index.
+pub(super) struct Committed<T> {
+    pub(super) body: T,
+    pub(super) index: u64,
+}
+
+/// Returns the response to the change `applied`.
+pub(super) fn changed<T>(body: T, applied: &Applied) -> Committed<T> {
+    Committed { body, index: applied.index }
 }

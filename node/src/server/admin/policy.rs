@@ -8,19 +8,18 @@ mod explain;
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::response::Response;
 use futures::future::BoxFuture;
-use http::Uri;
-use serde::Deserialize;
+use trow_api_admin::types::errors::NO_QUORUM;
 use trow_api_admin::types::policy::{PolicyDocument, PolicySetDocument};
 use trow_api_admission::Explainer;
 use trow_api_policy::image_policy::{self, Invalid, LENGTH_MAX, Policy};
 use trow_raft_consensus::{Metadata, ProposeError};
 use trow_raft_types::{Applied, Command, Outcome, Rejection};
 
-use super::error::{AdminError, NO_QUORUM};
+use super::error::AdminError;
 use super::metadata::{SPREAD, accepted, changed, read_or_stale};
 use super::request;
+use crate::server::admin::metadata::Committed;
 pub(super) use explain::explain;
 
 /// The source of the image policy.
@@ -49,13 +48,6 @@ pub enum Origin {
 /// Determines the source of the image policy.
 pub type AskOrigin = Arc<dyn Fn() -> BoxFuture<'static, Origin> + Send + Sync>;
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct SetQuery {
-    /// The expected current revision. If absent, any revision is replaced.
-    revision: Option<u64>,
-}
-
 /// Returns the current policy.
 pub(super) async fn get(metadata: &Metadata, explainer: &Explainer) -> Result<PolicyDocument, AdminError> {
     let (view, stale) = read_or_stale(metadata).await;
@@ -76,10 +68,9 @@ pub(super) async fn set(
     actor: &str,
     explainer: &Explainer,
     origin: &AskOrigin,
-    uri: &Uri,
+    base: Option<u64>,
     body: Body,
-) -> Result<Response, AdminError> {
-    let base = request::query::<SetQuery>(uri)?.revision;
+) -> Result<Committed<PolicySetDocument>, AdminError> {
     let text = request::text(body, "a policy", LENGTH_MAX).await?;
     let doubt = may_be_set_here(origin().await)?;
     let converted = image_policy::convert(&text).map_err(AdminError::Policy)?;

@@ -1,17 +1,78 @@
-//! Parsers for the paths, query strings and bodies of admin requests.
+//! An authorized request to an endpoint, and the functions that read its body.
 
 use axum::body::Body;
 use axum::extract::Query;
 use futures::StreamExt as _;
 use http::Uri;
+use http::request::Parts;
 use serde::de::DeserializeOwned;
+use std::marker::PhantomData;
+use std::sync::{Arc, Mutex, PoisonError};
+use trow_api_admin::endpoint::{self, Endpoint};
+use trow_api_policy::access::Permissions;
 
+use super::Admin;
 use super::error::AdminError;
 
-/// Deserializes the query string.
-pub(super) fn query<T: DeserializeOwned>(uri: &Uri) -> Result<T, AdminError> {
-    let read = Query::<T>::try_from_uri(uri);
-    read.map(|Query(query)| query).map_err(|error| AdminError::BadRequest(error.body_text()))
+/// A request to the endpoint `E`, from a caller who has the permission that `E` declares.
+pub(super) struct Request<E> {
+    pub(super) admin: Arc<Admin>,
+    pub(super) permissions: Permissions,
+    pub(super) head: Parts,
+    /// The decoded path parameters.
+    path: Vec<(String, String)>,
+    /// The mutex lets handlers borrow the request across an `await`.
+    body: Mutex<Body>,
+    endpoint: PhantomData<fn() -> E>,
+}
+
+impl<E> Request<E> {
+    pub(super) fn new(
+        admin: Arc<Admin>,
+        permissions: Permissions,
+        head: Parts,
+        path: Vec<(String, String)>,
+        body: Body,
+    ) -> Request<E> {
+        Request { admin, permissions, head, path, body: Mutex::new(body), endpoint: PhantomData }
+    }
+
+    /// Returns the caller's name, for the audit log.
+    pub(super) fn actor(&self) -> &str {
+        self.permissions.caller().name()
+    }
+
+    /// Returns the undecoded query.
+    pub(super) fn query(&self) -> &str {
+        self.head.uri.query().unwrap_or_default()
+    }
+
+    /// Parses the path and query parameters.
+    pub(super) fn parameters(&self) -> Result<E, AdminError>
+    where
+        E: DeserializeOwned,
+    {
+        let mut all = url::form_urlencoded::Serializer::new(self.query().to_owned());
+        let uri = format!("/?{}", all.extend_pairs(&self.path).finish());
+        let uri = Uri::try_from(uri).map_err(|error| AdminError::BadRequest(error.to_string()))?;
+        let parsed = Query::<E>::try_from_uri(&uri);
+        parsed.map(|Query(parameters)| parameters).map_err(|error| AdminError::BadRequest(error.body_text()))
+    }
+
+    /// Takes the body.
+    pub(super) fn body(&self) -> Body {
+        std::mem::take(&mut self.body.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Reads and parses a JSON body of up to 64 KiB. An empty body selects all defaults.
+    pub(super) async fn json<T: DeserializeOwned>(&self) -> Result<T, AdminError>
+    where
+        E: Endpoint<Body = endpoint::Json<T>>,
+    {
+        let text = text(self.body(), "the request", 64 << 10).await?;
+        serde_json::from_str(if text.is_empty() { "{}" } else { &text })
+            .map_err(|error| AdminError::BadRequest(format!("invalid request: {error}")))
+    }
 }
 
 /// Reads a UTF-8 body of at most `limit` bytes. `what` names it in the error.
@@ -26,14 +87,6 @@ pub(super) async fn text(body: Body, what: &str, limit: usize) -> Result<String,
         bytes.extend_from_slice(&piece);
     }
     String::from_utf8(bytes).map_err(|_| bad("not valid UTF-8".to_owned()))
-}
-
-/// Deserializes a small JSON body.
-pub(super) async fn json<T: DeserializeOwned>(body: Body) -> Result<T, AdminError> {
-    let text = text(body, "the request", 64 << 10).await?;
-    // An empty body selects all defaults.
-    serde_json::from_str(if text.is_empty() { "{}" } else { &text })
-        .map_err(|error| AdminError::BadRequest(format!("invalid request: {error}")))
 }
 
 /// Parses a path segment.

@@ -4,10 +4,6 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
-use axum::response::Response;
-use http::header::CACHE_CONTROL;
-use http::{HeaderValue, Method};
 use trow_api_admin::types::access::{
     LogIdDocument, RobotDocument, RobotRequest, RobotSecretDocument, RobotsDocument,
 };
@@ -19,7 +15,7 @@ use trow_raft_types::{Command, Outcome, Rejection, Robot, RobotSecret};
 use super::blob::rfc3339;
 use super::error::AdminError;
 use super::metadata::{CONFIRM_FOR_CHANGE, accepted, changed, propagate_access, read_or_stale};
-use super::{json, request};
+use crate::server::admin::metadata::Committed;
 
 /// The default time for which the previous secret remains valid after a rotation.
 const OVERLAP: Duration = Duration::from_secs(24 * 3600);
@@ -29,7 +25,7 @@ const TIME_MAX: Duration = Duration::from_secs(100 * 366 * 24 * 3600);
 const GROUPS_MAX: usize = 64;
 
 /// A robot account name without its prefix. The prefix is optional when parsing.
-struct RobotName(String);
+pub(super) struct RobotName(String);
 
 impl FromStr for RobotName {
     type Err = &'static str;
@@ -42,28 +38,7 @@ impl FromStr for RobotName {
     }
 }
 
-/// Handles the routes under `robots`.
-pub(super) async fn answer(
-    auth: &Auth,
-    actor: &str,
-    route: (&Method, &[&str]),
-    body: Body,
-) -> Result<Response, AdminError> {
-    match route {
-        (&Method::GET, []) => list(auth).await.map(json),
-        (&Method::PUT, [name]) => {
-            create(auth, actor, request::parsed(name)?, request::json(body).await?).await
-        }
-        (&Method::POST, [name, "secret"]) => {
-            rotate(auth, actor, request::parsed(name)?, request::json(body).await?).await
-        }
-        (&Method::DELETE, [name]) => delete(auth, actor, request::parsed(name)?).await,
-        (_, [] | [_] | [_, "secret"]) => Err(AdminError::Method),
-        _ => Err(AdminError::NoSuchPath),
-    }
-}
-
-async fn list(auth: &Auth) -> Result<RobotsDocument, AdminError> {
+pub(super) async fn list(auth: &Auth) -> Result<RobotsDocument, AdminError> {
     let (view, stale) = read_or_stale(&auth.parts().metadata).await;
     Ok(RobotsDocument {
         robots: view.robots()?.iter().map(|(name, row)| document(name, &row.robot)).collect(),
@@ -71,12 +46,12 @@ async fn list(auth: &Auth) -> Result<RobotsDocument, AdminError> {
     })
 }
 
-async fn create(
+pub(super) async fn create(
     auth: &Auth,
     actor: &str,
     RobotName(name): RobotName,
     asked: RobotRequest,
-) -> Result<Response, AdminError> {
+) -> Result<Committed<RobotSecretDocument>, AdminError> {
     let expires = asked.expires.ok_or_else(|| {
         AdminError::BadRequest("expires is missing: specify a duration such as 90d, or never".to_owned())
     })?;
@@ -97,12 +72,12 @@ async fn create(
     put(auth, actor, (name, 0), robot, secret).await
 }
 
-async fn rotate(
+pub(super) async fn rotate(
     auth: &Auth,
     actor: &str,
     RobotName(name): RobotName,
     asked: RobotRequest,
-) -> Result<Response, AdminError> {
+) -> Result<Committed<RobotSecretDocument>, AdminError> {
     let overlap = asked.overlap.as_deref().map(|text| milliseconds("overlap", text)).transpose()?;
     let row =
         auth.parts().metadata.read(CONFIRM_FOR_CHANGE).await?.robot(&name)?.ok_or_else(|| unknown(&name))?;
@@ -128,7 +103,7 @@ async fn put(
     (name, base): (String, u64),
     robot: Robot,
     secret: String,
-) -> Result<Response, AdminError> {
+) -> Result<Committed<RobotSecretDocument>, AdminError> {
     let (metadata, shown) = (&auth.parts().metadata, document(&name, &robot));
     let applied = metadata.propose(actor, Command::PutRobot { name: name.clone(), base, robot }).await?;
     if let Outcome::Rejected(Rejection::RevisionDiffers { .. }) = applied.outcome {
@@ -149,13 +124,14 @@ async fn put(
         shown.name
     );
     let warnings = (!is_named).then_some(warning).into_iter().chain(missed).collect();
-    let mut response =
-        changed(RobotSecretDocument { robot: shown, secret, warnings, log_id: applied.index }, &applied);
-    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    Ok(response)
+    Ok(changed(RobotSecretDocument { robot: shown, secret, warnings, log_id: applied.index }, &applied))
 }
 
-async fn delete(auth: &Auth, actor: &str, RobotName(name): RobotName) -> Result<Response, AdminError> {
+pub(super) async fn delete(
+    auth: &Auth,
+    actor: &str,
+    RobotName(name): RobotName,
+) -> Result<Committed<LogIdDocument>, AdminError> {
     let metadata = &auth.parts().metadata;
     let applied = metadata.propose(actor, Command::RemoveRobot { name: name.clone() }).await?;
     if applied.outcome == Outcome::Rejected(Rejection::NotFound) {

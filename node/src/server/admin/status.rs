@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use serde::Deserialize;
 use tokio::sync::Mutex;
+use trow_api_admin::endpoints::cluster::GetStatus;
 use trow_api_admin::health::Verdict;
 use trow_api_admin::types::status::{
     BlobsDocument, DiskDocument, Lag, LevelRiseDocument, MemberDocument, MissingDocument, PartitionsDocument,
@@ -33,15 +33,8 @@ const SHARED: Duration = Duration::from_secs(2);
 #[derive(Clone, Default)]
 pub struct LastStatus(Arc<Mutex<Option<(Instant, StatusDocument)>>>);
 
-#[derive(Deserialize)]
-pub(super) struct StatusQuery {
-    /// Whether a cached status is acceptable. Scripts that verify a change need a fresh one.
-    #[serde(default)]
-    shared: bool,
-}
-
 /// Returns the status. Shared requests query the members at most once per [`CACHE_TTL`].
-pub(super) async fn get(admin: &Admin, query: StatusQuery) -> Result<StatusDocument, AdminError> {
+pub(super) async fn get(admin: &Admin, query: GetStatus) -> Result<StatusDocument, AdminError> {
     if !query.shared {
         return ask(admin).await;
     }

@@ -3,9 +3,7 @@
 use std::convert::Infallible;
 
 use axum::body::Body;
-use axum::response::{IntoResponse as _, Response};
 use futures::StreamExt as _;
-use http::header::CONTENT_TYPE;
 use trow_api_admin::types::platform::Platform;
 use trow_api_admin::types::warm::Request;
 use trow_api_spec::UpstreamImage;
@@ -19,7 +17,7 @@ const REQUEST: usize = 1 << 20;
 const IMAGES: usize = 1000;
 
 /// Prefetches images. The response is an NDJSON stream that ends when all are done.
-pub(super) async fn warm(warmer: &Warmer, body: Body) -> Result<Response, AdminError> {
+pub(super) async fn warm(warmer: &Warmer, body: Body) -> Result<Body, AdminError> {
     let bad = AdminError::BadRequest;
     let body = axum::body::to_bytes(body, REQUEST).await;
     let body = body.map_err(|error| bad(format!("invalid request: {error}")))?;
@@ -44,5 +42,5 @@ pub(super) async fn warm(warmer: &Warmer, body: Body) -> Result<Response, AdminE
         Ok::<_, Infallible>(line)
     };
     let lines = warmer.warm(images, wanted).map(line);
-    Ok(([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response())
+    Ok(Body::from_stream(lines))
 }

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use http::Method;
 use maud::{Markup, html};
+use trow_api_admin::client::Call;
+use trow_api_admin::endpoints::policy::ExplainImages;
 use trow_api_admin::types::browse::DetailDocument;
-use trow_api_admin::types::policy::ExplainDocument;
+use trow_api_admin::types::policy::ExplainRequest;
 
 use crate::console::Visit;
 use crate::console::images::ImageName;
@@ -26,9 +27,9 @@ pub(super) async fn may_run(visit: &Visit, name: &ImageName) -> Option<Markup> {
         return None;
     }
     let full = format!("{}/{}", visit.host(), name.full());
-    let (question, link) =
-        (serde_json::json!({ "images": [&full] }).to_string(), visit.link("policy/", &[("image", &full)]));
-    let answer = visit.send::<ExplainDocument>(Method::POST, "policy/explain", question);
+    let link = visit.link("policy/", &[("image", &full)]);
+    let request = ExplainRequest { images: vec![full], ..ExplainRequest::default() };
+    let answer = visit.call(Call::json(ExplainImages {}, &request));
     let Ok(Ok(answer)) = tokio::time::timeout(PATIENCE, answer).await else {
         return Some(html! { a href=(link) { "Check against the policy" } });
     };

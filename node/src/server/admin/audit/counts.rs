@@ -1,10 +1,10 @@
 //! `GET audit?count_by=…`: event counts per user, repository or type.
 
 use std::collections::HashMap;
-use std::str::FromStr;
 
 use trow_api_admin::audit::filter::Filter;
 use trow_api_admin::audit::line::Line;
+use trow_api_admin::endpoints::audit::CountBy;
 use trow_api_admin::types::audit::{CountDocument, CountsDocument};
 use trow_raft_state::StateError;
 
@@ -12,27 +12,6 @@ use super::scan::Scan;
 
 /// The maximum number of distinct keys.
 const KEYS_MAX: usize = 10_000;
-
-/// The field by which records are grouped.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum CountBy {
-    Who,
-    Repository,
-    Type,
-}
-
-impl FromStr for CountBy {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        match text {
-            "who" => Ok(CountBy::Who),
-            "repository" => Ok(CountBy::Repository),
-            "type" => Ok(CountBy::Type),
-            _ => Err("expected who, repository or type"),
-        }
-    }
-}
 
 /// Counts the records that match `filter`.
 pub(super) async fn count(mut scan: Scan, filter: Filter, by: CountBy) -> Result<CountsDocument, StateError> {

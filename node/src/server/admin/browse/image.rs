@@ -3,7 +3,7 @@
 mod attached;
 mod copies;
 
-use serde::Deserialize;
+use trow_api_admin::endpoints::browse::GetImage;
 use trow_api_admin::types::browse::{
     ChangesDocument, DetailDocument, MoveDocument, NamedDocument, PlatformDocument,
 };
@@ -28,12 +28,6 @@ use copies::Owners;
 const ANNOTATIONS_MAX: usize = 32;
 const PARENTS_MAX: usize = 10;
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct ImageQuery {
-    pub(super) name: Target,
-}
-
 /// The image data read from the metadata store.
 struct Known {
     /// The response, without platforms and nodes.
@@ -45,21 +39,10 @@ struct Known {
     owners: Owners,
 }
 
-impl ImageQuery {
-    pub(super) fn reference(&self) -> Result<Reference, AdminError> {
-        let why = || format!("name: specify a tag or a digest, as in {}:latest", self.name.repo);
-        self.name.reference.clone().ok_or_else(|| AdminError::BadRequest(why()))
-    }
-}
-
-pub(super) async fn get(
-    admin: &Admin,
-    viewer: &Viewer,
-    query: ImageQuery,
-) -> Result<DetailDocument, Refused> {
+pub(super) async fn get(admin: &Admin, viewer: &Viewer, query: GetImage) -> Result<DetailDocument, Refused> {
     let (browse, repo) = (&admin.browse, query.name.repo.clone());
     viewer.check(&repo)?;
-    let (reference, may_pull) = (query.reference()?, viewer.rights.may(Verb::Pull, &repo));
+    let (reference, may_pull) = (reference(&query.name)?, viewer.rights.may(Verb::Pull, &repo));
     let has_name = viewer.rights.is_authenticated();
     let (stale, viewer, may_delete) = (browse.is_stale().await, viewer.clone(), browse.may_delete);
     let known =
@@ -182,4 +165,10 @@ fn changes(
     let delete_tag = runs.is_none() && tag.is_some_and(|tag| !fixed.contains(tag));
     let why_not = runs.or(first_immutable(view, &fixed, repo, digest)?);
     Ok(ChangesDocument { move_tag, delete_tag, delete_image: why_not.is_none(), why_not })
+}
+
+/// Returns the tag or digest of an image name, which must have one.
+pub(super) fn reference(name: &Target) -> Result<Reference, AdminError> {
+    let why = || format!("name: specify a tag or a digest, as in {}:latest", name.repo);
+    name.reference.clone().ok_or_else(|| AdminError::BadRequest(why()))
 }

@@ -7,25 +7,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::Uri;
 use tokio::time::{Instant, timeout, timeout_at};
 use trow_api_admin::audit::filter::Filter;
 use trow_api_admin::audit::line::{Line, kind};
 use trow_api_admin::clock;
+use trow_api_admin::endpoints::browse::GetImagePulls;
 use trow_api_admin::types::browse::{PullerDocument, PullersDocument};
 use trow_api_policy::access::Permissions;
 use trow_api_policy::retention::running::resolve;
 use trow_raft_state::StateError;
 use trow_raft_types::Reference;
 
-use super::image::ImageQuery;
+use super::image::reference;
 use super::{PAGE, Viewer};
 use crate::audit::nodes::{NoAnswer, Trails};
 use crate::audit::query::Query;
 use crate::server::admin::Admin;
 use crate::server::admin::error::AdminError;
 use crate::server::admin::images::unknown;
-use crate::server::admin::request::query;
 use crate::server::admin::survey::ASK;
 
 const HOURS: [u64; 3] = [1, 24, 7 * 24];
@@ -48,10 +47,9 @@ struct Tally {
 pub(in crate::server::admin) async fn get(
     admin: &Admin,
     rights: &Permissions,
-    uri: &Uri,
+    query: GetImagePulls,
 ) -> Result<PullersDocument, AdminError> {
-    let query: ImageQuery = query(uri)?;
-    let (repo, reference) = (&query.name.repo, query.reference()?);
+    let (repo, reference) = (&query.name.repo, reference(&query.name)?);
     if !Viewer::new(rights.clone()).sees(repo) {
         return Err(AdminError::Denied(format!("{} may not pull from {repo}", rights.caller().name())));
     }

@@ -2,7 +2,8 @@
 
 use std::cmp::Ordering;
 
-use serde::Deserialize;
+use trow_api_admin::endpoints::browse::ListRepositories;
+use trow_api_admin::endpoints::browse::RepositoryOrder;
 use trow_api_admin::types::browse::{RepoDocument, ReposDocument};
 use trow_api_policy::access::Verb;
 use trow_raft_types::RepoName;
@@ -14,37 +15,13 @@ use super::{Viewer, check_length, first_of, natural, page_size, unknown_cursor};
 use crate::server::admin::Admin;
 use crate::server::admin::error::AdminError;
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct ReposQuery {
-    /// A name pattern, with `*` as a wildcard.
-    #[serde(rename = "match")]
-    pattern: Option<String>,
-    #[serde(default)]
-    order: Order,
-    n: Option<usize>,
-    after: Option<String>,
-}
-
-/// The sort order. All but `Name` are descending.
-#[derive(Clone, Copy, Default, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Order {
-    #[default]
-    Pushed,
-    Name,
-    Size,
-    Tags,
-    Pulls,
-}
-
 /// The sort key of a repository: the value sorted by, then its name.
 type Place = (u64, RepoName);
 
 pub(super) async fn list(
     admin: &Admin,
     viewer: &Viewer,
-    query: ReposQuery,
+    query: ListRepositories,
 ) -> Result<ReposDocument, AdminError> {
     check_length("match", query.pattern.as_deref().unwrap_or_default())?;
     let after = query.after.as_deref().map(|text| place_of(text).ok_or_else(unknown_cursor)).transpose()?;
@@ -67,7 +44,12 @@ struct Figures<'f> {
 }
 
 impl Figures<'_> {
-    fn page(&self, mut names: Vec<RepoName>, query: &ReposQuery, after: Option<&Place>) -> ReposDocument {
+    fn page(
+        &self,
+        mut names: Vec<RepoName>,
+        query: &ListRepositories,
+        after: Option<&Place>,
+    ) -> ReposDocument {
         let is_wanted = |name: &RepoName| {
             query.pattern.as_ref().is_none_or(|pattern| wildcard_match(pattern, name.as_str()))
         };
@@ -75,15 +57,15 @@ impl Figures<'_> {
         let bytes = |name: &RepoName| sizes.as_ref()?.of(name);
         let tags = |name: &RepoName| self.count?.repos.get(name);
         let pulls = |name: &RepoName| self.pulls.repos.get(name.as_str()).copied().unwrap_or(0);
-        let figure = |name: &RepoName| match query.order {
+        let figure = |name: &RepoName| match query.order.unwrap_or_default() {
             // A repository that is newer than the count sorts as most recently pushed.
-            Order::Pushed => {
+            RepositoryOrder::Pushed => {
                 tags(name).map_or(Some(u64::MAX), |tags| tags.newest.as_ref().map(|(_, at)| *at))
             }
-            Order::Name => None,
-            Order::Size => bytes(name),
-            Order::Tags => tags(name).and_then(|tags| tags.counts).map(|(tags, _)| tags),
-            Order::Pulls => Some(pulls(name)),
+            RepositoryOrder::Name => None,
+            RepositoryOrder::Size => bytes(name),
+            RepositoryOrder::Tags => tags(name).and_then(|tags| tags.counts).map(|(tags, _)| tags),
+            RepositoryOrder::Pulls => Some(pulls(name)),
         };
         names.retain(is_wanted);
         let total = names.len() as u64;

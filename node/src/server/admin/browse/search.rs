@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use serde::Deserialize;
+use trow_api_admin::endpoints::browse::Search;
 use trow_api_admin::types::browse::{DigestKind, FoundDigest, SearchDocument};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, RepoName, Tag};
@@ -18,12 +18,6 @@ const TIME: Duration = Duration::from_secs(1);
 const TAGS_AT_ONCE: usize = 1000;
 /// The minimum length of a digest prefix, in hex digits.
 const DIGITS_MIN: usize = 6;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct SearchQuery {
-    q: String,
-}
 
 /// The interpretations of a search string. Users often paste full references, including the registry host.
 #[derive(Debug, Default, PartialEq)]
@@ -41,7 +35,7 @@ struct Wanted {
 pub(super) async fn search(
     browse: &Browse,
     viewer: &Viewer,
-    query: SearchQuery,
+    query: Search,
 ) -> Result<SearchDocument, AdminError> {
     check_length("q", &query.q)?;
     if query.q.trim().is_empty() {

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use http::Uri;
-use serde::Deserialize;
+use trow_api_admin::endpoints::cache::CacheOrder;
+use trow_api_admin::endpoints::cache::ListCachedImages;
 use trow_api_admin::types::cache::{CacheDocument, CachedDocument, HeldDocument};
 use trow_api_spec::manifest::parse::parse;
 use trow_raft_consensus::Metadata;
@@ -16,32 +16,11 @@ use crate::blobs::store::blocking;
 use crate::server::admin::blob::rfc3339;
 use crate::server::admin::error::AdminError;
 use crate::server::admin::metadata::{CONFIRM, read_or_stale};
-use crate::server::admin::request::query;
 use crate::server::admin::survey::Holds;
 
 /// The default and maximum page size.
 const PAGE: usize = 100;
 const PAGE_MAX: usize = 500;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct PageQuery {
-    host: Option<String>,
-    n: Option<usize>,
-    after: Option<String>,
-    #[serde(default)]
-    order: Order,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Order {
-    /// All manifests, by repository. `trow cache list` guarantees a quorum-confirmed result.
-    #[default]
-    Name,
-    /// Images, most recently requested first.
-    Recent,
-}
 
 /// A cached manifest in the metadata store.
 struct CachedManifest {
@@ -66,18 +45,17 @@ struct Page {
 pub(in crate::server::admin) async fn list(
     metadata: &Metadata,
     holds: &Holds,
-    uri: &Uri,
+    ListCachedImages { host, n, after, order }: ListCachedImages,
 ) -> Result<CacheDocument, AdminError> {
-    let PageQuery { host, n, after, order } = query(uri)?;
     let (prefix, n) = (prefix(host.as_deref())?, n.unwrap_or(PAGE).clamp(1, PAGE_MAX));
     // Parsing manifests is slow, so it runs in a blocking thread.
-    let (page, stale) = match order {
-        Order::Name => {
+    let (page, stale) = match order.unwrap_or_default() {
+        CacheOrder::Name => {
             let after = parse_cursor(after.as_deref())?;
             let view = metadata.read(CONFIRM).await?;
             (blocking(move || read_page(&view, &prefix, after, n)).await?, false)
         }
-        Order::Recent => {
+        CacheOrder::Recent => {
             let after = after.as_deref().map(recent::Place::parse).transpose()?;
             let (view, stale) = read_or_stale(metadata).await;
             (blocking(move || read_recent(&view, &prefix, after, n)).await?, stale)

@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use http::Uri;
-use serde::Deserialize;
+use trow_api_admin::endpoints::cache::PurgeCache;
 use trow_api_admin::types::cache::PurgedDocument;
 use trow_api_spec::UpstreamImage;
 use trow_raft_consensus::Metadata;
@@ -13,29 +12,18 @@ use trow_raft_types::{Command, Digest, Reference, RepoName};
 use super::names::{cursor, image, parse_cursor, prefix};
 use crate::server::admin::error::AdminError;
 use crate::server::admin::metadata::{CONFIRM_FOR_CHANGE, SPREAD, change};
-use crate::server::admin::request::query;
 
 /// The maximum number of manifests purged per request. The response has a cursor for the rest.
 const STEP: usize = 1000;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct PurgeQuery {
-    image: Option<String>,
-    host: Option<String>,
-    all: Option<bool>,
-    after: Option<String>,
-}
 
 /// Purges the manifests that the query selects.
 pub(in crate::server::admin) async fn purge(
     metadata: &Metadata,
     actor: &str,
-    uri: &Uri,
+    PurgeCache { image: of, host, all, after }: PurgeCache,
 ) -> Result<PurgedDocument, AdminError> {
-    let PurgeQuery { image: of, host, all, after } = query(uri)?;
     let after = parse_cursor(after.as_deref())?;
-    match (of, host, all.unwrap_or(false)) {
+    match (of, host, all) {
         (Some(of), None, false) if after.is_none() => purge_image(metadata, actor, &image(&of)?).await,
         (None, Some(host), false) => purge_below(metadata, actor, &prefix(Some(&host))?, after).await,
         (None, None, true) => purge_below(metadata, actor, &prefix(None)?, after).await,

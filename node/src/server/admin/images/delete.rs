@@ -1,6 +1,6 @@
 //! `DELETE images`: reversibly deletes a tag, a manifest or a repository.
 
-use serde::Deserialize;
+use trow_api_admin::endpoints::images::DeleteImages;
 use trow_api_admin::types::images::ChangedDocument;
 use trow_api_admin::types::target::Target;
 use trow_api_policy::access::AccessRules;
@@ -15,20 +15,10 @@ use crate::reclaim::steps::Steps;
 use crate::server::admin::error::AdminError;
 use crate::server::admin::images::unknown;
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct DeleteQuery {
-    image: Target,
-    #[serde(default)]
-    force: bool,
-    #[serde(default)]
-    dry_run: bool,
-}
-
-pub(super) async fn delete(
+pub(in crate::server::admin) async fn delete(
     steps: &Steps,
     rules: &AccessRules,
-    DeleteQuery { image, force, dry_run }: DeleteQuery,
+    DeleteImages { image, force, dry_run }: DeleteImages,
 ) -> Result<ChangedDocument, AdminError> {
     let fixed = if force { TagPatterns::default() } else { rules.immutable_tags(&image.repo) };
     let (target, immutable) = (image.clone(), fixed.clone());

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use http::Method;
-use serde::Deserialize;
+use trow_api_admin::endpoints::storage::RunGc;
 use trow_api_admin::text::human_duration;
 use trow_api_admin::types::gc::{GcDocument, MemberFiles, Reclaimed, Untagged};
 use trow_api_oci::registry::cached_count::CachedCount;
@@ -17,14 +17,7 @@ use crate::server::admin::error::AdminError;
 /// The timeout for counting untagged manifests.
 const COUNT: Duration = Duration::from_secs(10);
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct RunQuery {
-    /// Makes deletions up to this log index permanent, regardless of their age.
-    give_up: Option<u64>,
-}
-
-pub(super) async fn status(
+pub(in crate::server::admin) async fn status(
     steps: &Steps,
     settings: Settings,
     untagged: &CachedCount<Untagged>,
@@ -48,13 +41,19 @@ pub(super) async fn status(
     })
 }
 
-pub(super) async fn files(steps: &Steps, ask: &AskMembers) -> Result<Vec<MemberFiles>, AdminError> {
+pub(in crate::server::admin) async fn files(
+    steps: &Steps,
+    ask: &AskMembers,
+) -> Result<Vec<MemberFiles>, AdminError> {
     // Members report as of this node's applied index, which must include every acknowledged collection.
     steps.read(|_| Ok(())).await?;
     Ok(ask(Method::GET).await?)
 }
 
-pub(super) async fn delete_unknown(steps: &Steps, ask: &AskMembers) -> Result<Vec<MemberFiles>, AdminError> {
+pub(in crate::server::admin) async fn delete_unknown(
+    steps: &Steps,
+    ask: &AskMembers,
+) -> Result<Vec<MemberFiles>, AdminError> {
     reject_while_held(steps).await?;
     Ok(ask(Method::POST).await?)
 }
@@ -76,11 +75,11 @@ async fn reject_while_held(steps: &Steps) -> Result<(), AdminError> {
     Ok(())
 }
 
-pub(super) async fn run(
+pub(in crate::server::admin) async fn run(
     steps: &Steps,
     settings: Settings,
     meter: &Meter,
-    query: RunQuery,
+    query: RunGc,
 ) -> Result<Reclaimed, AdminError> {
     if query.give_up.is_some() {
         reject_while_held(steps).await?;

@@ -2,26 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
+use trow_api_admin::endpoints::images::{GetTagHistory, RestoreTag};
 use trow_api_admin::types::images::PlaceDocument;
 use trow_api_admin::types::target::Target;
 use trow_api_policy::access::AccessRules;
 use trow_raft_state::{StateError, TagMove, View};
-use trow_raft_types::{Digest, Reference, RepoName, Tag};
+use trow_raft_types::{Reference, RepoName, Tag};
 
 use super::undelete::{Deleted, is_restorable};
 use crate::reclaim::steps::Steps;
 use crate::server::admin::blob::rfc3339;
 use crate::server::admin::error::AdminError;
 use crate::server::admin::images::unknown;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct TagQuery {
-    image: Target,
-    /// The manifest to restore the tag to. Defaults to its previous target.
-    to: Option<Digest>,
-}
 
 fn tag_of(image: &Target) -> Result<(RepoName, Tag), AdminError> {
     match &image.reference {
@@ -31,20 +23,23 @@ fn tag_of(image: &Target) -> Result<(RepoName, Tag), AdminError> {
 }
 
 /// Returns the tag's history, newest first.
-pub(super) async fn history(steps: &Steps, query: TagQuery) -> Result<Vec<PlaceDocument>, AdminError> {
+pub(in crate::server::admin) async fn history(
+    steps: &Steps,
+    query: GetTagHistory,
+) -> Result<Vec<PlaceDocument>, AdminError> {
     let (repo, tag) = tag_of(&query.image)?;
     let places = steps.read(move |view| places(view, &repo, &tag)).await?;
     if places.is_empty() { Err(unknown(&query.image)) } else { Ok(places) }
 }
 
 /// Rolls the tag back and returns the restored history entry.
-pub(super) async fn restore(
+pub(in crate::server::admin) async fn restore(
     steps: &Steps,
     rules: &AccessRules,
-    query: TagQuery,
+    query: RestoreTag,
 ) -> Result<PlaceDocument, AdminError> {
     let ((repo, tag), image, to) = (tag_of(&query.image)?, query.image.clone(), query.to);
-    let places = history(steps, query).await?;
+    let places = history(steps, GetTagHistory { image: query.image }).await?;
     let current = places.iter().find(|place| place.state == "current");
     let (seen, current) = (current.map_or(0, |place| place.log_id), current.map(|place| place.digest));
     let place = places.into_iter().find(|place| to.map_or(place.log_id != seen, |to| to == place.digest));

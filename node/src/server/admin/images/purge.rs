@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use serde::Deserialize;
+use trow_api_admin::endpoints::images::PurgeImages;
 use trow_api_admin::types::images::PurgeDocument;
 use trow_api_admin::types::target::Target;
 use trow_api_policy::access::AccessRules;
@@ -20,20 +20,6 @@ const PURGE_MAX: usize = 10_000;
 /// The maximum number of images sharing its blobs that an error lists.
 const NAMED: usize = 100;
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct PurgeQuery {
-    image: Target,
-    /// The only blob to purge. Defaults to all blobs of the image.
-    layer: Option<Digest>,
-    #[serde(default)]
-    with_shared: bool,
-    #[serde(default)]
-    force: bool,
-    #[serde(default)]
-    dry_run: bool,
-}
-
 /// The manifests and blobs to purge.
 #[derive(Default)]
 struct Purge {
@@ -41,10 +27,10 @@ struct Purge {
     blobs: BTreeSet<Digest>,
 }
 
-pub(super) async fn purge(
+pub(in crate::server::admin) async fn purge(
     steps: &Steps,
     rules: &Arc<AccessRules>,
-    query: PurgeQuery,
+    query: PurgeImages,
 ) -> Result<PurgeDocument, AdminError> {
     let (image, dry_run) = (query.image.clone(), query.dry_run);
     let rules = rules.clone();
@@ -65,7 +51,7 @@ pub(super) async fn purge(
 }
 
 /// Returns the members that have not completed every purge.
-pub(super) fn holders(view: &View) -> Result<Vec<String>, StateError> {
+pub(in crate::server::admin) fn holders(view: &View) -> Result<Vec<String>, StateError> {
     let mut names = Vec::new();
     for member in view.members()? {
         if !view.purged_on(member.id)?.is_empty() {
@@ -76,7 +62,7 @@ pub(super) fn holders(view: &View) -> Result<Vec<String>, StateError> {
     Ok(names)
 }
 
-fn plan(view: &View, rules: &AccessRules, query: &PurgeQuery) -> Result<Purge, AdminError> {
+fn plan(view: &View, rules: &AccessRules, query: &PurgeImages) -> Result<Purge, AdminError> {
     let (image, mut purge) = (&query.image, named(view, &query.image)?);
     // A blob whose manifest was never pushed belongs to no repository once its repository is deleted.
     if let Some(layer) = query.layer

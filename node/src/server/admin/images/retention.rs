@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use axum::body::Body;
-use axum::response::Response;
-use serde::Deserialize;
+use trow_api_admin::endpoints::images::ListImageUsers;
+use trow_api_admin::endpoints::policy::SetRetentionPolicy;
 use trow_api_admin::types::images::{
     DueDocument, LimitDocument, PlanDocument, RunningList, UserDocument, UsersDocument,
 };
@@ -23,29 +23,11 @@ use trow_raft_types::{Command, Outcome, Reference, Rejection, RepoName};
 use crate::reclaim::steps::Steps;
 use crate::reclaim::{Settings, running};
 use crate::server::admin::error::AdminError;
+use crate::server::admin::metadata::Committed;
 use crate::server::admin::metadata::{accepted, changed, read_or_stale};
 use crate::server::admin::request;
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct SetQuery {
-    revision: Option<u64>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct PlanQuery {
-    after: Option<RepoName>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct UsersQuery {
-    /// The image reference, with or without a registry host.
-    image: String,
-}
-
-pub(super) async fn get(metadata: &Metadata) -> Result<PolicyDocument, AdminError> {
+pub(in crate::server::admin) async fn get(metadata: &Metadata) -> Result<PolicyDocument, AdminError> {
     let (view, stale) = read_or_stale(metadata).await;
     let (revision, document) = view
         .retention()?
@@ -59,13 +41,13 @@ async fn read(body: Body) -> Result<(RetentionPolicy, String), AdminError> {
     Ok((RetentionPolicy::parse(&text).map_err(AdminError::Policy)?, text))
 }
 
-pub(super) async fn set(
+pub(in crate::server::admin) async fn set(
     metadata: &Metadata,
     actor: &str,
     settings: Settings,
-    query: SetQuery,
+    query: SetRetentionPolicy,
     body: Body,
-) -> Result<Response, AdminError> {
+) -> Result<Committed<PolicySetDocument>, AdminError> {
     let (rules, text) = read(body).await?;
     let applied = metadata
         .propose(actor, Command::SetRetention { base: query.revision, document: text.into() })
@@ -93,10 +75,10 @@ pub(super) async fn set(
 }
 
 /// Plans deletions under the policy in `body`, or under the current policy.
-pub(super) async fn plan(
+pub(in crate::server::admin) async fn plan(
     steps: &Steps,
     settings: Settings,
-    query: PlanQuery,
+    after: Option<RepoName>,
     body: Option<Body>,
 ) -> Result<PlanDocument, AdminError> {
     let rules = Arc::new(match body {
@@ -106,7 +88,7 @@ pub(super) async fn plan(
     let deletes = rules.deletion_enabled && settings.may_delete && !settings.interval.is_zero();
     let running = running_list(&steps.metadata.local(), settings)?;
     let mut plan = PlanDocument { running, deletes, due: Vec::new(), limits: Vec::new(), next: None };
-    for limit in if query.after.is_none() { rules.limits.clone() } else { Vec::new() } {
+    for limit in if after.is_none() { rules.limits.clone() } else { Vec::new() } {
         let (repos, size) = (limit.repos.to_strings(), limit.size);
         plan.limits.push(LimitDocument {
             repos,
@@ -115,9 +97,7 @@ pub(super) async fn plan(
         });
     }
     let clock = Clock { now: SystemTime::now(), grace: settings.grace };
-    for repo in
-        steps.read(move |view| view.repos(query.after.as_ref().map(RepoName::as_str), usize::MAX)).await?
-    {
+    for repo in steps.read(move |view| view.repos(after.as_ref().map(RepoName::as_str), usize::MAX)).await? {
         let (rules, name) = (rules.clone(), repo.clone());
         let due = steps.read(move |view| retention::plan::plan(view, &rules, &name, clock)).await?.due;
         plan.due.extend(due.into_iter().map(|due| DueDocument {
@@ -132,10 +112,10 @@ pub(super) async fn plan(
     Ok(plan)
 }
 
-pub(super) async fn users(
+pub(in crate::server::admin) async fn users(
     steps: &Steps,
     settings: Settings,
-    query: UsersQuery,
+    query: ListImageUsers,
 ) -> Result<UsersDocument, AdminError> {
     let as_a_pod_names_it = query.image.parse::<ImageName>().ok().map(|name| Target {
         reference: name.digest.map(Reference::Digest).or(name.tag.map(Reference::Tag)),

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Deserialize;
+use trow_api_admin::endpoints::images::UndeleteImages;
 use trow_api_admin::types::images::ChangedDocument;
 use trow_api_admin::types::target::Target;
 use trow_api_spec::image::attachment::Subject;
@@ -15,14 +15,6 @@ use trow_raft_types::{Command, Digest, Reference, RepoName, Tag};
 
 use crate::reclaim::steps::Steps;
 use crate::server::admin::error::AdminError;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct UndeleteQuery {
-    image: Target,
-    #[serde(default)]
-    dry_run: bool,
-}
 
 /// The manifests and tags to restore.
 #[derive(Default)]
@@ -44,9 +36,9 @@ pub(super) struct Deleted {
     attachments: BTreeMap<Subject, Vec<(Option<Tag>, Digest)>>,
 }
 
-pub(super) async fn undelete(
+pub(in crate::server::admin) async fn undelete(
     steps: &Steps,
-    UndeleteQuery { image, dry_run }: UndeleteQuery,
+    UndeleteImages { image, dry_run }: UndeleteImages,
 ) -> Result<ChangedDocument, AdminError> {
     let target = image.clone();
     let all = steps.read(move |view| Deleted::read(view, &target.repo)?.named(view, &target)).await?;

@@ -1,0 +1,13 @@
+//! Every endpoint of the admin API, with its parameters, permission and body types.
+//!
+//! To add one, declare it here, and give it a handler in the server's `admin::routes`. Then run `cargo xtask generate`.
+
+pub mod access;
+pub mod audit;
+pub mod backup;
+pub mod browse;
+pub mod cache;
+pub mod cluster;
+pub mod images;
+pub mod policy;
+pub mod storage;

@@ -1,0 +1,71 @@
+//! The access policy, sessions and robot accounts.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::endpoint::{Access, Empty, Json, Yaml, endpoint};
+use crate::types::access::{
+    AccessAnswer, AccessQuestion, LogIdDocument, RobotRequest, RobotSecretDocument, RobotsDocument,
+};
+use crate::types::policy::{PolicyDocument, PolicySetDocument};
+
+/// Returns the access policy.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct GetAccessPolicy {}
+endpoint!(GetAccessPolicy: GET "access", Access::VIEW, Empty => Json<PolicyDocument>);
+
+/// Sets the access policy.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetAccessPolicy {
+    /// Fail with 409 unless this is the current revision. 0 means that no policy is set.
+    pub revision: Option<u64>,
+    /// Set the policy even if it locks out all administrators. Requires the admin token.
+    #[serde(default)]
+    pub force: bool,
+}
+endpoint!(SetAccessPolicy: PUT "access", Access::ADMIN, Yaml => Json<PolicySetDocument>);
+
+/// Explains a caller's permissions on a repository.
+///
+/// Send either `who` or `token`.
+/// With neither, the response lists everyone who has access.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct ExplainAccess {}
+endpoint!(ExplainAccess: POST "access/explain", Access::VIEW, Json<AccessQuestion> => Json<AccessAnswer>);
+
+/// Revokes all tokens and sessions.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct RevokeSessions {}
+endpoint!(RevokeSessions: POST "access/log-out", Access::ADMIN, Empty => Json<LogIdDocument>);
+
+/// Lists robot accounts.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct ListRobots {}
+endpoint!(ListRobots: GET "robots", Access::ADMIN, Empty => Json<RobotsDocument>);
+
+/// Creates a robot account.
+///
+/// The field `expires` is required.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct CreateRobot {
+    /// The name of the account, with or without the `robot+` prefix.
+    pub name: String,
+}
+endpoint!(CreateRobot: PUT "robots/{name}", Access::ADMIN, Json<RobotRequest> => Json<RobotSecretDocument>);
+
+/// Rotates a robot account's secret.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct RotateRobotSecret {
+    /// The name of the account, with or without the `robot+` prefix.
+    pub name: String,
+}
+endpoint!(RotateRobotSecret: POST "robots/{name}/secret", Access::ADMIN, Json<RobotRequest> => Json<RobotSecretDocument>);
+
+/// Deletes a robot account.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct DeleteRobot {
+    /// The name of the account, with or without the `robot+` prefix.
+    pub name: String,
+}
+endpoint!(DeleteRobot: DELETE "robots/{name}", Access::ADMIN, Empty => Json<LogIdDocument>);

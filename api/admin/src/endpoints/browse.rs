@@ -1,0 +1,112 @@
+//! Lists of repositories and images.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use trow_api_policy::access::{ClusterPermission, Permissions, Verb};
+use trow_raft_types::RepoName;
+
+use crate::endpoint::{Access, Empty, Json, endpoint};
+use crate::types::browse::{DetailDocument, ImagesDocument, PullersDocument, ReposDocument, SearchDocument};
+use crate::types::target::Target;
+
+/// Lists repositories with statistics.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ListRepositories {
+    /// A repository name. `*` matches any text.
+    #[serde(rename = "match")]
+    pub pattern: Option<String>,
+    /// The sort order. The default is `pushed`.
+    pub order: Option<RepositoryOrder>,
+    /// The page size. The default is 50, and the maximum is 500.
+    pub n: Option<usize>,
+    /// The `next` value of the previous page.
+    pub after: Option<String>,
+}
+endpoint!(ListRepositories: GET "repos", Access::PerRepository, Empty => Json<ReposDocument>);
+
+/// Lists the images of a repository with their tags.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ListImages {
+    /// The repository.
+    pub repo: Target,
+    /// A tag. `*` matches any text.
+    pub tag: Option<String>,
+    /// The page size. The default is 50, and the maximum is 500.
+    pub n: Option<usize>,
+    /// The sort order. The default is `newest`.
+    pub order: Option<ImageOrder>,
+    /// List unreferenced manifests instead. Requires push or delete permission.
+    #[serde(default)]
+    pub untagged: bool,
+    /// The `next` value of the previous page.
+    pub after: Option<String>,
+}
+endpoint!(ListImages: GET "images", Access::PerRepository, Empty => Json<ImagesDocument>);
+
+/// Returns the details of an image.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GetImage {
+    /// `REPO:TAG` or `REPO@DIGEST`, without the registry host.
+    pub name: Target,
+}
+endpoint!(GetImage: GET "image", Access::PerRepository, Empty => Json<DetailDocument>);
+
+/// Lists the clients that pulled an image.
+///
+/// The field `by_tag` excludes Docker and containerd, which resolve the tag and then pull by digest.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GetImagePulls {
+    /// `REPO:TAG` or `REPO@DIGEST`, without the registry host.
+    pub name: Target,
+}
+endpoint!(GetImagePulls: GET "image/pulls", Access::AUDIT, Empty => Json<PullersDocument>);
+
+/// Returns up to 50 each of matching repositories, tags and digests.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Search {
+    /// Part of a repository name or tag, or a digest.
+    pub q: String,
+}
+endpoint!(Search: GET "search", Access::PerRepository, Empty => Json<SearchDocument>);
+
+/// The order of a list of repositories.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+pub enum RepositoryOrder {
+    /// Most recently pushed first.
+    #[default]
+    Pushed,
+    /// By name.
+    Name,
+    /// Largest first.
+    Size,
+    /// Most tags first.
+    Tags,
+    /// Most pulls first.
+    Pulls,
+}
+
+/// The order of a list of images.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+pub enum ImageOrder {
+    /// Most recently pushed first.
+    #[default]
+    Newest,
+    /// By tag.
+    Name,
+}
+
+/// Returns whether the caller may see the digests of untagged images. `/v2` does not list them, so removing
+/// a tag hides an accidental push from pull-only users.
+pub fn sees_untagged(rights: &Permissions, repo: &RepoName) -> bool {
+    let may_change = [Verb::Create, Verb::Delete].into_iter().any(|verb| rights.may(verb, repo));
+    may_change || rights.decide_cluster(ClusterPermission::View).is_some()
+}

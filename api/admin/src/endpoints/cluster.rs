@@ -1,0 +1,94 @@
+//! Cluster status, membership and upgrades.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::endpoint::{Access, Empty, Json, endpoint};
+use crate::types::cluster::PlacementDocument;
+use crate::types::status::{
+    BlobDocument, HealthDocument, MemberChange, StatusDocument, UpgradeDocument, WebhookCaDocument,
+};
+
+/// Returns the cluster status.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct GetStatus {
+    /// Accept a cached response that is up to 2 seconds old.
+    #[serde(default)]
+    pub shared: bool,
+}
+endpoint!(GetStatus: GET "status", Access::VIEW, Empty => Json<StatusDocument>);
+
+/// Returns the partitions that each node stores.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct GetPartitions {}
+endpoint!(GetPartitions: GET "partitions", Access::VIEW, Empty => Json<PlacementDocument>);
+
+/// Reports whether the cluster is healthy or settled, or why not.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct CheckHealth {
+    /// The condition to check.
+    #[serde(rename = "for")]
+    pub condition: HealthCondition,
+    /// Ignore pushes after this log index. When polling, pass the `since` value of the first response.
+    pub since: Option<u64>,
+}
+endpoint!(CheckHealth: GET "health", Access::VIEW, Empty => Json<HealthDocument>);
+
+/// Drains a member.
+///
+/// The member leaves the cluster once its replicas have moved to other nodes.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct DrainMember {
+    /// The name or ID of the member.
+    pub node: String,
+}
+endpoint!(DrainMember: POST "members/{node}/drain", Access::ADMIN, Empty => Json<MemberChange>);
+
+/// Removes a member without moving its replicas first.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct RemoveMember {
+    /// The name or ID of the member.
+    pub node: String,
+}
+endpoint!(RemoveMember: DELETE "members/{node}", Access::ADMIN, Empty => Json<MemberChange>);
+
+/// Locates the replicas of a blob.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct LocateBlob {
+    /// The digest of the blob.
+    pub digest: String,
+}
+endpoint!(LocateBlob: GET "blobs/{digest}", Access::VIEW, Empty => Json<BlobDocument>);
+
+/// Raises the feature level immediately.
+///
+/// A 409 response lists the members that must be upgraded first.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct FinishUpgrade {}
+endpoint!(FinishUpgrade: POST "upgrade/finish", Access::ADMIN, Empty => Json<UpgradeDocument>);
+
+/// Returns the admission webhook's CA.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct GetWebhookCa {}
+endpoint!(GetWebhookCa: GET "webhook/ca", Access::VIEW, Empty => Json<WebhookCaDocument>);
+
+/// Replaces the admission webhook's CA.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct ReplaceWebhookCa {}
+endpoint!(ReplaceWebhookCa: POST "webhook/ca", Access::ADMIN, Empty => Json<WebhookCaDocument>);
+
+/// Returns the OpenAPI document of this API.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct GetOpenApi {}
+endpoint!(GetOpenApi: GET "openapi.json", Access::Authenticated, Empty => Json<serde_json::Value>);
+
+/// A condition of the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+pub enum HealthCondition {
+    /// The cluster has a quorum, and every node is up and caught up.
+    Healthy,
+    /// The cluster is healthy, and all blobs are replicated and rebalanced.
+    Settled,
+}

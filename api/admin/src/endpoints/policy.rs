@@ -1,0 +1,66 @@
+//! The image policy and the retention policy.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use trow_raft_types::RepoName;
+
+use crate::endpoint::{Access, Empty, Json, Yaml, endpoint};
+use crate::types::images::PlanDocument;
+use crate::types::policy::{ExplainDocument, ExplainRequest, PolicyDocument, PolicySetDocument};
+
+/// Returns the image policy.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct GetImagePolicy {}
+endpoint!(GetImagePolicy: GET "policy", Access::VIEW, Empty => Json<PolicyDocument>);
+
+/// Sets the image policy.
+///
+/// Fails with 409 if an `ImagePolicy` resource manages the policy.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetImagePolicy {
+    /// Fail with 409 unless this is the current revision. 0 means that no policy is set.
+    pub revision: Option<u64>,
+}
+endpoint!(SetImagePolicy: PUT "policy", Access::ADMIN, Yaml => Json<PolicySetDocument>);
+
+/// Evaluates images against the image policy.
+///
+/// A request can have up to 1,000 images, or 64 without the `view` permission.
+/// The fields `document` and `seen` require `view`.
+/// All lookups share a 10-second timeout.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct ExplainImages {}
+endpoint!(ExplainImages: POST "policy/explain", Access::Authenticated, Json<ExplainRequest> => Json<ExplainDocument>);
+
+/// Returns the retention policy.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct GetRetentionPolicy {}
+endpoint!(GetRetentionPolicy: GET "retention", Access::VIEW, Empty => Json<PolicyDocument>);
+
+/// Sets the retention policy.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetRetentionPolicy {
+    /// Fail with 409 unless this is the current revision. 0 means that no policy is set.
+    pub revision: Option<u64>,
+}
+endpoint!(SetRetentionPolicy: PUT "retention", Access::ADMIN, Yaml => Json<PolicySetDocument>);
+
+/// Returns a page of the images that the retention policy would delete.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GetRetentionPlan {
+    /// The `next` value of the previous page.
+    pub after: Option<RepoName>,
+}
+endpoint!(GetRetentionPlan: GET "retention/plan", Access::VIEW, Empty => Json<PlanDocument>);
+
+/// Returns a page of the images that the policy in the request would delete.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PreviewRetentionPlan {
+    /// The `next` value of the previous page.
+    pub after: Option<RepoName>,
+}
+endpoint!(PreviewRetentionPlan: POST "retention/plan", Access::VIEW, Yaml => Json<PlanDocument>);

@@ -1,0 +1,69 @@
+//! Disk usage, garbage collection and scrubs.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::endpoint::{Access, Empty, Json, endpoint};
+use crate::types::gc::{GcDocument, MemberFiles, Reclaimed, Untagged};
+use crate::types::recovery::LostDocument;
+use crate::types::scrub::ScrubDocument;
+use crate::types::usage::UsageDocument;
+
+/// Returns disk usage.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct GetUsage {}
+endpoint!(GetUsage: GET "usage", Access::VIEW, Empty => Json<UsageDocument>);
+
+/// Recalculates the repository sizes, and returns disk usage.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct RecountUsage {}
+endpoint!(RecountUsage: POST "usage", Access::ADMIN, Empty => Json<UsageDocument>);
+
+/// Reports on garbage collection.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct GetGcStatus {}
+endpoint!(GetGcStatus: GET "gc", Access::VIEW, Empty => Json<GcDocument>);
+
+/// Reports on untagged manifests.
+///
+/// The response is `null` while they are being counted.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct CountUntagged {}
+endpoint!(CountUntagged: GET "gc/untagged", Access::VIEW, Empty => Json<Option<Untagged>>);
+
+/// Runs garbage collection.
+///
+/// Repeat the request until the response reports `done`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RunGc {
+    /// Skip the grace period for deletions up to this log index, like `trow gc run --now`. Use the `log_id` from `GET
+    /// gc`.
+    pub give_up: Option<u64>,
+}
+endpoint!(RunGc: POST "gc/run", Access::ADMIN, Empty => Json<Reclaimed>);
+
+/// Reports each member's pending, unknown and quarantined files.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct ListGcFiles {}
+endpoint!(ListGcFiles: GET "gc/files", Access::VIEW, Empty => Json<Vec<MemberFiles>>);
+
+/// Deletes unknown files and abandoned uploads for up to 5 seconds.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct DeleteUnknownFiles {}
+endpoint!(DeleteUnknownFiles: POST "gc/delete-unknown", Access::ADMIN, Empty => Json<Vec<MemberFiles>>);
+
+/// Returns the progress of each member's scrub.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct GetScrub {}
+endpoint!(GetScrub: GET "scrub", Access::VIEW, Empty => Json<ScrubDocument>);
+
+/// Starts a scrub on all members.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct StartScrub {}
+endpoint!(StartScrub: POST "scrub", Access::ADMIN, Empty => Json<ScrubDocument>);
+
+/// Lists lost blobs and all affected images.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct ListLostBlobs {}
+endpoint!(ListLostBlobs: GET "lost", Access::VIEW, Empty => Json<LostDocument>);

@@ -1,0 +1,177 @@
+//! Builds the admin API's axum router from endpoint declarations.
+//!
+//! [`Routes::add`] is the only way to add a route, and it authorizes every request with the endpoint's own
+//! [`Endpoint::ACCESS`]. An unknown path or method is authorized first too, so an anonymous caller always gets 401.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{self, FromRequestParts as _, Path, State};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{MethodFilter, MethodRouter, any};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use http::header::{CACHE_CONTROL, CONTENT_TYPE, WARNING};
+use http::request::Parts;
+use http::{HeaderValue, Method};
+use serde::Serialize;
+use trow_api_admin::endpoint::{Access, BASE_PATH, Binary, Either, Endpoint, Json, JsonLines};
+use trow_api_admin::openapi::{self, Describe};
+use trow_api_oci::Auth;
+use trow_api_oci::auth::{Client, robot};
+use trow_api_policy::access::{ClusterPermission, Permissions};
+
+use super::Admin;
+use super::error::AdminError;
+use super::metadata::Committed;
+use super::request::Request;
+
+/// A set of endpoints with their handlers.
+#[derive(Default)]
+pub(super) struct Routes {
+    paths: BTreeMap<&'static str, MethodRouter<Arc<Admin>>>,
+    descriptions: Vec<(&'static str, Describe)>,
+    tag: &'static str,
+}
+
+impl Routes {
+    /// Sets the OpenAPI tag of the routes that are added next.
+    pub(super) fn tag(&mut self, tag: &'static str) {
+        self.tag = tag;
+    }
+
+    /// Adds the endpoint that `handler` takes a request for.
+    pub(super) fn add<E, F, R, Err>(
+        &mut self,
+        handler: impl Fn(Request<E>) -> F + Copy + Send + Sync + 'static,
+    ) where
+        E: Endpoint + 'static,
+        F: Future<Output = Result<R, Err>> + Send + 'static,
+        R: Reply<E::Response>,
+        Err: IntoResponse,
+    {
+        let run = move |admin, permissions, head, path, body| {
+            let response = handler(Request::new(admin, permissions, head, path, body));
+            response.map(|result| result.map_or_else(Err::into_response, R::into_reply)).boxed()
+        };
+        self.add_route(E::METHOD, E::PATH, E::ACCESS, Arc::new(run));
+        self.descriptions.push((self.tag, openapi::describe::<E>));
+    }
+
+    // Not generic, so that axum's machinery is compiled once and not for each endpoint.
+    fn add_route(&mut self, method: Method, path: &'static str, access: Access, handler: Handler) {
+        let method = MethodFilter::try_from(method).expect("endpoints use standard methods");
+        let route = self.paths.remove(path).unwrap_or_default();
+        let serve = move |State(admin), request| serve(admin, access, request, handler.clone());
+        self.paths.insert(path, route.on(method, serve));
+    }
+
+    /// Returns the OpenAPI document of these routes.
+    pub(super) fn openapi(&self) -> serde_json::Value {
+        serde_json::to_value(openapi::document(&self.descriptions)).expect("an OpenAPI document is JSON")
+    }
+
+    /// Returns the router for everything below [`BASE_PATH`].
+    pub(super) fn into_router(self, admin: Admin) -> Router {
+        let mut router = Router::new();
+        for (path, route) in self.paths {
+            let route = route.fallback(|admin, request| reject(admin, request, || AdminError::Method));
+            router = router.route(&format!("{BASE_PATH}{path}"), route);
+        }
+        for path in [BASE_PATH.trim_end_matches('/'), BASE_PATH, &format!("{BASE_PATH}{{*path}}")] {
+            router =
+                router.route(path, any(|admin, request| reject(admin, request, || AdminError::NoSuchPath)));
+        }
+        router.with_state(Arc::new(admin))
+    }
+}
+
+type PathParameters = Vec<(String, String)>;
+type Handler = Arc<
+    dyn Fn(Arc<Admin>, Permissions, Parts, PathParameters, Body) -> BoxFuture<'static, Response>
+        + Send
+        + Sync,
+>;
+
+/// Authorizes a request and runs its handler.
+async fn serve(admin: Arc<Admin>, access: Access, request: extract::Request, handler: Handler) -> Response {
+    let (mut head, body) = request.into_parts();
+    let client = admin.auth.client(&head);
+    let permissions = match authorize(&admin.auth, access, &head, &client).await {
+        Ok(permissions) => permissions,
+        Err(denied) => return denied.into_response(),
+    };
+    let (origin, warning) = (admin.auth.origin(&client), robot::warning(permissions.caller()));
+    let mut response = match Path::<PathParameters>::from_request_parts(&mut head, &()).await {
+        Ok(Path(path)) => origin.scope(handler(admin, permissions, head, path, body)).await,
+        Err(_) => AdminError::NoSuchPath.into_response(),
+    };
+    response.headers_mut().extend(warning.map(|warning| (WARNING, warning)));
+    response
+}
+
+async fn authorize(
+    auth: &Auth,
+    access: Access,
+    head: &Parts,
+    client: &Client,
+) -> Result<Permissions, trow_api_spec::Error> {
+    match access {
+        Access::Cluster(permission) => auth.require(permission, head, client).await,
+        Access::PerRepository => auth.identify(head, client).await,
+        Access::Authenticated => match auth.identify(head, client).await? {
+            permissions if permissions.is_authenticated() => Ok(permissions),
+            _ => auth.require(ClusterPermission::View, head, client).await,
+        },
+    }
+}
+
+/// Responds to a request that matches no endpoint.
+async fn reject(
+    State(admin): State<Arc<Admin>>,
+    request: extract::Request,
+    error: fn() -> AdminError,
+) -> Response {
+    let access = if request.method() == Method::GET { Access::VIEW } else { Access::ADMIN };
+    let handler = move |_, _, _, _, _| std::future::ready(error().into_response()).boxed();
+    serve(admin, access, request, Arc::new(handler)).await
+}
+
+/// A handler's result that matches the response format `F` of its endpoint.
+pub(super) trait Reply<F> {
+    fn into_reply(self) -> Response;
+}
+
+impl<T: Serialize> Reply<Json<T>> for T {
+    fn into_reply(self) -> Response {
+        axum::Json(self).into_response()
+    }
+}
+
+impl<T: Serialize> Reply<Json<T>> for Committed<T> {
+    fn into_reply(self) -> Response {
+        // Some of these responses contain a robot account's secret.
+        let no_store = [(CACHE_CONTROL, "no-store")];
+        ([("trow-log-id", HeaderValue::from(self.index))], no_store, axum::Json(self.body)).into_response()
+    }
+}
+
+impl Reply<Binary> for Body {
+    fn into_reply(self) -> Response {
+        ([(CONTENT_TYPE, "application/octet-stream")], self).into_response()
+    }
+}
+
+impl<T> Reply<JsonLines<T>> for Body {
+    fn into_reply(self) -> Response {
+        ([(CONTENT_TYPE, "application/x-ndjson")], self).into_response()
+    }
+}
+
+impl<A, B> Reply<Either<A, B>> for Response {
+    fn into_reply(self) -> Response {
+        self
+    }
+}
