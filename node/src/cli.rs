@@ -1,56 +1,27 @@
-//! The CLI: its subcommands and global flags.
+//! The command line: the global flags, and the commands that work on this machine's files and processes.
 //!
-//! Every command that prints a table can also print JSON.
+//! The commands that call a server are in `trow_cli`.
 
-mod access;
-mod audit;
-mod backup;
-mod bench;
-mod blob;
-mod cache;
-mod client;
-mod cluster;
-mod common;
 #[cfg(test)]
 mod compatibility;
-mod connect_error;
-mod credential_provider;
-mod delete;
 mod dev;
 mod discard;
-mod document;
-mod export;
-mod failure;
-mod gc;
-mod import;
-mod lost;
-mod new_cluster;
 mod node_config;
-mod output;
-mod policy;
-mod recover;
+mod node_files;
 #[cfg(test)]
 mod reference;
-mod restore;
-mod retention;
-mod robot;
 mod salvage;
-mod scrub;
 mod serve;
-mod spinner;
-mod status;
-mod table;
-mod tag;
-mod transfer;
-mod warm;
-mod webhook;
 
 use std::process::ExitCode;
 
 use clap::{Arg, Command, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 
-use failure::Failure;
-pub use output::note;
+use trow_cli::failure::Failure;
+use trow_cli::output::{self, note};
+use trow_server::logging;
+
+use node_files::NodeFiles;
 pub use serve::Collector;
 
 /// A highly available OCI image registry for Kubernetes.
@@ -92,78 +63,29 @@ pub enum LogFormat {
     Json,
 }
 
+impl From<LogFormat> for logging::Format {
+    fn from(format: LogFormat) -> logging::Format {
+        match format {
+            LogFormat::Text => logging::Format::Text,
+            LogFormat::Json => logging::Format::Json,
+        }
+    }
+}
+
 #[derive(Debug, Subcommand)]
 enum Action {
     /// Run a registry node (by default, a standalone registry that stores its data in ./data)
     Serve(Box<serve::Serve>),
     /// Run a local multi-node cluster for development and evaluation
     Dev(dev::Dev),
-    /// Create cluster credentials, show cluster status and manage nodes
-    #[command(subcommand)]
-    Cluster(cluster::Cluster),
-    /// Locate the replicas of a blob
-    #[command(subcommand)]
-    Blob(blob::Blob),
-    /// List images with lost blobs and repair them from a backup
-    #[command(subcommand)]
-    Lost(lost::Lost),
-    /// Verify the data on all nodes and repair corruption
-    Scrub(scrub::Scrub),
-    /// Prefetch images into the pull-through cache
-    Warm(warm::Warm),
-    /// List, pin and purge images in the pull-through cache
-    #[command(subcommand)]
-    Cache(cache::Cache),
-    /// Delete a tag, manifest or repository (reversible unless --purge is used)
-    Delete(delete::Delete),
-    /// Restore a deleted tag, manifest or repository within gc.grace
-    Undelete(delete::Undelete),
-    /// Show the history of a tag or roll it back
-    #[command(subcommand)]
-    Tag(tag::Tag),
-    /// Inspect and run garbage collection
-    #[command(subcommand)]
-    Gc(gc::Gc),
-    /// Manage the retention policy and quotas
-    #[command(subcommand)]
-    Retention(retention::Retention),
-    /// List the Kubernetes workloads that use an image
-    WhoUses(retention::WhoUses),
-    /// Export images and their signatures to an OCI image layout
-    Export(export::Export),
-    /// Verify and import images from an OCI image layout
-    Import(import::Import),
-    /// Back up a running cluster to a directory
-    Backup(backup::Backup),
-    /// Restore a backup into a new cluster
-    Restore(restore::Restore),
-    /// Recover from the permanent loss of a majority of nodes
-    Recover(recover::Recover),
+    #[command(flatten)]
+    Client(Box<trow_cli::Command>),
     /// Extract unrecovered images from a node's disk, for `trow import`
     Salvage(salvage::Salvage),
     /// Delete a node's previous metadata (raft.before) or the output of `trow salvage`
     Discard(discard::Discard),
-    /// Manage and test the access policy, or log in with an OIDC token
-    #[command(subcommand)]
-    Access(access::Access),
-    /// Manage robot accounts
-    #[command(subcommand)]
-    Robot(robot::Robot),
-    /// Query the audit log
-    Audit(audit::Audit),
-    /// Manage and test the image policy that the admission webhook enforces
-    #[command(subcommand)]
-    Policy(policy::Policy),
-    /// Manage the CA of the admission webhook
-    #[command(subcommand)]
-    Webhook(webhook::Webhook),
     /// Configure containerd, CRI-O or Docker to use Trow as a registry mirror
     NodeConfig(node_config::NodeConfig),
-    /// Run as a kubelet credential provider that authenticates with service account tokens
-    CredentialProvider(credential_provider::CredentialProvider),
-    /// Benchmark a registry or compare several
-    #[command(subcommand)]
-    Bench(bench::Bench),
     /// Generate a shell completion script
     Completions {
         /// Target shell
@@ -221,33 +143,10 @@ impl Cli {
         let done = match self.command {
             Action::Serve(serve) => serve.run(),
             Action::Dev(dev) => dev.run(&logging),
-            Action::Cluster(cluster) => cluster.run(),
-            Action::Blob(blob) => blob.run(),
-            Action::Lost(lost) => lost.run(),
-            Action::Scrub(scrub) => scrub.run(),
-            Action::Warm(warm) => warm.run(),
-            Action::Cache(cache) => cache.run(),
-            Action::Delete(delete) => delete.run(),
-            Action::Undelete(undelete) => undelete.run(),
-            Action::Tag(tag) => tag.run(),
-            Action::Gc(gc) => gc.run(),
-            Action::Retention(retention) => retention.run(),
-            Action::WhoUses(who) => who.run(),
-            Action::Export(export) => export.run(),
-            Action::Import(import) => import.run(),
-            Action::Backup(backup) => backup.run(),
-            Action::Restore(restore) => restore.run(),
-            Action::Recover(recover) => recover.run(),
+            Action::Client(command) => command.run(&NodeFiles),
             Action::Salvage(salvage) => salvage.run(),
             Action::Discard(discard) => discard.run(),
-            Action::Access(access) => access.run(),
-            Action::Robot(robot) => robot.run(),
-            Action::Audit(audit) => audit.run(),
-            Action::Policy(policy) => policy.run(),
-            Action::Webhook(webhook) => webhook.run(),
             Action::NodeConfig(config) => config.run(),
-            Action::CredentialProvider(provider) => provider.run(),
-            Action::Bench(bench) => bench.run(),
             Action::Completions { shell } => {
                 let mut script = Vec::new();
                 clap_complete::generate(shell, &mut Cli::command(), "trow", &mut script);

@@ -1,41 +1,17 @@
-//! The program `trow`: a node of a registry cluster, and the commands to manage the cluster.
+//! The `trow` binary: it parses the command line, and runs a node or a client command.
 //!
-//! It is a library only so that fuzz targets can reach its parsers. A panic in any task ends the process, because a node must
-//! not go on without one of its parts. The exit codes are 0 for done, 1 for failed, 2 for wrong usage or configuration, 3
-//! for no server or no quorum, and 4 for an incomplete backup or restore.
+//! A panic in any task ends the process, because a node must not continue without one of its parts. This is a library
+//! so that the generator of the CLI reference can reach the command line.
 
 // `println!` and `eprintln!` panic when nobody reads the output any more.
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
-mod audit;
-mod backup;
-mod blobs;
 mod cli;
-mod cluster;
-mod config;
-mod console;
-mod events;
-mod failpoint;
-mod image_layout;
-mod issuers;
-mod kubernetes;
-mod logging;
-mod observed;
-mod problems;
-mod proxy;
-mod reclaim;
-mod recovery;
-mod run;
-mod scrub;
-mod server;
-mod tls;
-mod traces;
-mod watch;
-
-#[cfg(any(test, feature = "fuzzing"))]
-pub mod fuzzing;
+mod salvage;
 
 use std::process::ExitCode;
+
+use trow_server::{logging, traces};
 
 use cli::{Cli, Collector};
 
@@ -45,8 +21,8 @@ pub fn main() -> ExitCode {
     let was_installed = rustls::crypto::ring::default_provider().install_default().is_err();
     let traces = cli.collector().map(|collector| traces::configure(collector.endpoint())).transpose();
     let traces = traces.map_err(|why| Collector::invalid(&why)).map(Option::unwrap_or_default);
-    if let Err(why) = traces.and_then(|traces| logging::start(&cli.log, cli.log_format, traces)) {
-        cli::note(&why);
+    if let Err(why) = traces.and_then(|traces| logging::start(&cli.log, cli.log_format.into(), traces)) {
+        trow_cli::output::note(&why);
         return ExitCode::from(2);
     }
     end_on_panic();

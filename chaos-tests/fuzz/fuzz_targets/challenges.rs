@@ -1,6 +1,6 @@
-//! See `trow::fuzzing::challenges`.
+//! See `trow_cache::fuzzing::challenges`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    trow::fuzzing::challenges(bytes);
+    trow_cache::fuzzing::challenges(bytes);
 });

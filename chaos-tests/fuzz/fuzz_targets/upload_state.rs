@@ -1,6 +1,6 @@
-//! See `trow::fuzzing::upload_state`.
+//! See `trow_blobs::fuzzing::upload_state`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    trow::fuzzing::upload_state(bytes);
+    trow_blobs::fuzzing::upload_state(bytes);
 });

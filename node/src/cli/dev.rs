@@ -12,11 +12,11 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use indicatif::ProgressBar;
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use trow_cli::failure::Failure;
+use trow_cli::output::{Output, note, print_json, print_line};
+use trow_cli::table::Table;
 
-use super::failure::Failure;
-use super::output::{Output, note, print_json, print_line};
 use super::serve::Collector;
-use super::table::Table;
 use plan::{Plan, PlannedNode};
 use process::Process;
 
@@ -51,7 +51,7 @@ impl Dev {
     /// Runs the nodes until SIGINT or SIGTERM, each with the flags `logging`.
     pub(super) fn run(self, logging: &[String]) -> Result<(), Failure> {
         if let Some(endpoint) = self.collector.endpoint().filter(|endpoint| !endpoint.is_empty()) {
-            crate::traces::parse_endpoint(endpoint)
+            trow_server::traces::parse_endpoint(endpoint)
                 .map_err(|why| Failure::Usage(Collector::invalid(&why)))?;
         }
         let common_flags: Vec<String> = logging.iter().cloned().chain(self.collector.arguments()).collect();

@@ -4,11 +4,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use trow_cli::failure::Failure;
+use trow_cli::output::print_line;
+use trow_cluster::previous;
 
-use super::failure::Failure;
-use super::output::print_line;
-use crate::cluster::previous;
-use crate::recovery::salvage;
+use crate::salvage;
 
 const EXAMPLES: &str = "\
 Examples:

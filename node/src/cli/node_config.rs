@@ -17,11 +17,11 @@ use base64::Engine as _;
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 use trow_api_spec::Host;
+use trow_cli::client::block_on;
+use trow_cli::failure::Failure;
+use trow_cli::output::{Output, note, print, print_json, print_line};
+use trow_kubernetes::{DaemonSet, OwnDaemonSet};
 
-use super::client::block_on;
-use super::failure::Failure;
-use super::output::{Output, note, print, print_json, print_line};
-use crate::kubernetes::{DaemonSet, OwnDaemonSet};
 use arguments::{Mirror, Upstream};
 use config_file::{ConfigFile, Settings};
 use follow::Follow;

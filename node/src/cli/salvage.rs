@@ -5,14 +5,14 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use clap::Args;
 use trow_api_admin::text::counted;
+use trow_cli::client::block_on;
+use trow_cli::failure::Failure;
+use trow_cli::image_layout::{Layout, LayoutWriter};
+use trow_cli::output::{Output, note, print_json, print_line};
+use trow_cluster::previous::{Comparison, Summary};
 use trow_raft_consensus::metadata::SavedMetadata;
 
-use super::client::block_on;
-use super::failure::Failure;
-use super::output::{Output, note, print_json, print_line};
-use crate::cluster::previous::{Comparison, Summary};
-use crate::image_layout::{Layout, LayoutWriter};
-use crate::recovery::salvage::{self, Salvaged};
+use crate::salvage::{self, Salvaged};
 
 const EXAMPLES: &str = "\
 Examples:

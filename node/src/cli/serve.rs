@@ -3,10 +3,9 @@
 use std::path::PathBuf;
 
 use clap::Args;
-
-use super::failure::Failure;
-use super::output::print_line;
-use crate::config::{Config, FlagValue, Sources};
+use trow_cli::failure::Failure;
+use trow_cli::output::print_line;
+use trow_server::config::{Config, FlagValue, Sources};
 
 const MANUAL: &str = "\
 Configuration: flags override environment variables, which override the configuration file. For example, the \
@@ -173,13 +172,13 @@ impl Serve {
         let config =
             Config::load(sources.clone()).map_err(|problems| Failure::Usage(problems.to_string()))?;
         if self.check {
-            crate::proxy::upstream::warn_of_files(&config.upstream);
+            trow_cache::upstream::warn_of_files(&config.upstream);
             return print_line("the configuration is valid");
         }
         if self.stop_with_parent {
             stop_with_parent()?;
         }
-        crate::run::run(config, &sources).map_err(|error| Failure::Failed(format!("{error:#}")))
+        trow_server::run::run(config, &sources).map_err(|error| Failure::Failed(format!("{error:#}")))
     }
 }
 

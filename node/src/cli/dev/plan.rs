@@ -4,11 +4,11 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use trow_cli::failure::Failure;
 use trow_raft_types::limits::VOTERS_MAX;
+use trow_server::config::{Config, Sources};
 
-use crate::cli::failure::Failure;
 use crate::cli::serve::ServeFlags;
-use crate::config::{Config, Sources};
 
 /// The connect timeout for checking a loopback port.
 const CONNECT: Duration = Duration::from_millis(500);
@@ -129,7 +129,7 @@ impl Plan {
         std::fs::create_dir_all(&self.data_dir)
             .map_err(|error| Failure::Failed(format!("create {}: {error}", self.data_dir.display())))?;
         if !self.cluster_dir.join("ca.crt").exists() {
-            crate::cluster::directory::create(&self.cluster_dir)
+            trow_cluster::directory::create(&self.cluster_dir)
                 .map_err(|error| Failure::Failed(error.to_string()))?;
         }
         Ok(())

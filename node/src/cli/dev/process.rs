@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
+use trow_cli::failure::Failure;
+use trow_cli::output::note;
 
 use super::plan::{PlannedNode, WITHHELD};
-use crate::cli::failure::Failure;
-use crate::cli::output::note;
 
 /// A node is killed if it has not exited this long after its shutdown timeout.
 const GRACE: Duration = Duration::from_secs(5);

@@ -13,11 +13,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::signal::unix::{SignalKind, signal};
+use trow_cli::failure::Failure;
+use trow_kubernetes::OwnDaemonSet;
 
 use super::config_file::ConfigFile;
 use super::write::{self, Foreign};
-use crate::cli::failure::Failure;
-use crate::kubernetes::OwnDaemonSet;
 
 /// The interval at which the files are reconciled.
 const LOOK: Duration = Duration::from_secs(60);

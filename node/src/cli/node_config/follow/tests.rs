@@ -4,10 +4,11 @@ use std::path::Path;
 use std::time::Instant;
 
 use serde_json::json;
+use trow_kubernetes::testing::FakeApi;
 
 use super::*;
-use crate::cli::node_config::{containerd, containers, tests::settings};
-use crate::kubernetes::tests::fake::FakeApi;
+use crate::cli::node_config::tests::settings;
+use crate::cli::node_config::{containerd, containers};
 
 const BOUND: Duration = Duration::from_secs(20);
 const OURS: &str = "trow/trow-mirror";
@@ -102,7 +103,7 @@ async fn files_of_crio_go_with_their_ca() {
     let (dir, api) = (tempfile::tempdir().unwrap(), FakeApi::start().await);
     put(&dir.path().join("policy.json"), "{}");
     let keys = tempfile::tempdir().unwrap();
-    crate::cluster::directory::create(keys.path()).unwrap();
+    trow_cluster::directory::create(keys.path()).unwrap();
     let ca = keys.path().join("ca.crt");
     let line = format!("crio --mirror https://t:1 --upstream quay.io --ca {}", ca.display());
     let conf = dir.path().join("registries.conf.d/50-trow.conf");

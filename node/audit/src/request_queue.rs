@@ -1,0 +1,186 @@
+//! Builds request records and queues them until they are written. Every pull runs this code.
+
+use std::borrow::Cow;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use trow_api_admin::audit::line::{Data, Line, kind};
+use trow_api_admin::clock;
+use trow_api_admin::text::cut;
+use trow_api_oci::audit::{DeniedObject, RequestEvent, RequestKind};
+use trow_api_oci::http::request_id;
+use trow_api_policy::image_policy::Mode;
+use trow_raft_types::ClusterId;
+
+use super::repeats::Repeats;
+use super::{lock, queued_pull};
+use crate::queued_pull::NAME_MAX;
+
+/// The length limits for client-supplied strings, in bytes.
+const HEADER_MAX: usize = 160;
+const REASON_MAX: usize = 512;
+/// The queue's capacity in bytes, about 70,000 pulls. Formatting them takes about twice as much memory.
+pub(crate) const QUEUE_MAX: usize = 16 << 20;
+/// An upper bound on the length of a record.
+const LINE_ROOM: usize = 32 << 10;
+/// The number of queued bytes at which the writer is woken.
+const QUEUE_MUCH: usize = 256 << 10;
+
+pub(crate) struct RequestQueue {
+    node: String,
+    /// Starts at a random value, so that IDs differ between nodes and between restarts.
+    next_id: AtomicU64,
+    /// The queued records, and the number dropped because the queue was full.
+    queued: Mutex<(Vec<u8>, u64)>,
+    /// Empty buffers for reuse: one for the next queue, and one for its formatted text.
+    spare: Mutex<(Vec<u8>, Vec<u8>)>,
+    repeats: Mutex<Repeats>,
+}
+
+impl RequestQueue {
+    pub(crate) fn new(node: &str) -> RequestQueue {
+        let (node, next_id) = (node.to_owned(), AtomicU64::new(rand::random()));
+        RequestQueue {
+            node,
+            next_id,
+            queued: Mutex::default(),
+            spare: Mutex::default(),
+            repeats: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn node(&self) -> &str {
+        &self.node
+    }
+
+    /// Queues a record for `event`. Returns whether the writer should be woken.
+    pub(crate) fn record(&self, cluster: ClusterId, event: &RequestEvent<'_>, now: u64) -> bool {
+        let request = request_id::current().map(|id| id.to_header());
+        let request = request.as_ref().and_then(|id| id.to_str().ok()).unwrap_or_default();
+        if event.kind == RequestKind::Pulled {
+            let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+            return self.push_with(|to| queued_pull::put(to, [cluster.0, id, now], request, event));
+        }
+        let (kind, data) = describe(event, &self.node);
+        let mut line = Line::new(cluster, self.id(), kind, now, data).about_image();
+        if let Some(reviewed) = event.denied_object {
+            describe_review(&mut line, &reviewed);
+        }
+        if event.kind != RequestKind::LoggedIn {
+            let refusal = Line { id: "".into(), time: "".into(), ..line.clone() }.to_json();
+            if lock(&self.repeats).count(refusal, now) {
+                return false;
+            }
+        }
+        line.data.request = request.into();
+        self.push(&line)
+    }
+
+    /// Queues a record with a `count` for each repeated denial whose window has expired at `now`.
+    pub(crate) fn end_repeats(&self, cluster: ClusterId, now: u64) {
+        let ended = lock(&self.repeats).end(now);
+        for (refusal, count) in ended {
+            let Some(Line { kind, subject, data, .. }) = Line::parse(refusal.as_bytes()) else { continue };
+            let data = Data { count: Some(count), ..data };
+            self.push(&Line { kind, subject, ..Line::new(cluster, self.id(), "", clock::now(), data) });
+        }
+    }
+
+    /// Queues a record. Returns whether the writer should be woken.
+    pub(crate) fn push(&self, line: &Line<'_>) -> bool {
+        let mut text = Vec::with_capacity(640);
+        line.write(&mut text);
+        self.push_with(|to| to.extend_from_slice(&text))
+    }
+
+    fn push_with(&self, append: impl FnOnce(&mut Vec<u8>)) -> bool {
+        let (lines, dropped) = &mut *lock(&self.queued);
+        let before = lines.len();
+        if before + LINE_ROOM <= QUEUE_MAX {
+            append(lines);
+        } else {
+            *dropped += 1;
+        }
+        before < QUEUE_MUCH && lines.len() >= QUEUE_MUCH
+    }
+
+    /// Passes the queued records to `write`, with the number dropped after them. The buffers are reused.
+    pub(crate) fn take(&self, write: impl FnOnce(&[u8], u64)) {
+        let (spare, text) = &mut *lock(&self.spare);
+        let (mut lines, dropped) = std::mem::replace(&mut *lock(&self.queued), (std::mem::take(spare), 0));
+        self.format(&lines, text);
+        write(text, dropped);
+        text.clear();
+        text.shrink_to(4 * QUEUE_MUCH);
+        lines.clear();
+        lines.shrink_to(2 * QUEUE_MUCH);
+        *spare = lines;
+    }
+
+    /// Formats the encoded pulls in `queued`, and copies the other records, which are already JSON.
+    fn format(&self, mut queued: &[u8], text: &mut Vec<u8>) {
+        while !queued.is_empty() {
+            if let Some(([cluster, id, time], request, event)) = queued_pull::take(&mut queued) {
+                let data = Data { request: request.into(), ..describe(&event, &self.node).1 };
+                Line::new(ClusterId(cluster), format!("{id:016x}"), kind::PULLED, time, data)
+                    .about_image()
+                    .write(text);
+            } else {
+                let end = memchr::memchr(b'\n', queued).map_or(queued.len(), |at| at + 1);
+                text.extend_from_slice(&queued[..end]);
+                queued = &queued[end..];
+            }
+        }
+    }
+
+    fn id(&self) -> String {
+        format!("{:016x}", self.next_id.fetch_add(1, Ordering::Relaxed))
+    }
+}
+
+fn describe<'a>(event: &RequestEvent<'a>, node: &'a str) -> (&'static str, Data<'a>) {
+    let (kind, outcome) = match (event.kind, event.denied_object.map(|reviewed| reviewed.mode())) {
+        (RequestKind::Pulled, _) => (kind::PULLED, "done"),
+        (RequestKind::LoggedIn, _) => (kind::LOGGED_IN, "done"),
+        (RequestKind::LoginFailed, _) => (kind::LOGIN_FAILED, "denied"),
+        (RequestKind::Denied, _) => (kind::DENIED, "denied"),
+        (RequestKind::AdmissionDenied, None | Some(Mode::Enforce)) => (kind::ADMISSION_DENIED, "denied"),
+        (RequestKind::AdmissionDenied, Some(Mode::Warn)) => (kind::ADMISSION_DENIED, "warned"),
+        (RequestKind::AdmissionDenied, Some(Mode::Audit)) => (kind::ADMISSION_DENIED, "audited"),
+    };
+    let text = |text: Option<&'a str>, max| cut(text.unwrap_or_default(), max);
+    let is_dry_run = event.denied_object.is_some_and(|reviewed| reviewed.is_dry_run);
+    let data = Data {
+        who: text(event.actor, NAME_MAX),
+        from: event.client_ip.map_or(Cow::Borrowed(""), |from| from.to_string().into()),
+        agent: text(event.user_agent, HEADER_MAX),
+        node: node.into(),
+        outcome: outcome.into(),
+        action: if is_dry_run { "dry-run" } else { "" }.into(),
+        registry: text(event.registry, HEADER_MAX),
+        repository: text(event.repository, NAME_MAX),
+        tag: text(event.tag, HEADER_MAX),
+        digest: text(event.digest, HEADER_MAX),
+        reason: text(event.reason, REASON_MAX),
+        ..Data::default()
+    };
+    (kind, data)
+}
+
+/// Adds the details of an admission review.
+fn describe_review<'a>(line: &mut Line<'a>, reviewed: &DeniedObject<'a>) {
+    let DeniedObject { kind, namespace, name, image: judged, .. } = *reviewed;
+    let owned = |text: String| Cow::Owned(cut(&text, NAME_MAX).into_owned());
+    line.subject = owned(format!("{kind} {namespace}/{name}"));
+    let data = &mut line.data;
+    (data.namespace, data.object) = (cut(namespace, HEADER_MAX), owned(format!("{kind} {name}")));
+    data.mode = reviewed.mode().as_str().into();
+    if let Some(judged) = judged {
+        (data.container, data.image) =
+            (cut(judged.container, HEADER_MAX), cut(&judged.decision.image, NAME_MAX));
+        (data.rule, data.why) =
+            (owned(judged.decision.rule.to_string()), cut(&judged.decision.why, REASON_MAX));
+        data.denial = judged.decision.denial;
+        data.revision = judged.revision;
+    }
+}

@@ -1,0 +1,110 @@
+//! Makes a pushed blob durable: a write quorum stores it, and then the cluster commits it.
+//!
+//! An upload's coordinator and its replicas already form a write quorum. Other members are involved only if one
+//! of them failed (`replicator`).
+//!
+//! A commit needs evidence from W members, each in its store's current generation. This applies even to a blob
+//! that the metadata already lists, because the new replicas may be the only ones left.
+
+mod evidence;
+mod local;
+mod missing_holders;
+
+use std::fmt::Display;
+use std::time::{Duration, Instant};
+
+use tracing::{debug, warn};
+use trow_api_oci::UploadError;
+use trow_raft_consensus::ProposeError;
+use trow_raft_types::{Applied, Command, Digest, Outcome, Rejection, RepoName};
+
+use super::AgreedState;
+use crate::failpoint::{self, Point};
+use crate::peers::wire::Finished;
+pub use local::LocalHolder;
+pub use missing_holders::MissingHolders;
+use missing_holders::Needed;
+
+/// The maximum number of commit attempts before the client is told to retry.
+const ATTEMPTS: u32 = 16;
+/// The delay before the second attempt. It doubles with each attempt, up to [`MAX_BACKOFF`]. The evidence of a
+/// member that has just started counts only once its new generation is committed, which takes several entries.
+const PAUSE: Duration = Duration::from_millis(50);
+const LONGEST: Duration = Duration::from_secs(1);
+/// The time after which no further attempt starts.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+/// Commits the blob to `repo` with the evidence in `finished`, replicating it to more members if necessary.
+/// Stale evidence is collected again while members are reachable.
+pub async fn commit(
+    agreed: &AgreedState,
+    missing_holders: &MissingHolders,
+    repo: &RepoName,
+    digest: &Digest,
+    finished: Finished,
+    actor: &str,
+) -> Result<Applied, UploadError> {
+    let Finished { size, mut evidence } = finished;
+    let mut refused = None;
+    let begun = Instant::now();
+    let mut missing = None;
+    for attempt in 0..ATTEMPTS {
+        if attempt > 0 {
+            if begun.elapsed() > PATIENCE {
+                break;
+            }
+            tokio::time::sleep((PAUSE * (1 << (attempt - 1))).min(LONGEST)).await;
+            evidence = missing_holders.evidence(digest).await?;
+        }
+        if let Err(error) = missing_holders.complete(digest, &mut evidence, refused).await {
+            debug!(%digest, %error, "blob has too few replicas so far");
+            missing = Some(error);
+            continue;
+        }
+        let command =
+            Command::CommitBlob { repo: repo.clone(), digest: *digest, size, evidence: evidence.clone() };
+        failpoint::reached(Point::BeforeCommit).await;
+        let applied = match (agreed.propose)(actor, command).await {
+            Ok(applied) => applied,
+            Err(ProposeError::Unknown(why)) => return Err(UploadError::OutcomeUnknown(why)),
+            Err(error) => return Err(UploadError::Unavailable(error.to_string())),
+        };
+        match &applied.outcome {
+            Outcome::Done => {
+                failpoint::reached(Point::AfterCommit).await;
+                return Ok(applied);
+            }
+            Outcome::Rejected(Rejection::StaleEvidence { needed: more }) => {
+                debug!(%digest, ?evidence, needed = more, "replica confirmations are stale, retrying");
+                refused = Some(Needed { holders: *more as usize, at: applied.index });
+            }
+            Outcome::Rejected(refusal) => {
+                warn!(%digest, %repo, %refusal, "commit of uploaded blob rejected");
+                return Ok(applied);
+            }
+        }
+    }
+    Err(missing.unwrap_or_else(|| {
+        let why = "the replica confirmations expired on every attempt: try again";
+        UploadError::Unavailable(why.to_owned())
+    }))
+}
+
+/// Returns a successful commit if the blob is already in `repo`. This serves a client that retries its final
+/// request after the response was lost and the upload has ended.
+pub async fn committed_before(
+    agreed: &AgreedState,
+    repo: &RepoName,
+    digest: &Digest,
+) -> Result<Option<Applied>, UploadError> {
+    let view = (agreed.confirmed)().await.map_err(unavailable)?;
+    let link = view.link(repo, digest).map_err(unavailable)?;
+    let blob = view.blob(digest).map_err(unavailable)?;
+    let index = view.applied().map_err(unavailable)?;
+    let there = link.is_some() && blob.is_some_and(|blob| !blob.lost);
+    Ok(there.then_some(Applied { index, outcome: Outcome::Done }))
+}
+
+fn unavailable(error: impl Display) -> UploadError {
+    UploadError::Unavailable(error.to_string())
+}

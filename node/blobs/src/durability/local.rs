@@ -1,0 +1,59 @@
+//! This node's side of a write quorum: storing a replica that the cluster relies on.
+
+use futures::TryStreamExt as _;
+use tracing::debug;
+use trow_raft_types::{Digest, NodeId};
+
+use crate::fault::{hold_fault, peer_fault, store_fault};
+use crate::peers::PeerBlobs;
+use crate::peers::wire::{Fault, Finished};
+use crate::store::Store;
+
+/// Stores replicas on this node's disk and provides evidence for them.
+#[derive(Clone)]
+pub struct LocalHolder {
+    /// This node.
+    pub me: NodeId,
+    /// This node's blob store.
+    pub store: Store,
+    /// The client for fetching missing blobs.
+    pub peers: PeerBlobs,
+}
+
+impl LocalHolder {
+    /// Returns evidence for the blob, first fetching it from one of `sources` if it is missing.
+    ///
+    /// # Errors
+    /// No source provided the blob, or the disk failed.
+    pub async fn hold(&self, digest: &Digest, sources: &[NodeId]) -> Result<Finished, Fault> {
+        let mut last = match self.store.confirm(digest).await {
+            Ok(Some(held)) => {
+                return Ok(Finished { size: held.size, evidence: vec![held.evidence(self.me)] });
+            }
+            Ok(None) => Fault::Unknown,
+            // An unreadable file is replaced.
+            Err(error) => store_fault(error),
+        };
+        for source in sources.iter().filter(|source| **source != self.me) {
+            match self.fetch(*source, digest).await {
+                Ok(finished) => return Ok(finished),
+                Err(fault) => {
+                    debug!(%source, %digest, %fault, "failed to copy blob from peer");
+                    last = fault;
+                }
+            }
+        }
+        Err(last)
+    }
+
+    async fn fetch(&self, source: NodeId, digest: &Digest) -> Result<Finished, Fault> {
+        let fetched = self.peers.fetch(source, digest, None).await.map_err(peer_fault)?;
+        let mut staged = self.store.stage(Some(digest.algorithm())).map_err(store_fault)?;
+        let mut body = fetched.body;
+        while let Some(bytes) = body.try_next().await.map_err(Fault::unavailable)? {
+            staged.write(bytes).await.map_err(store_fault)?;
+        }
+        let held = staged.hold(digest).await.map_err(hold_fault)?;
+        Ok(Finished { size: held.size, evidence: vec![held.evidence(self.me)] })
+    }
+}

@@ -1,0 +1,92 @@
+//! Splits long-running metadata changes into short steps, with pauses that leave the Raft log to clients.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use trow_raft_consensus::{Metadata, ProposeError, Unconfirmed};
+use trow_raft_state::{StateError, View};
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::{Command, Outcome, Rejection, TagPatterns};
+
+use crate::store::blocking;
+
+/// The time that a read waits for a quorum.
+const CONFIRM: Duration = Duration::from_secs(5);
+/// The pause after a step, as a multiple of the step's duration, and its upper limit.
+const REST: (u32, Duration) = (4, Duration::from_millis(500));
+/// The time limit for one request. The CLI then sends another.
+const REQUEST: Duration = Duration::from_secs(5);
+
+/// An error that interrupted the operation. The operation can be retried.
+#[derive(Debug, thiserror::Error)]
+pub enum ReclaimError {
+    /// There is no quorum.
+    #[error(transparent)]
+    Unconfirmed(#[from] Unconfirmed),
+    /// The metadata store cannot be read.
+    #[error(transparent)]
+    State(#[from] StateError),
+    /// A step may or may not have been committed.
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+    /// The cluster is below the feature level at which it tracks all layers in use.
+    #[error(
+        "garbage collection is paused until the upgrade is finished, because layers with `urls` would look unused; {0}"
+    )]
+    Paused(ProposeError),
+    /// A command was rejected because of a concurrent change.
+    #[error(transparent)]
+    Refused(#[from] Rejection),
+}
+
+/// Executes the steps of one operation.
+pub struct Steps {
+    /// The cluster's metadata.
+    pub metadata: Metadata,
+    actor: String,
+    /// The deadline, counted from the first step because planning may be slow.
+    end: Option<OnceLock<Instant>>,
+}
+
+impl Steps {
+    /// Creates a runner without a time limit, for a background task.
+    pub fn by_system(metadata: &Metadata) -> Steps {
+        Steps { metadata: metadata.clone(), actor: SYSTEM.to_owned(), end: None }
+    }
+
+    /// Creates a time-limited runner for one request by `actor`.
+    pub fn of_request(metadata: &Metadata, actor: &str) -> Steps {
+        Steps { metadata: metadata.clone(), actor: actor.to_owned(), end: Some(OnceLock::new()) }
+    }
+
+    /// Returns whether the time limit has expired, leaving the remaining work to the next request.
+    pub fn is_time_up(&self) -> bool {
+        self.end.as_ref().is_some_and(|end| *end.get_or_init(|| Instant::now() + REQUEST) <= Instant::now())
+    }
+
+    /// Performs a linearizable read of the metadata on a blocking thread.
+    pub async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&View) -> Result<T, StateError> + Send + 'static,
+    ) -> Result<T, ReclaimError> {
+        let view = self.metadata.read(CONFIRM).await?;
+        Ok(blocking(move || read(&view)).await?)
+    }
+
+    /// Commits a command, then pauses. Returns the command's log index.
+    pub async fn take(&self, command: Command) -> Result<u64, ReclaimError> {
+        self.take_keeping(command, TagPatterns::default()).await
+    }
+
+    /// Like [`StepRunner::commit`], but the command is rejected if it would move or delete a `fixed` tag.
+    pub async fn take_keeping(&self, command: Command, fixed: TagPatterns) -> Result<u64, ReclaimError> {
+        let began = Instant::now();
+        let applied = self.metadata.propose_with_immutable_tags(&self.actor, command, fixed).await?;
+        if let Outcome::Rejected(refusal) = applied.outcome {
+            return Err(refusal.into());
+        }
+        sleep((began.elapsed() * REST.0).min(REST.1)).await;
+        Ok(applied.index)
+    }
+}

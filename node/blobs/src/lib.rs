@@ -1,0 +1,221 @@
+//! Replicated blob storage: reads from any node that has a blob, and uploads to a write quorum.
+//!
+//! - `read` streams a blob from this node or a peer. It verifies the data and stores no local replica.
+//! - `uploads` receives data and replicates it. `durability` commits the blob before it is acknowledged.
+//! - `repair` fetches missing replicas, `removal` deletes unneeded ones, and `replica_counts` counts both.
+//! - `store` manages this node's files. `peers` and `serve_peers` implement the blob protocol between nodes.
+//! - `scrub` verifies everything that this node stores. `gc` deletes unreferenced content from the metadata.
+//! - `slow_disks` identifies members with slow disks, which are tried last.
+
+pub mod failpoint;
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod fuzzing;
+pub mod gc;
+pub mod other_nodes;
+pub mod peers;
+pub mod pins;
+pub mod removal;
+pub mod repair;
+pub mod replica_counts;
+pub mod scrub;
+#[cfg(test)]
+mod simulation;
+pub mod slow_disks;
+pub mod store;
+pub mod store_health;
+#[doc(hidden)]
+pub mod testing;
+
+mod agreed_state;
+pub mod candidates;
+mod durability;
+mod fault;
+pub mod read;
+mod serve_peers;
+#[cfg(test)]
+mod tests;
+mod uploads;
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use axum::Router;
+use futures::future::join_all;
+use trow_api_oci::registry::storage::BlobReplicas;
+use trow_api_oci::{Blobs, ByteStream, ReadBlobError, UploadError, UploadToken};
+use trow_raft_state::StateError;
+use trow_raft_types::{Algorithm, Applied, Digest, NodeId, Planted, RepoName};
+
+use crate::peers::wire::Finished;
+use crate::peers::{HeldBlob, PeerBlobs};
+use crate::store::Store;
+pub use agreed_state::AgreedState;
+use durability::{LocalHolder, MissingHolders, commit, committed_before};
+use fault::upload_error;
+use uploads::Uploads;
+pub use uploads::{Limits, UploadStats};
+
+/// This node's handle to the cluster's blobs. Cheap to clone.
+#[derive(Clone)]
+pub struct ClusterBlobs {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    local: LocalHolder,
+    agreed: AgreedState,
+    uploads: Arc<Uploads>,
+    missing_holders: MissingHolders,
+}
+
+/// A replica of a blob, as reported by the node that stores it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Holder {
+    /// The node that stores the replica.
+    pub node: NodeId,
+    /// The time of the last full verification against the digest, in milliseconds since the Unix epoch.
+    pub verified_at: Option<u64>,
+}
+
+impl ClusterBlobs {
+    /// Creates the handle for the node `me`. `secret` is the upload key, which all nodes of the cluster derive.
+    /// Requires a Tokio runtime.
+    pub fn new(
+        me: NodeId,
+        store: Store,
+        agreed: AgreedState,
+        peers: PeerBlobs,
+        secret: &[u8],
+        limits: Limits,
+        planted: Planted,
+    ) -> ClusterBlobs {
+        let local = LocalHolder { me, store: store.clone(), peers: peers.clone() };
+        let missing_holders = MissingHolders::new(agreed.clone(), local.clone());
+        let uploads = Uploads::new(me, store, agreed.clone(), peers, secret, limits, planted);
+        ClusterBlobs { inner: Arc::new(Inner { local, agreed, uploads: Arc::new(uploads), missing_holders }) }
+    }
+
+    /// Returns the routes for blob requests from peers, for the HTTP/1.1 side of the peer listener.
+    pub fn peer_router(&self) -> Router {
+        serve_peers::router(self.inner.local.clone(), self.inner.uploads.clone())
+    }
+
+    /// Returns the open uploads and staged bytes on this node.
+    pub fn stats(&self) -> UploadStats {
+        self.inner.uploads.stats()
+    }
+
+    /// Prepares for shutdown: hands off open uploads within `limit`, and starts new uploads on other nodes.
+    pub async fn leave(&self, limit: Duration) {
+        self.inner.uploads.hand_over.leave(limit).await;
+    }
+
+    /// Replicates a blob that some members have cached to a write quorum. Returns its size and the evidence, or
+    /// `None` if no member has it or too few store it.
+    pub async fn hold_cached(&self, digest: &Digest) -> Option<Finished> {
+        self.inner.missing_holders.hold_cached(digest).await
+    }
+
+    /// Queries every member for the blob. Returns the replicas and the members that did not respond.
+    pub async fn locate(&self, digest: &Digest) -> Result<(Vec<Holder>, Vec<NodeId>), StateError> {
+        let members = (self.inner.agreed.view)()?.members()?;
+        let LocalHolder { me, store, peers } = &self.inner.local;
+        let answers = members.iter().map(|member| async move {
+            if member.id == *me {
+                let held =
+                    store.has(digest).map(|_| Holder { node: *me, verified_at: store.verified_at(digest) });
+                return (*me, Ok(held));
+            }
+            let answer = peers.look(member.id, digest).await;
+            let holder = |blob: HeldBlob| Holder { node: member.id, verified_at: blob.verified_at };
+            (member.id, answer.map(|held| held.map(holder)))
+        });
+        let (mut holders, mut silent) = (Vec::new(), Vec::new());
+        for (node, answer) in join_all(answers).await {
+            match answer {
+                Ok(held) => holders.extend(held),
+                Err(_) => silent.push(node),
+            }
+        }
+        Ok((holders, silent))
+    }
+}
+
+#[async_trait]
+impl Blobs for ClusterBlobs {
+    async fn open(&self, digest: &Digest, size: u64, range: Range<u64>) -> Result<ByteStream, ReadBlobError> {
+        let Inner { local: LocalHolder { me, store, peers }, agreed, .. } = &*self.inner;
+        read::open((*me, store, agreed, peers), digest, size, range).await
+    }
+
+    async fn locate_replicas(&self, digest: &Digest) -> Result<BlobReplicas, StateError> {
+        let (holders, silent) = self.locate(digest).await?;
+        Ok(BlobReplicas {
+            confirmed: holders.into_iter().map(|holder| holder.node).collect(),
+            unreachable: silent,
+        })
+    }
+
+    async fn start(&self, repo: &RepoName, hint: Option<Algorithm>) -> Result<UploadToken, UploadError> {
+        let Uploads { forwarder, issuer, .. } = &*self.inner.uploads;
+        let claimed = forwarder.begin(repo, hint).await.map_err(upload_error)?;
+        Ok(issuer.token(repo, &claimed)?.0)
+    }
+
+    async fn append(
+        &self,
+        repo: &RepoName,
+        token: &UploadToken,
+        at: Option<u64>,
+        body: ByteStream,
+    ) -> Result<(UploadToken, u64), UploadError> {
+        let Uploads { forwarder, issuer, .. } = &*self.inner.uploads;
+        let ticket = issuer.read_token(repo, token)?;
+        let claimed = forwarder.append(repo, &ticket, at, body).await?;
+        issuer.token(repo, &claimed)
+    }
+
+    async fn progress(
+        &self,
+        repo: &RepoName,
+        token: &UploadToken,
+    ) -> Result<(UploadToken, u64), UploadError> {
+        let Uploads { forwarder, issuer, .. } = &*self.inner.uploads;
+        let ticket = issuer.read_token(repo, token)?;
+        let claimed = forwarder.progress(repo, &ticket).await.map_err(upload_error)?;
+        issuer.token(repo, &claimed)
+    }
+
+    async fn finish(
+        &self,
+        repo: &RepoName,
+        token: &UploadToken,
+        digest: &Digest,
+        at: Option<u64>,
+        body: ByteStream,
+        actor: &str,
+    ) -> Result<Applied, UploadError> {
+        let Inner { agreed, uploads, missing_holders, .. } = &*self.inner;
+        let ticket = uploads.issuer.read_token(repo, token)?;
+        match uploads.forwarder.finish(repo, &ticket, digest, at, body).await {
+            Ok(finished) => commit(agreed, missing_holders, repo, digest, finished, actor).await,
+            // An earlier attempt of this request may have succeeded, and the nodes that remember the session may
+            // be gone.
+            Err(UploadError::Unknown) => {
+                committed_before(agreed, repo, digest).await?.ok_or(UploadError::Unknown)
+            }
+            Err(error @ UploadError::Unavailable(_)) => {
+                committed_before(agreed, repo, digest).await.ok().flatten().ok_or(error)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn cancel(&self, repo: &RepoName, token: &UploadToken) -> Result<(), UploadError> {
+        let Uploads { forwarder, issuer, .. } = &*self.inner.uploads;
+        let ticket = issuer.read_token(repo, token)?;
+        forwarder.cancel(repo, &ticket).await.map_err(upload_error)
+    }
+}

@@ -1,0 +1,46 @@
+//! The client side of the blob protocol between nodes, over HTTP/1.1 with mutual TLS.
+//!
+//! [`PeerBlobs`] is the client, with one file for each kind of request. The handlers are in [`crate`]
+//! and [`trow_cache::cache`], which depend on this module. [`wire`] defines the messages. The caller chooses
+//! the peer and verifies digests: this module trusts nothing that it receives.
+
+pub mod answer;
+mod blobs;
+mod cached;
+mod client;
+#[cfg(any(test, feature = "fuzzing"))]
+pub(crate) mod fuzzing;
+mod manifests;
+pub mod range;
+pub mod wire;
+
+use axum::body::Body;
+use futures::Stream;
+use trow_raft_types::NodeId;
+
+pub use blobs::{Fetched, HeldBlob};
+pub use cached::Wanted;
+pub use client::Call;
+pub use client::{LONG, PeerBlobs, QUICK};
+use wire::Fault;
+
+/// The reason why a request to a peer failed.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum PeerError {
+    /// The peer did not respond, so the outcome is unknown.
+    #[error("{node} did not respond: {why}")]
+    Unreachable {
+        /// The peer.
+        node: NodeId,
+        /// The cause, for logging.
+        why: String,
+    },
+    /// The peer responded with an error.
+    #[error(transparent)]
+    Fault(#[from] Fault),
+}
+
+/// Wraps `stream` in a body. An error aborts the connection, so that partial data is never taken as complete.
+pub fn body_of(stream: impl Stream<Item = std::io::Result<bytes::Bytes>> + Send + 'static) -> Body {
+    Body::from_stream(stream)
+}

@@ -1,0 +1,200 @@
+//! Sends requests to peers and waits for the responses.
+//!
+//! Every wait has a timeout, and ends early if the peer is also unresponsive on its control connection.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::body::Body;
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _, stream};
+use http::{HeaderMap, Request, Response, StatusCode, header};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::mpsc;
+use trow_api_oci::ByteStream;
+use trow_api_oci::http::request_id;
+use trow_cluster::peers::Peers;
+use trow_cluster::trace_context;
+use trow_raft_consensus::SinceContact;
+use trow_raft_types::NodeId;
+
+use super::PeerError;
+use super::wire::{Fault, REPLY_MAX};
+use crate::slow_disks::SlowDisks;
+
+/// The timeout of a small request. A peer with no contact on any connection for this long is not waited for.
+pub const QUICK: Duration = Duration::from_secs(2);
+/// The interval at which a peer's liveness is checked during a longer request.
+const LOOK: Duration = Duration::from_millis(100);
+/// The timeout of a request to a live peer, which allows for a large blob on a slow disk.
+pub const LONG: Duration = Duration::from_secs(600);
+/// The longest that a live peer may stall in the middle of a body, in either direction.
+pub(super) const STALL: Duration = Duration::from_secs(15);
+
+/// Sends a request to a peer over pooled mutual TLS connections. The URI has only a path and a query. An error
+/// means that there was no response.
+pub type Call =
+    Arc<dyn Fn(NodeId, Request<Body>) -> BoxFuture<'static, Result<Response<Body>, String>> + Send + Sync>;
+
+/// The client for blob requests to peers. Cheap to clone.
+#[derive(Clone)]
+pub struct PeerBlobs {
+    call: Call,
+    silence: SinceContact,
+    disks: SlowDisks,
+}
+
+impl PeerBlobs {
+    /// Creates a client that uses the blob connections of `peers`.
+    pub fn over(peers: &Peers) -> PeerBlobs {
+        let silence = peers.silence_fn();
+        let peers = peers.clone();
+        let call = move |node, request| {
+            let http = peers.http(node);
+            async move { http.call(request).await.map_err(|error| error.to_string()) }.boxed()
+        };
+        PeerBlobs::new(Arc::new(call), silence)
+    }
+
+    /// Creates a client with a custom transport.
+    pub fn new(call: Call, silence: SinceContact) -> PeerBlobs {
+        PeerBlobs { call, silence, disks: SlowDisks::default() }
+    }
+
+    /// Returns the table of slow disks, which a [`DiskWatch`](crate::slow_disks::DiskWatch) updates.
+    pub fn disks(&self) -> &SlowDisks {
+        &self.disks
+    }
+
+    /// Like [`PeerBlobs::since_contact_fn`], but reports no contact for a node whose disk is slow.
+    pub fn silence_unless_slow(&self) -> SinceContact {
+        let peers = self.clone();
+        Arc::new(move |node| peers.silence(node).filter(|_| !peers.disks.is_slow(node)))
+    }
+
+    /// Returns [`PeerBlobs::since_contact`] as a callback.
+    pub fn silence_fn(&self) -> SinceContact {
+        Arc::clone(&self.silence)
+    }
+
+    /// Returns the time since the last contact with the node, or `None` if this process has had none.
+    pub fn silence(&self, node: NodeId) -> Option<Duration> {
+        (self.silence)(node)
+    }
+
+    /// Sends a request and parses the JSON response.
+    pub async fn ask<T: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        limit: Duration,
+        request: http::request::Builder,
+        body: Body,
+    ) -> Result<T, PeerError> {
+        let reply = self.send(node, limit, request, body).await?;
+        let read = axum::body::to_bytes(reply.into_body(), REPLY_MAX);
+        let bytes = self.watched(node, QUICK, read).await?.map_err(|error| garbled(node, error))?;
+        serde_json::from_slice(&bytes).map_err(|error| garbled(node, error))
+    }
+
+    /// Sends a request. An unsuccessful response is parsed as a [`Fault`].
+    pub async fn send(
+        &self,
+        node: NodeId,
+        limit: Duration,
+        request: http::request::Builder,
+        body: Body,
+    ) -> Result<Response<Body>, PeerError> {
+        let mut request = request.body(body).map_err(|error| garbled(node, error))?;
+        if let Some(id) = request_id::current() {
+            request.headers_mut().insert(request_id::HEADER, id.to_header());
+            trace_context::add_to_headers(request.headers_mut());
+        }
+        let unreachable = |why| PeerError::Unreachable { node, why };
+        let reply = self.watched(node, limit, (self.call)(node, request)).await?.map_err(unreachable)?;
+        if reply.status().is_success() {
+            return Ok(reply);
+        }
+        let status = reply.status();
+        if status == StatusCode::NOT_FOUND {
+            return Err(Fault::Unknown.into());
+        }
+        let read = axum::body::to_bytes(reply.into_body(), REPLY_MAX);
+        let bytes = self.watched(node, QUICK, read).await?.unwrap_or_default();
+        let fault = serde_json::from_slice(&bytes)
+            .unwrap_or_else(|_| Fault::unavailable(format_args!("{node} returned {status}")));
+        Err(PeerError::Fault(fault))
+    }
+
+    /// Awaits `work`, which depends on `node`, for at most `limit`. Gives up after [`SHORT_TIMEOUT`] if the node
+    /// is also unresponsive on its control connection.
+    pub(super) async fn watched<T>(
+        &self,
+        node: NodeId,
+        limit: Duration,
+        work: impl Future<Output = T>,
+    ) -> Result<T, PeerError> {
+        let begun = Instant::now();
+        let mut work = pin!(work);
+        let mut step = QUICK;
+        loop {
+            if let Ok(done) = tokio::time::timeout(step, &mut work).await {
+                return Ok(done);
+            }
+            if self.is_silent(node) || begun.elapsed() >= limit {
+                let why = format!("no progress for {:?}", begun.elapsed());
+                return Err(PeerError::Unreachable { node, why });
+            }
+            step = LOOK;
+        }
+    }
+
+    /// Streams the body of a response. It fails if `node` becomes unreachable or stalls for longer than `pause`.
+    pub(super) fn body(&self, node: NodeId, pause: Duration, reply: Response<Body>) -> ByteStream {
+        let silence = self.clone();
+        let body = reply.into_body().into_data_stream();
+        Box::pin(stream::try_unfold(body, move |mut body| {
+            let silence = silence.clone();
+            async move {
+                let next = silence.watched(node, pause, body.next()).await.map_err(std::io::Error::other)?;
+                Ok(next.transpose().map_err(std::io::Error::other)?.map(|bytes| (bytes, body)))
+            }
+        }))
+    }
+
+    /// Returns whether the peer has been out of contact for too long to wait for it.
+    fn is_silent(&self, node: NodeId) -> bool {
+        self.silence(node).is_none_or(|quiet| quiet >= QUICK)
+    }
+
+    /// Sends `piece` to the queue for `node`. Waits for capacity while the node is reachable, for at most
+    /// [`STALL_TIMEOUT`]. Returns `false` if the queue accepts no more data.
+    pub(crate) async fn pass<T>(&self, node: NodeId, pieces: &mpsc::Sender<T>, piece: T) -> bool {
+        let room = self.watched(node, STALL, pieces.reserve()).await;
+        let Ok(Ok(room)) = room else { return false };
+        room.send(piece);
+        true
+    }
+}
+
+/// Returns the error for an invalid response from `node`.
+pub(super) fn garbled(node: NodeId, why: impl std::fmt::Display) -> PeerError {
+    PeerError::Unreachable { node, why: format!("invalid response: {why}") }
+}
+
+/// Starts a `POST` request with a JSON content type.
+pub(super) fn posted(path: &str) -> http::request::Builder {
+    Request::post(path).header(header::CONTENT_TYPE, "application/json")
+}
+
+/// Serializes `value` as a JSON body.
+pub(super) fn json(value: &impl Serialize) -> Body {
+    // These types contain only strings and numbers, so serialization cannot fail.
+    Body::from(serde_json::to_vec(value).unwrap_or_default())
+}
+
+/// Parses a numeric header.
+pub(super) fn number(headers: &HeaderMap, name: &str) -> Option<u64> {
+    headers.get(name)?.to_str().ok()?.parse().ok()
+}

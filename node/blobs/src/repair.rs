@@ -1,0 +1,263 @@
+//! Restores missing replicas by fetching the blobs that this node should store but does not.
+//!
+//! The node compares the partitions that it owns with its files: all of them at startup and every hour, and
+//! those affected by each metadata change in between. A new blob therefore gets its remaining replicas right
+//! after its commit, and a lost node's replicas are restored as soon as its partitions have new owners.
+//!
+//! Repair reports three things to the cluster: that a partition is complete on this node, that a blob has
+//! reached its owners so that other nodes need not keep it (*settling*), and that no member has a blob (*lost*).
+//! A partition is reported complete only for an assignment applied before the comparison began. Repair never
+//! deletes anything.
+
+mod compare;
+mod fetch;
+mod held_up;
+mod limit;
+mod meter;
+mod settle;
+#[cfg(test)]
+pub(crate) mod simulated;
+#[cfg(test)]
+mod tests;
+mod work;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
+use trow_raft_consensus::Touched;
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::{Command, Digest, Outcome, PartitionId};
+
+use crate::AgreedState;
+use crate::other_nodes::OtherNodes;
+use crate::store::Store;
+use compare::Differences;
+pub use compare::{missing, vanished};
+use fetch::FetchOutcome;
+pub use held_up::AskHeldUp;
+pub use limit::Limit;
+pub use meter::Meter;
+use work::{RETRY, Work};
+
+/// The interval between full comparisons.
+const FULL: Duration = Duration::from_secs(3600);
+/// The number of partitions compared before yielding to other work.
+const PARTITIONS: usize = 32;
+/// The minimum interval between comparisons of individual blobs. The first after an idle period starts
+/// immediately, and a burst shares one switch to a blocking thread.
+const GATHER: Duration = Duration::from_millis(10);
+/// The delay per rank for which an owner lets the owners before it settle a blob.
+const SETTLE_TURN: Duration = Duration::from_secs(2);
+
+/// Repairs one store.
+pub struct Repair {
+    store: Store,
+    agreed: AgreedState,
+    others: OtherNodes,
+    limit: Arc<limit::Limit>,
+    meter: Meter,
+    work: Work,
+    tasks: JoinSet<TaskDone>,
+    /// The channel for queries about blocked partitions.
+    questions: (mpsc::Sender<held_up::Question>, mpsc::Receiver<held_up::Question>),
+}
+
+/// The result of a task.
+enum TaskDone {
+    Fetch(Digest, FetchOutcome),
+    Settle { asked: Vec<Digest>, left: Vec<Digest> },
+    Report { partitions: Vec<(PartitionId, u64)>, is_done: bool },
+    RecordLost,
+}
+
+impl Repair {
+    /// Creates the repair task for this node's store. It fetches at most `rate` bytes per second; 0 is unlimited.
+    pub fn new(store: Store, agreed: AgreedState, others: OtherNodes, rate: u64) -> Repair {
+        let limit = Arc::new(limit::Limit::new(rate));
+        let meter = Meter::new(Arc::clone(&limit));
+        let (work, tasks, questions) = (Work::default(), JoinSet::new(), mpsc::channel(1));
+        Repair { store, agreed, others, limit, meter, work, tasks, questions }
+    }
+
+    /// Returns a handle for querying the blocked partitions once repair is running.
+    pub fn held_up(&self) -> AskHeldUp {
+        AskHeldUp::new(self.questions.0.clone())
+    }
+
+    /// Returns the repair metrics.
+    pub fn meter(&self) -> &Meter {
+        &self.meter
+    }
+
+    /// Runs repair until the node stops.
+    pub async fn run(mut self) {
+        let mut applied = self.agreed.applied.clone();
+        let mut damaged = self.store.damaged();
+        let (mut full_at, mut compare_at) = (Instant::now(), Instant::now());
+        loop {
+            if full_at <= Instant::now() {
+                self.work.position = self.agreed.changes.position();
+                self.work.partitions.extend(PartitionId::all());
+                full_at = Instant::now() + FULL;
+            }
+            if compare_at <= Instant::now() {
+                applied.mark_unchanged();
+                self.note_changes();
+                let has_blobs = !self.work.blobs.is_empty();
+                self.compare().await;
+                if has_blobs && self.work.partitions.is_empty() {
+                    compare_at = Instant::now() + GATHER;
+                }
+            }
+            self.start_fetching();
+            self.start_settling();
+            self.start_reporting();
+            self.meter.queue.set(self.work.missing.len() as i64);
+            let gathers = compare_at > Instant::now();
+            let due = if gathers { Some(compare_at) } else { self.work.next_due() };
+            let wake = due.map_or(full_at, |due| due.min(full_at));
+            tokio::select! {
+                changed = applied.changed(), if !gathers => if changed.is_err() { return },
+                digest = damaged.recv() => match digest {
+                    Ok(digest) => { self.work.blobs.insert(digest); }
+                    Err(RecvError::Lagged(_)) => full_at = Instant::now(),
+                    Err(RecvError::Closed) => return,
+                },
+                Some(finished) = self.tasks.join_next() => {
+                    match finished {
+                        Ok(finished) => self.finish(finished),
+                        Err(err) if err.is_panic() => std::panic::resume_unwind(err.into_panic()),
+                        Err(_) => return,
+                    }
+                }
+                // The channel never closes, because `self` owns a sender.
+                Some(question) = self.questions.1.recv() => {
+                    let _ = question.send(held_up::of(&self.work));
+                }
+                _ = timeout_at(wake, std::future::pending::<()>()) => {}
+            }
+        }
+    }
+
+    /// Queues the blobs and partitions affected by recent metadata changes.
+    fn note_changes(&mut self) {
+        let (touched, position) = self.agreed.changes.since(self.work.position);
+        self.work.position = position;
+        for touched in touched {
+            match touched {
+                Touched::Blob(digest) => self.work.blobs.insert(digest),
+                Touched::Partition(id) => self.work.partitions.insert(id),
+            };
+        }
+    }
+
+    /// Compares the queued blobs, and then the queued partitions.
+    async fn compare(&mut self) {
+        if self.work.blobs.is_empty() && self.work.partitions.is_empty() {
+            return;
+        }
+        let blobs = std::mem::take(&mut self.work.blobs);
+        let room = self.work.room();
+        let partitions: Vec<PartitionId> =
+            self.work.partitions.iter().copied().take(if room { PARTITIONS } else { 0 }).collect();
+        for id in &partitions {
+            self.work.partitions.remove(id);
+        }
+        let (store, agreed) = (self.store.clone(), self.agreed.clone());
+        let asked = partitions.clone();
+        let compared = tokio::task::spawn_blocking(move || {
+            let view = (agreed.view)()?;
+            let (mut single, mut whole) = (Differences::default(), Differences::default());
+            for digest in &blobs {
+                compare::blob(&store, &view, agreed.me, digest, &mut single)?;
+            }
+            for id in asked {
+                compare::partition(&store, &view, agreed.me, id, &mut whole)?;
+            }
+            Ok::<_, trow_raft_state::StateError>((single, whole))
+        });
+        match compared.await {
+            Ok(Ok((single, whole))) => {
+                let agreed = &self.agreed;
+                self.work.compared(&[], single, |digest| turn(agreed, digest));
+                self.work.compared(&partitions, whole, |digest| turn(agreed, digest));
+            }
+            Ok(Err(err)) => {
+                tracing::error!(cause = %err, "repair failed to read the metadata store, will retry");
+                self.work.partitions.extend(PartitionId::all());
+                tokio::time::sleep(RETRY.1).await;
+            }
+            Err(err) if err.is_panic() => std::panic::resume_unwind(err.into_panic()),
+            Err(_) => {}
+        }
+    }
+
+    fn start_fetching(&mut self) {
+        for digest in self.work.start_fetches() {
+            let (store, agreed, others) = (self.store.clone(), self.agreed.clone(), self.others.clone());
+            let limit = Arc::clone(&self.limit);
+            self.tasks.spawn(async move {
+                TaskDone::Fetch(digest, fetch::fetch(&store, &agreed, &others, &limit, digest).await)
+            });
+        }
+    }
+
+    fn start_settling(&mut self) {
+        let Some(asked) = self.work.start_settling() else { return };
+        let (store, agreed, others) = (self.store.clone(), self.agreed.clone(), self.others.clone());
+        self.tasks.spawn(async move {
+            let left = settle::settle(&store, &agreed, &others, asked.clone()).await;
+            TaskDone::Settle { asked, left }
+        });
+    }
+
+    /// Reports the complete partitions.
+    fn start_reporting(&mut self) {
+        let Some(partitions) = self.work.start_reporting() else { return };
+        let (agreed, generation) = (self.agreed.clone(), self.store.generation());
+        self.tasks.spawn(async move {
+            let node = agreed.me;
+            let command = Command::PartitionReady { node, generation, partitions: partitions.clone() };
+            let reported = (agreed.propose)(SYSTEM, command).await;
+            let is_done = reported.is_ok_and(|applied| applied.outcome == Outcome::Done);
+            TaskDone::Report { partitions, is_done }
+        });
+    }
+
+    fn finish(&mut self, finished: TaskDone) {
+        match finished {
+            TaskDone::Fetch(digest, outcome) => {
+                self.meter.fetched(&outcome);
+                if let Some(seen) = self.work.fetched(digest, outcome) {
+                    self.record_lost(digest, seen);
+                }
+            }
+            TaskDone::Settle { asked, left } => self.work.settled(asked, &left),
+            TaskDone::Report { partitions, is_done } => self.work.reported(partitions, is_done),
+            TaskDone::RecordLost => {}
+        }
+    }
+
+    /// Marks the blob as lost, as of the log index `seen`.
+    fn record_lost(&mut self, digest: Digest, seen: u64) {
+        tracing::error!(%digest, "blob has no replicas, marking it as lost");
+        let propose = Arc::clone(&self.agreed.propose);
+        self.tasks.spawn(async move {
+            let _ = propose(SYSTEM, Command::SetLost { digests: vec![digest], seen }).await;
+            TaskDone::RecordLost
+        });
+    }
+}
+
+/// Returns how long this node lets the owners before it settle the blob.
+fn turn(agreed: &AgreedState, digest: &Digest) -> Duration {
+    let partition = (agreed.view)().and_then(|view| view.partition(digest.partition()));
+    let rank = partition
+        .ok()
+        .and_then(|partition| partition.owners.iter().position(|owner| owner.node == agreed.me));
+    SETTLE_TURN.saturating_mul(rank.unwrap_or(0) as u32)
+}

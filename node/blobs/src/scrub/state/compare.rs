@@ -1,0 +1,127 @@
+//! Collects the voters' reports on their metadata, and serves this node's.
+//!
+//! There are two requests. Verifying the rows takes a long time. The hashes are requested from all voters at the
+//! same moment, so that they have a log index in common. Versions without a scrub support neither request, and
+//! count as unreachable.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::{Path, State};
+use axum::routing::get;
+use axum::{Json, Router};
+use futures::future::join_all;
+use http::Request;
+use serde::de::DeserializeOwned;
+use tokio::time::{Instant, sleep, timeout};
+use trow_raft_consensus::Metadata;
+use trow_raft_types::NodeId;
+
+use super::judge::{Judgement, Statement, judge};
+use super::own_rows::{OwnRows, Reading};
+use crate::peers::wire::Fault;
+use crate::peers::{LONG, PeerBlobs, PeerError};
+use crate::repair::Limit;
+
+/// How long to retry until enough voters report at the same index, and the delay between attempts.
+const PATIENCE: Duration = Duration::from_secs(15);
+const PAUSE: Duration = Duration::from_millis(250);
+/// How long a node waits to catch up before it returns its hashes.
+const CATCH_UP: Duration = Duration::from_secs(2);
+
+/// The result of a comparison.
+pub(super) struct Finding {
+    pub judgement: Judgement,
+    /// The corruption in this node's own rows, if any.
+    pub damage: Option<String>,
+    /// Identifies the metadata that was compared. See [`Metadata::snapshot_installs`].
+    pub installs: u64,
+}
+
+#[derive(Clone)]
+pub(super) struct Comparison {
+    metadata: Metadata,
+    peers: PeerBlobs,
+    rows: OwnRows,
+}
+
+impl Comparison {
+    pub(super) fn new(metadata: Metadata, peers: PeerBlobs, limit: Arc<Limit>) -> Comparison {
+        Comparison { metadata, peers, rows: OwnRows::new(limit) }
+    }
+
+    /// Compares this node's metadata with the voters'. Rows verified within `max_age` are not read again.
+    pub(super) async fn compare(&self, max_age: Duration) -> Finding {
+        let (began, mut give_up) = (Instant::now(), None);
+        loop {
+            let (found, is_final) = self.once(max_age + began.elapsed()).await;
+            let is_late = *give_up.get_or_insert(Instant::now() + PATIENCE) <= Instant::now();
+            if (is_final || is_late) && found.installs == *self.metadata.snapshot_installs().borrow() {
+                return found;
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Runs one comparison. Also returns whether the result is final, so that a retry would not help.
+    async fn once(&self, max_age: Duration) -> (Finding, bool) {
+        let (me, voters) = (self.metadata.id(), self.metadata.voters());
+        let others: Vec<NodeId> = voters.iter().copied().filter(|node| *node != me).collect();
+        let path = format!("/scrub/whole/{}", max_age.as_millis());
+        let (Reading { damage, installs, .. }, whole) =
+            tokio::join!(self.rows.read(&self.metadata, max_age), self.ask::<bool>(&others, &path, LONG));
+        let cannot_vote =
+            whole.iter().filter(|whole| matches!(whole, Ok(false) | Err(PeerError::Fault(Fault::Unknown))));
+        let may_vote =
+            voters.len() - cannot_vote.count() - usize::from(damage.is_some() && voters.contains(&me));
+
+        // A partitioned node may have an outdated list of voters.
+        let is_current = self.metadata.confirm(CATCH_UP).await.is_ok() && self.metadata.voters() == voters;
+        let from = *self.metadata.applied().borrow();
+        let hashes = self.ask(&others, &format!("/scrub/hashes/{from}"), 2 * CATCH_UP).await;
+        let own =
+            Statement { node: me, is_whole: damage.is_none(), hashes: self.metadata.state_hashes(from) };
+        let statements = others.into_iter().zip(whole).zip(hashes).filter_map(|((node, whole), hashes)| {
+            Some(Statement {
+                node,
+                is_whole: whole.ok()?,
+                hashes: hashes.ok().filter(|_| is_current).unwrap_or_default(),
+            })
+        });
+        let votes: Vec<Statement> = statements.chain(voters.contains(&me).then(|| own.clone())).collect();
+        let judgement = judge(&own, &votes, voters.len());
+        let is_final = matches!(judgement, Judgement::Agrees | Judgement::Differs { .. })
+            || may_vote <= voters.len() / 2;
+        (Finding { judgement, damage, installs }, is_final)
+    }
+
+    async fn ask<T: DeserializeOwned>(
+        &self,
+        nodes: &[NodeId],
+        path: &str,
+        limit: Duration,
+    ) -> Vec<Result<T, PeerError>> {
+        join_all(nodes.iter().map(|node| self.peers.ask(*node, limit, Request::get(path), Body::empty())))
+            .await
+    }
+
+    /// Returns the routes for the two requests.
+    pub(super) fn router(&self) -> Router {
+        Router::new()
+            .route("/scrub/whole/{max_age_ms}", get(whole))
+            .route("/scrub/hashes/{from}", get(hashes))
+            .with_state(self.clone())
+    }
+}
+
+async fn whole(State(here): State<Comparison>, Path(max_age_ms): Path<u64>) -> Json<bool> {
+    Json(here.rows.read(&here.metadata, Duration::from_millis(max_age_ms)).await.damage.is_none())
+}
+
+async fn hashes(State(here): State<Comparison>, Path(from): Path<u64>) -> Json<BTreeMap<u64, u64>> {
+    // A node that does not catch up has no hashes to return.
+    let _ = timeout(CATCH_UP, here.metadata.applied().wait_for(|applied| *applied >= from)).await;
+    Json(here.metadata.state_hashes(from))
+}

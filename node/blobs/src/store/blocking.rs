@@ -1,0 +1,30 @@
+//! Helpers for running blocking work.
+
+use tokio::task::JoinHandle;
+
+#[cfg(test)]
+use crate::simulation::scheduler;
+
+/// Runs `work` on a blocking thread.
+pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    #[cfg(test)]
+    if scheduler::is_running() {
+        scheduler::wait_for_disk().await;
+        return work();
+    }
+    joined(&mut tokio::task::spawn_blocking(work)).await
+}
+
+/// Awaits a blocking task and propagates its panic. If the runtime shuts down without running the task, this
+/// future never completes.
+pub(super) async fn joined<T>(task: &mut JoinHandle<T>) -> T {
+    #[cfg(test)]
+    if scheduler::is_running() {
+        return scheduler::block_on(task).expect("a blocking task failed");
+    }
+    match task.await {
+        Ok(value) => value,
+        Err(err) if err.is_panic() => std::panic::resume_unwind(err.into_panic()),
+        Err(_) => std::future::pending().await,
+    }
+}

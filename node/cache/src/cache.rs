@@ -1,0 +1,237 @@
+//! The cluster-wide cache of upstream content. Content fetched by one node is available to all.
+//!
+//! - [`manifests`] serves manifests by tag or digest. [`refresh`] revalidates tags against the upstream.
+//! - [`blobs`] serves layers and configs.
+//! - [`lists`] serves tag and referrer lists.
+//! - [`fetcher_ring`] selects the *fetcher* of a repository or blob: the node that contacts the upstream on
+//!   behalf of the cluster.
+//! - [`local_manifests`] and [`local_blobs`] read this node's content.
+//! - [`origins`] and [`credential_sync`] protect *private* content, which was fetched with credentials.
+//!
+//! A node never forwards a peer's request to another fetcher, so requests cannot loop when nodes disagree
+//! about the fetcher. A pull never waits for the Raft log. The API authorizes callers, and the `upstream`
+//! module is the registry client.
+
+mod blobs;
+mod errors;
+mod fetcher_ring;
+mod listed_blobs;
+mod lists;
+mod local_blobs;
+mod local_manifests;
+mod logins;
+mod manifests;
+mod meter;
+mod origins;
+mod refresh;
+mod serve_peers;
+mod single_flight;
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+use axum::Router;
+use prometheus_client::registry::Registry;
+use trow_api_oci::current_rules::CurrentRules;
+use trow_api_oci::upstreams::{PullError, PulledBlob, PulledManifest, UpstreamList, Upstreams};
+use trow_api_spec::UpstreamName;
+use trow_blobs::peers::PeerBlobs;
+use trow_blobs::store::Store;
+use trow_blobs::{AgreedState, ClusterBlobs};
+use trow_raft_types::{Digest, Evidence, NodeId, Reference};
+
+use crate::upstream::Registries;
+use blobs::UpstreamBlobs;
+use fetcher_ring::FetcherRing;
+use listed_blobs::ListedBlobs;
+use lists::Lists;
+use local_blobs::LocalBlobs;
+use local_manifests::LocalManifests;
+use logins::SharedLogins;
+use manifests::Manifests;
+
+/// How long a request waits for the store to load its list of cached blobs.
+const INDEXED: Duration = Duration::from_secs(5);
+
+/// Serves the content of upstream registries. Cheap to clone.
+#[derive(Clone)]
+pub struct Cache {
+    registries: Registries,
+    local_manifests: Arc<LocalManifests>,
+    local_blobs: LocalBlobs,
+    manifests: Arc<Manifests>,
+    lists: Arc<Lists>,
+    blobs: Arc<UpstreamBlobs>,
+    /// The task that learns from other nodes which repositories have ever had credentials.
+    pub logins: SharedLogins,
+}
+
+/// The dependencies of a [`Cache`].
+pub struct Parts {
+    /// This node's ID.
+    pub me: NodeId,
+    /// This node's blob store.
+    pub store: Store,
+    /// The cluster's metadata.
+    pub agreed: AgreedState,
+    /// The client for other nodes.
+    pub peers: PeerBlobs,
+    /// The cluster's durable blobs.
+    pub blobs: ClusterBlobs,
+    /// The client for upstream registries.
+    pub registries: Registries,
+    /// The access rules in effect.
+    pub rules: CurrentRules,
+}
+
+impl Cache {
+    /// Creates the cache. Must be called within a Tokio runtime.
+    pub fn new(parts: Parts) -> Cache {
+        let Parts { me, store, agreed, peers, blobs, registries, rules } = parts;
+        let ring = FetcherRing::new(me, agreed.clone(), peers.silence_unless_slow());
+        let local_blobs = LocalBlobs::new(store, registries.clone(), Some(rules));
+        let local_manifests = Arc::new(LocalManifests::new(agreed.clone()));
+        let manifests = Arc::new(Manifests::new(manifests::Parts {
+            registries: registries.clone(),
+            ring: ring.clone(),
+            peers: peers.clone(),
+            agreed: agreed.clone(),
+            local: local_manifests.clone(),
+            clock: Arc::new(Instant::now),
+        }));
+        let lists = Lists::new(
+            registries.clone(),
+            ring.clone(),
+            peers.clone(),
+            local_manifests.clone(),
+            manifests.clone(),
+        );
+        let listed = Arc::new(ListedBlobs {
+            registries: registries.clone(),
+            ring: ring.clone(),
+            peers: peers.clone(),
+            local: local_manifests.clone(),
+        });
+        let blobs = UpstreamBlobs::new(blobs::Parts {
+            me,
+            agreed: agreed.clone(),
+            cluster_blobs: blobs,
+            listed: Arc::new(move |name, digest| {
+                let listed = listed.clone();
+                Box::pin(async move { listed.size(&name, &digest).await })
+            }),
+            registries: registries.clone(),
+            ring,
+            peers: peers.clone(),
+            local: local_blobs.clone(),
+        });
+        let logins = SharedLogins { me, agreed, peers, registries: registries.clone() };
+        let (lists, blobs) = (Arc::new(lists), Arc::new(blobs));
+        Cache { registries, local_manifests, local_blobs, manifests, lists, blobs, logins }
+    }
+
+    /// Returns the routes for the HTTP/1.1 side of the peer listener.
+    pub fn peer_router(&self) -> Router {
+        let answers = serve_peers::manifests::Answers {
+            registries: self.registries.clone(),
+            local_manifests: self.local_manifests.clone(),
+            local_blobs: self.local_blobs.clone(),
+            manifests: self.manifests.clone(),
+            lists: self.lists.clone(),
+        };
+        let blobs = serve_peers::blobs::routes(self.blobs.clone());
+        serve_peers::router(blobs.merge(serve_peers::manifests::routes(answers)))
+    }
+
+    /// Clears the in-memory manifest cache.
+    pub fn forget_manifests(&self) {
+        self.local_manifests.forget_recent();
+    }
+
+    /// Registers the metrics of the cache and of the upstreams.
+    pub fn register(&self, registry: &mut Registry) {
+        self.manifests.register(registry);
+        self.registries.register(registry);
+        registry.register_collector(Box::new(self.blobs.metrics()));
+    }
+
+    /// Waits for the store to load its index of cached blobs, without which they would look like pushed blobs.
+    /// The wait is short, because clients can try other mirrors.
+    async fn indexed(&self) -> Result<(), PullError> {
+        let unavailable = |_| PullError::Unavailable {
+            why: "this node is still loading its cache: try again or use another node".to_owned(),
+            retry: INDEXED,
+        };
+        tokio::time::timeout(INDEXED, self.local_blobs.store.indexed()).await.map_err(unavailable)
+    }
+}
+
+#[async_trait]
+impl Upstreams for Cache {
+    fn requires_auth(&self, name: &UpstreamName) -> bool {
+        self.registries.needs_user(name)
+    }
+
+    async fn manifest(
+        &self,
+        name: &UpstreamName,
+        reference: &Reference,
+        head: bool,
+    ) -> Result<PulledManifest, PullError> {
+        self.indexed().await?;
+        self.manifests.manifest(name, reference, head).await
+    }
+
+    async fn blob_size(&self, name: &UpstreamName, digest: &Digest) -> Result<u64, PullError> {
+        self.blobs.blob_size(name, digest).await
+    }
+
+    async fn blob(
+        &self,
+        name: &UpstreamName,
+        digest: &Digest,
+        range: &(dyn for<'s> Fn(u64) -> Option<Range<u64>> + Send + Sync),
+    ) -> Result<PulledBlob, PullError> {
+        self.indexed().await?;
+        self.blobs.blob(name, digest, range).await
+    }
+
+    async fn tags(
+        &self,
+        name: &UpstreamName,
+        n: Option<usize>,
+        last: Option<&str>,
+    ) -> Result<UpstreamList, PullError> {
+        self.lists.tags(name, n, last).await
+    }
+
+    async fn referrers(
+        &self,
+        name: &UpstreamName,
+        subject: &Digest,
+        artifact_type: Option<&str>,
+    ) -> Result<UpstreamList, PullError> {
+        self.lists.referrers(name, subject, artifact_type).await
+    }
+
+    async fn referrers_from(
+        &self,
+        name: &UpstreamName,
+        subject: &Digest,
+        artifact_type: Option<&str>,
+        last: &str,
+    ) -> Result<UpstreamList, PullError> {
+        self.lists.referrers_from(name, subject, artifact_type, last).await
+    }
+
+    async fn make_durable(&self, name: &UpstreamName, digest: &Digest) -> Option<(u64, Vec<Evidence>)> {
+        self.indexed().await.ok()?;
+        self.blobs.hold(name, digest).await
+    }
+
+    fn record_served(&self, name: &UpstreamName, bytes: u64, stale: Option<&str>) {
+        self.registries.tally().given(name.host(), bytes, stale.is_some_and(manifests::is_outage));
+    }
+}

@@ -1,0 +1,78 @@
+//! The sources of a fill: other nodes that have the blob, then the upstream.
+//!
+//! Before contacting the upstream, the fill queries all other nodes once, in parallel. A failed node is not
+//! retried. This module does not verify data.
+
+use std::collections::VecDeque;
+
+use futures::future::join_all;
+use trow_api_oci::ByteStream;
+use trow_blobs::peers::{PeerBlobs, Wanted};
+use trow_raft_types::{NodeId, RepoName};
+
+use super::Fill;
+use crate::cache::blobs::upstream::{NoBytes, Upstream, UpstreamBody};
+use crate::cache::fetcher_ring::FetcherRing;
+
+/// The peers and upstreams that a fill can read from.
+pub struct Sources {
+    pub ring: FetcherRing,
+    pub peers: PeerBlobs,
+    pub upstream: Upstream,
+}
+
+/// A stream that begins at the requested byte.
+pub struct Opened {
+    pub bytes: ByteStream,
+    pub sent_by: SentBy,
+    /// The body has a known length, so its end is the end of the blob.
+    pub has_length: bool,
+}
+
+/// The sender of a stream.
+pub enum SentBy {
+    /// The upstream itself.
+    Upstream,
+    /// Another node.
+    Node {
+        /// The repository that the node reports having fetched the blob from.
+        origin: Option<RepoName>,
+    },
+}
+
+impl Sources {
+    /// Returns the other nodes that have the blob. Nodes with a complete replica come before those that are
+    /// still fetching it.
+    pub async fn nodes_with(&self, fill: &Fill) -> VecDeque<NodeId> {
+        let for_user = self.upstream.registries.needs_user(&fill.name);
+        let asked = self.ring.others().into_iter().map(|node| async move {
+            let there = self.peers.look_cached(node, fill.name.as_stored(), &fill.digest, for_user).await;
+            let there = there.ok().flatten().filter(|there| there.size == fill.size)?;
+            Some((there.is_arriving, node))
+        });
+        let mut nodes: Vec<(bool, NodeId)> = join_all(asked).await.into_iter().flatten().collect();
+        nodes.sort_by_key(|(is_arriving, _)| *is_arriving);
+        nodes.into_iter().map(|(_, node)| node).collect()
+    }
+
+    /// Opens the next source at offset `at`: the first of `nodes` that serves the blob, otherwise the upstream.
+    pub async fn open(&self, nodes: &mut VecDeque<NodeId>, fill: &Fill, at: u64) -> Result<Opened, NoBytes> {
+        let (repo, digest, size) = (fill.name.as_stored(), &fill.digest, fill.size);
+        while let Some(node) = nodes.pop_front() {
+            let for_user = self.upstream.registries.needs_user(&fill.name);
+            let wanted = Wanted { repo, digest, size, range: at..size, only_there: true, for_user };
+            match self.peers.cached(node, wanted).await {
+                Ok(fetched) if fetched.size == size => {
+                    let sent_by = SentBy::Node { origin: fetched.origin };
+                    return Ok(Opened { bytes: fetched.body, sent_by, has_length: true });
+                }
+                Ok(_) => {}
+                Err(error) => {
+                    tracing::debug!(%node, %digest, %error, "failed to get cached blob from peer")
+                }
+            }
+        }
+        let UpstreamBody { bytes, has_length } = self.upstream.open(&fill.name, digest, size, at).await?;
+        Ok(Opened { bytes, sent_by: SentBy::Upstream, has_length })
+    }
+}

@@ -1,0 +1,215 @@
+//! This node's running fills. Concurrent readers of a blob share one fill.
+//!
+//! A fill is shared across the repositories of one registry, but not across registries, because another
+//! registry could send arbitrary data until the digest is checked. Private and public repositories never share
+//! a fill, nor do repositories that the access policy restricts. A fill continues when its readers disconnect.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+use trow_api_oci::http::task;
+use trow_api_oci::upstreams::PullError;
+use trow_api_spec::{Host, UpstreamName};
+use trow_raft_types::{Digest, NodeId};
+
+use super::fill::run::{Ended, run};
+use super::fill::sources::Sources;
+use super::fill::{Fill, Reader};
+use super::second_copy::SecondCopies;
+use crate::cache::local_blobs::{BlobRequest, LocalBlobs};
+
+/// The maximum number of concurrent fills. Each uses a connection and about two store batches of memory.
+const AT_ONCE: usize = 48;
+/// The limit for one registry, so that a slow one does not block the others.
+const PER_HOST: usize = 16;
+/// How long a failure is cached, so that many retrying clients cause only one upstream request.
+const REMEMBERED: Duration = Duration::from_secs(3);
+
+/// The table of running fills. Cheap to clone.
+#[derive(Clone)]
+pub struct Fills {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    local: LocalBlobs,
+    sources: Sources,
+    running: Mutex<HashMap<Key, Arc<Fill>>>,
+    permits: Semaphore,
+    /// The permits of each registry.
+    turns: Mutex<HashMap<Host, Arc<Semaphore>>>,
+    second_copies: SecondCopies,
+    ended: EndedFills,
+}
+
+/// A fill's sharing scope, and the blob's digest and size.
+type Key = (Sharers, Digest, u64);
+
+/// The repositories whose readers share fills.
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum Sharers {
+    /// All private or all public repositories of a registry.
+    Registry {
+        host: Host,
+        private: bool,
+    },
+    Repository(UpstreamName),
+}
+
+/// The number of ended fills, by outcome.
+#[derive(Default)]
+struct EndedFills {
+    kept: AtomicU64,
+    passed: AtomicU64,
+    failed: AtomicU64,
+}
+
+/// How a blob can be read on this node.
+pub enum Joined {
+    /// The blob is in the store.
+    Here,
+    /// The reader joined a running fill.
+    Shared(Reader),
+    /// The reader started a new fill.
+    Started(Reader),
+}
+
+impl Fills {
+    /// Creates the table for node `me`, which stores blobs in `local`. Must be called within a Tokio runtime.
+    pub fn new(me: NodeId, local: LocalBlobs, sources: Sources) -> Fills {
+        let (ring, peers) = (sources.ring.clone(), sources.peers.clone());
+        let second_copies = SecondCopies::start(me, ring, peers, local.origins.clone());
+        let inner = Inner {
+            local,
+            sources,
+            running: Mutex::default(),
+            permits: Semaphore::new(AT_ONCE),
+            turns: Mutex::default(),
+            second_copies,
+            ended: EndedFills::default(),
+        };
+        Fills { inner: Arc::new(inner) }
+    }
+
+    /// Reads a range of the blob. Joins its fill, or starts one if there is none.
+    pub fn join(&self, request: &BlobRequest) -> Joined {
+        let BlobRequest { name, digest, size, range } = request;
+        let key = self.key(name, digest, *size);
+        let mut running = self.running();
+        if let Some(fill) = running.get(&key)
+            && (!fill.has_failed() || fill.name == *name)
+        {
+            return Joined::Shared(fill.reader(range.clone()));
+        }
+        // A blob is in the store before its fill leaves the table.
+        if self.inner.local.size(name, digest) == Some(*size) {
+            return Joined::Here;
+        }
+        let fill = Fill::new(name.clone(), *digest, *size);
+        let reader = fill.reader(range.clone());
+        running.insert(key.clone(), Arc::clone(&fill));
+        drop(running);
+        let fills = self.clone();
+        // The fill continues if the caller is cancelled.
+        task::spawn(async move { fills.run(key, fill).await });
+        Joined::Started(reader)
+    }
+
+    /// Joins a running fill, but only one that reads from the upstream itself.
+    pub fn arriving(&self, request: &BlobRequest) -> Option<Reader> {
+        let key = self.key(&request.name, &request.digest, request.size);
+        let running = self.running();
+        running.get(&key).filter(|fill| fill.is_source()).map(|fill| fill.reader(request.range.clone()))
+    }
+
+    /// Returns the size of a blob being downloaded from the upstream, if readers of this repository may join
+    /// its fill.
+    pub fn size_of_arriving(&self, name: &UpstreamName, digest: &Digest) -> Option<u64> {
+        let (sharers, digest, _) = self.key(name, digest, 0);
+        let running = self.running();
+        let fits = |key: &Key| (&key.0, key.1) == (&sharers, digest);
+        let mut arriving = running.iter().filter(|(key, fill)| fits(key) && fill.is_source());
+        arriving.next().map(|((.., size), _)| *size)
+    }
+
+    fn key(&self, name: &UpstreamName, digest: &Digest, size: u64) -> Key {
+        let sharers = match self.inner.local.origins.is_restricted(name) {
+            true => Sharers::Repository(name.clone()),
+            false => Sharers::Registry {
+                host: name.host().clone(),
+                private: self.inner.sources.upstream.registries.needs_user(name),
+            },
+        };
+        (sharers, *digest, size)
+    }
+
+    /// Returns the number of running fills.
+    pub fn in_flight(&self) -> u64 {
+        self.running().values().filter(|fill| !fill.has_ended()).count() as u64
+    }
+
+    /// Returns the number of ended fills by outcome, with their metric labels.
+    pub fn ended(&self) -> [(&'static str, u64); 3] {
+        let EndedFills { kept, passed, failed } = &self.inner.ended;
+        let counts = [("kept", kept), ("passed", passed), ("failed", failed)];
+        counts.map(|(label, count)| (label, count.load(Ordering::Relaxed)))
+    }
+
+    async fn run(&self, key: Key, fill: Arc<Fill>) {
+        let ended = self.run_in_turn(&fill).await;
+        let EndedFills { kept, passed, failed } = &self.inner.ended;
+        let count = match ended {
+            Ended::Kept { .. } => kept,
+            Ended::Passed => passed,
+            Ended::Failed => failed,
+        };
+        count.fetch_add(1, Ordering::Relaxed);
+        if ended == Ended::Failed {
+            tokio::time::sleep(REMEMBERED).await;
+        }
+        let mut running = self.running();
+        // A fill for another repository may have replaced this one.
+        if running.get(&key).is_some_and(|there| Arc::ptr_eq(there, &fill)) {
+            running.remove(&key);
+        }
+        drop(running);
+        if ended == (Ended::Kept { from_node: false }) {
+            self.inner.second_copies.want(fill.digest);
+        }
+    }
+
+    /// Acquires the concurrency permits, then runs the fill.
+    async fn run_in_turn(&self, fill: &Fill) -> Ended {
+        let Inner { local, sources, permits, .. } = &*self.inner;
+        let host = fill.name.host();
+        let new = || Arc::new(Semaphore::new(PER_HOST));
+        let turn = self.turns().entry(host.clone()).or_insert_with(new).clone();
+        // Take the registry's permit first, so that waiting for it does not block other registries.
+        let permit = async { (turn.acquire().await, permits.acquire().await) };
+        let ended = match permit.await {
+            (Ok(_turn), Ok(_permit)) if fill.is_wanted() => run(fill, sources, local).await,
+            // All readers have disconnected.
+            _ => {
+                fill.failed(PullError::Failed);
+                Ended::Failed
+            }
+        };
+        let mut turns = self.turns();
+        drop(turn);
+        if turns.get(host).is_some_and(|turn| Arc::strong_count(turn) == 1) {
+            turns.remove(host);
+        }
+        ended
+    }
+
+    fn running(&self) -> MutexGuard<'_, HashMap<Key, Arc<Fill>>> {
+        self.inner.running.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn turns(&self) -> MutexGuard<'_, HashMap<Host, Arc<Semaphore>>> {
+        self.inner.turns.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,131 @@
+//! Reads unverified blob data directly from the upstream registry.
+
+use std::future::ready;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{StreamExt as _, stream};
+use tokio::sync::Semaphore;
+use trow_api_oci::ByteStream;
+use trow_api_oci::upstreams::PullError;
+use trow_api_spec::UpstreamName;
+use trow_raft_types::Digest;
+
+use crate::cache::errors;
+use crate::cache::local_blobs::BlobRequest;
+use crate::upstream::{Registries, UpstreamError};
+
+/// The idle time after which an upstream transfer is aborted.
+pub const STALL: Duration = Duration::from_secs(60);
+/// The maximum number of concurrent readers that stream directly from an upstream.
+const STRAIGHT: usize = 16;
+/// The `Retry-After` for readers beyond that limit.
+const RETRY: Duration = Duration::from_secs(2);
+
+/// The client for upstream blobs. Cheap to clone.
+#[derive(Clone)]
+pub struct Upstream {
+    pub registries: Registries,
+    straight: Arc<Semaphore>,
+}
+
+/// A response body that starts at the requested offset.
+pub struct UpstreamBody {
+    pub bytes: ByteStream,
+    /// The upstream sent a length, so the end of the body is the end of the blob.
+    pub has_length: bool,
+}
+
+/// A failure to open an upstream blob.
+#[derive(Debug)]
+pub enum NoBytes {
+    /// A retry cannot succeed.
+    Never(PullError),
+    /// A retry may succeed.
+    NotNow(PullError),
+}
+
+impl Upstream {
+    /// Creates a client that fetches from `registries`.
+    pub fn new(registries: Registries) -> Upstream {
+        Upstream { registries, straight: Arc::new(Semaphore::new(STRAIGHT)) }
+    }
+
+    /// Opens a blob of `size` bytes at offset `at`, if the configuration allows requests to the upstream.
+    pub async fn open(
+        &self,
+        name: &UpstreamName,
+        digest: &Digest,
+        size: u64,
+        at: u64,
+    ) -> Result<UpstreamBody, NoBytes> {
+        let rules = self.registries.rules(name);
+        rules.allowed.map_err(|why| NoBytes::Never(PullError::Denied(why)))?;
+        if rules.offline {
+            return Err(NoBytes::Never(PullError::Offline));
+        }
+        let bad = |why: String| NoBytes::Never(PullError::Bad(format!("upstream {}: {why}", name.host())));
+        let arriving = self.registries.blob(name, digest, at).await.map_err(|error| match error {
+            error @ UpstreamError::Unavailable { .. } => NoBytes::NotNow(errors::from_upstream(error)),
+            error => NoBytes::Never(errors::from_upstream(error)),
+        })?;
+        if let Some(other) = arriving.size.filter(|other| *other != size) {
+            return Err(bad(format!("returned {other} bytes for blob {digest}, expected {size}")));
+        }
+        let Some(skip) = at.checked_sub(arriving.from) else {
+            return Err(bad(format!("resumed a blob at byte {} instead of {at}", arriving.from)));
+        };
+        let has_length = arriving.size.is_some();
+        Ok(UpstreamBody { bytes: skipping(arriving.body, skip), has_length })
+    }
+
+    /// Streams directly from the upstream, for a reader outside a fill's memory window.
+    ///
+    /// # Errors
+    /// Fails if the upstream does, or if there are too many direct readers.
+    pub async fn straight(&self, request: &BlobRequest) -> Result<ByteStream, PullError> {
+        let BlobRequest { name, digest, size, range } = request;
+        let busy = || PullError::Unavailable {
+            why: format!(
+                "upstream {}: no space to cache blobs, and too many uncached downloads are running",
+                name.host()
+            ),
+            retry: RETRY,
+        };
+        let permit = Arc::clone(&self.straight).try_acquire_owned().map_err(|_| busy())?;
+        let opened = match self.open(name, digest, *size, range.start).await {
+            Ok(opened) => opened,
+            Err(NoBytes::Never(error) | NoBytes::NotNow(error)) => return Err(error),
+        };
+        let state = (opened.bytes, range.end - range.start, permit);
+        Ok(Box::pin(stream::try_unfold(state, |(mut body, left, permit)| async move {
+            if left == 0 {
+                return Ok(None);
+            }
+            let next = tokio::time::timeout(STALL, body.next()).await.ok().flatten().transpose()?;
+            let Some(mut bytes) = next else {
+                return Err(io::Error::other("the upstream transfer was interrupted"));
+            };
+            // The request's range was open-ended, so discard the excess.
+            bytes.truncate(usize::try_from(left).unwrap_or(usize::MAX));
+            let left = left - bytes.len() as u64;
+            Ok(Some((bytes, (body, left, permit))))
+        })))
+    }
+}
+
+/// Drops the first `skip` bytes of `body`, for an upstream that ignores ranges. Skipped chunks are yielded
+/// empty, so that the caller does not mistake skipping for a stall.
+fn skipping(body: ByteStream, skip: u64) -> ByteStream {
+    if skip == 0 {
+        return body;
+    }
+    Box::pin(body.scan(skip, |skip, item| {
+        ready(Some(item.map(|mut bytes| {
+            let gone = bytes.len().min(usize::try_from(*skip).unwrap_or(usize::MAX));
+            *skip -= gone as u64;
+            bytes.split_off(gone)
+        })))
+    }))
+}

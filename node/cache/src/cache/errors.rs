@@ -1,0 +1,100 @@
+//! Converts errors on their way from an upstream, through the fetcher, to the client.
+//!
+//! An upstream's error reaches the client unchanged, whichever node the client contacted. A failure between
+//! nodes becomes "try again", never "not found".
+
+use std::time::Duration;
+
+use trow_api_oci::upstreams::PullError;
+use trow_blobs::peers::PeerError;
+use trow_blobs::peers::wire::{Fault, UpstreamSaid};
+use trow_raft_state::StateError;
+
+use crate::upstream::UpstreamError;
+
+/// The `Retry-After` for a failure between nodes.
+const SOON: Duration = Duration::from_secs(2);
+
+/// Converts an upstream's error to the error for the client.
+pub fn from_upstream(error: UpstreamError) -> PullError {
+    match error {
+        UpstreamError::NotFound => PullError::NotFound,
+        UpstreamError::Denied(why) => PullError::Denied(why),
+        UpstreamError::Unavailable { why, retry } => PullError::Unavailable { why, retry },
+        UpstreamError::Bad(why) => PullError::Bad(why),
+    }
+}
+
+/// Logs and converts a failure to read the metadata store, which terminates the process elsewhere.
+pub fn from_state(error: StateError) -> PullError {
+    tracing::error!(cause = %error, "pull failed because the metadata store is unreadable");
+    PullError::Failed
+}
+
+/// Converts an error to its representation between nodes.
+pub fn to_peer(error: PullError) -> Fault {
+    let said = match &error {
+        PullError::NotFound => UpstreamSaid::NotFound,
+        PullError::Offline => UpstreamSaid::Offline,
+        PullError::Denied(_) => UpstreamSaid::Denied,
+        PullError::Unavailable { .. } => UpstreamSaid::Unavailable,
+        PullError::Bad(_) => UpstreamSaid::Bad,
+        PullError::LoginNeeded => UpstreamSaid::LoginNeeded,
+        PullError::Range { size } => return Fault::OutOfOrder { have: *size },
+        PullError::Failed => return Fault::unavailable("internal error; see the node's log"),
+    };
+    let retry = match &error {
+        PullError::Unavailable { retry, .. } => *retry,
+        _ => Duration::ZERO,
+    };
+    let retry = u64::try_from(retry.as_millis()).unwrap_or(u64::MAX);
+    Fault::Upstream { said, why: error.to_string(), retry }
+}
+
+/// Converts a peer's error to the error for the client.
+pub fn from_peer(error: PeerError) -> PullError {
+    match error {
+        PeerError::Fault(Fault::Upstream { said, why, retry }) => match said {
+            UpstreamSaid::NotFound => PullError::NotFound,
+            UpstreamSaid::Offline => PullError::Offline,
+            UpstreamSaid::Denied => PullError::Denied(why),
+            UpstreamSaid::Unavailable => PullError::Unavailable { why, retry: Duration::from_millis(retry) },
+            UpstreamSaid::Bad => PullError::Bad(why),
+            UpstreamSaid::LoginNeeded => PullError::LoginNeeded,
+        },
+        PeerError::Fault(Fault::OutOfOrder { have }) => PullError::Range { size: have },
+        error => {
+            tracing::debug!(%error, "cache request to peer failed");
+            PullError::Unavailable {
+                why: "the node that fetches from this upstream is unreachable".into(),
+                retry: SOON,
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_heard_of_an_upstream_reaches_the_client_of_another_node() {
+        let retry = Duration::from_millis(1500);
+        for error in [
+            PullError::NotFound,
+            PullError::Offline,
+            PullError::Denied("upstream.deny".into()),
+            PullError::Unavailable { why: "upstream quay.io: 502".into(), retry },
+            PullError::Bad("upstream quay.io: wrong bytes".into()),
+            PullError::LoginNeeded,
+            PullError::Range { size: 7 },
+        ] {
+            let text = serde_json::to_vec(&to_peer(error.clone())).unwrap();
+            let heard = from_peer(PeerError::Fault(serde_json::from_slice(&text).unwrap()));
+            assert_eq!(format!("{heard:?}"), format!("{error:?}"));
+        }
+        let ours = from_peer(PeerError::Fault(to_peer(PullError::Failed)));
+        assert!(matches!(ours, PullError::Unavailable { .. }), "{ours:?}");
+        assert!(matches!(from_peer(PeerError::Fault(Fault::Unknown)), PullError::Unavailable { .. }));
+    }
+}

@@ -1,0 +1,216 @@
+//! Serves manifests from upstream registries.
+//!
+//! A locally available manifest is served immediately by digest. All other requests go to the repository's
+//! [`fetcher`], which may be this node. Only the fetcher decides whether to contact the upstream, so the whole
+//! cluster makes one request.
+//!
+//! Manifests from other nodes are verified against their digest. A response for a tag that may be outdated is
+//! marked as stale. The API, not this module, authorizes callers.
+
+mod fetcher;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use prometheus_client::registry::Registry;
+use tracing::debug;
+use trow_api_oci::upstreams::{PullError, PulledManifest};
+use trow_api_spec::UpstreamName;
+use trow_blobs::AgreedState;
+use trow_blobs::peers::wire::{AskManifest, Fault, ManifestAnswer};
+use trow_blobs::peers::{PeerBlobs, PeerError};
+use trow_raft_types::{Digest, Reference, RepoName};
+
+use super::errors;
+use super::fetcher_ring::FetcherRing;
+use super::local_manifests::LocalManifests;
+use super::local_manifests::recent::UpstreamManifest;
+use super::logins::may_tell;
+use super::meter::Meter;
+use super::refresh::download::ManifestDownloads;
+use super::refresh::freshness::check_allowed;
+use super::refresh::last_answers::{self, Clock, LastAnswers};
+use super::refresh::record::Recorder;
+use super::refresh::tag::TagRefresh;
+use super::refresh::{RETRY, WAIT};
+use crate::expiry::UsageRecorder;
+use crate::upstream::Registries;
+use fetcher::ManifestFetcher;
+pub(super) use fetcher::is_outage;
+
+/// The service for upstream manifests.
+pub struct Manifests {
+    registries: Registries,
+    ring: FetcherRing,
+    peers: PeerBlobs,
+    local: Arc<LocalManifests>,
+    /// Used when this node is the fetcher.
+    fetcher: ManifestFetcher,
+    usage: UsageRecorder,
+    meter: Meter,
+}
+
+/// The dependencies of [`Manifests`].
+pub struct Parts {
+    /// The client for upstream registries.
+    pub registries: Registries,
+    /// The ring that selects fetchers.
+    pub ring: FetcherRing,
+    /// The client for other nodes.
+    pub peers: PeerBlobs,
+    /// The cluster's metadata.
+    pub agreed: AgreedState,
+    /// This node's cached manifests.
+    pub local: Arc<LocalManifests>,
+    /// The time source.
+    pub clock: Clock,
+}
+
+impl Manifests {
+    /// Creates the service. Must be called within a Tokio runtime.
+    pub fn new(parts: Parts) -> Manifests {
+        let Parts { registries, ring, peers, agreed, local, clock } = parts;
+        let meter = Meter::default();
+        let answers = Arc::new(LastAnswers::new(last_answers::LIMIT, clock));
+        let recorder = Recorder::new(agreed.clone(), local.clone(), answers.clone(), meter.clone());
+        let recorder = Arc::new(recorder);
+        let downloads =
+            ManifestDownloads::new(registries.clone(), local.clone(), answers.clone(), recorder.clone());
+        let downloads = Arc::new(downloads);
+        let tags = Arc::new(TagRefresh::new(
+            registries.clone(),
+            local.clone(),
+            answers.clone(),
+            recorder.clone(),
+            downloads.clone(),
+            meter.clone(),
+        ));
+        let (registry, here) = (registries.clone(), local.clone());
+        let fetcher =
+            ManifestFetcher { registries: registry, local: here, answers, recorder, downloads, tags };
+        Manifests { registries, ring, peers, local, fetcher, usage: UsageRecorder::new(agreed), meter }
+    }
+
+    /// Registers the metrics of manifests.
+    pub fn register(&self, registry: &mut Registry) {
+        self.meter.register(registry);
+    }
+
+    /// Returns a manifest, omitting its body if `head` is set.
+    ///
+    /// # Errors
+    /// See [`PullError`].
+    pub async fn manifest(
+        &self,
+        name: &UpstreamName,
+        reference: &Reference,
+        head: bool,
+    ) -> Result<PulledManifest, PullError> {
+        check_allowed(&self.registries, name)?;
+        let here = match reference {
+            Reference::Digest(digest) => self.fetcher.local(name, digest, head)?,
+            Reference::Tag(_) => None,
+        };
+        let pulled = match here {
+            Some(here) => Ok(here),
+            None => self.through_fetcher(name, reference, head).await,
+        };
+        self.meter.answered(&pulled);
+        if let Ok(pulled) = &pulled {
+            self.usage.note(name.as_stored(), &pulled.digest);
+        }
+        pulled
+    }
+
+    /// Requests the manifest from the fetcher, failing over to the next one and finally to this node.
+    async fn through_fetcher(
+        &self,
+        name: &UpstreamName,
+        reference: &Reference,
+        head: bool,
+    ) -> Result<PulledManifest, PullError> {
+        let (begun, mut failed) = (Instant::now(), Vec::new());
+        while let Some(node) = self.ring.other_fetcher(name.as_stored().as_str(), &failed) {
+            let left = WAIT.saturating_sub(begun.elapsed());
+            if left.is_zero() {
+                let why = format!("upstream {}: the node that fetches from it is unreachable", name.host());
+                return Err(PullError::Unavailable { why, retry: RETRY });
+            }
+            let have = self.has_already(name.as_stored(), reference, head)?;
+            let (repo, for_user) = (name.as_stored().clone(), self.registries.needs_user(name));
+            let question = AskManifest { repo, reference: reference.clone().into(), head, have, for_user };
+            match self.peers.manifest(node, left, &question).await {
+                Ok((told, bytes)) => {
+                    if let Some(pulled) = self.accept(name, told, bytes, head)? {
+                        return Ok(pulled);
+                    }
+                }
+                Err(error @ PeerError::Fault(Fault::Upstream { .. })) => {
+                    return Err(errors::from_peer(error));
+                }
+                Err(error) => {
+                    debug!(%node, %error, repo = %name, "manifest fetcher unreachable, trying the next node");
+                }
+            }
+            failed.push(node);
+        }
+        self.fetcher.manifest(name, reference, head).await
+    }
+
+    /// Returns the digest of the tag's locally cached manifest, whose body the fetcher need not send again.
+    fn has_already(
+        &self,
+        repo: &RepoName,
+        reference: &Reference,
+        head: bool,
+    ) -> Result<Option<Digest>, PullError> {
+        let Reference::Tag(tag) = reference else { return Ok(None) };
+        if head {
+            return Ok(None);
+        }
+        let Some(recorded) = self.local.tag(repo, tag)? else { return Ok(None) };
+        Ok(self.local.get(repo, &recorded.digest)?.map(|here| here.digest))
+    }
+
+    /// Processes a fetcher's response, whose digest has been verified. Returns `None` if the fetcher omitted the
+    /// body because this node had it, and it has since been removed.
+    fn accept(
+        &self,
+        name: &UpstreamName,
+        told: ManifestAnswer,
+        bytes: Bytes,
+        head: bool,
+    ) -> Result<Option<PulledManifest>, PullError> {
+        let ManifestAnswer { digest, mut media_type, size, index, stale, follows } = told;
+        let bytes = match (head, follows) {
+            (true, _) => None,
+            (false, true) => {
+                // Cache it, because the client requests its blobs next and it may not be recorded yet.
+                let manifest = UpstreamManifest::read(name, digest, &media_type, bytes.clone());
+                media_type.clone_from(&manifest.media_type);
+                self.local.keep(name.as_stored(), manifest);
+                Some(bytes)
+            }
+            (false, false) => match self.local.get(name.as_stored(), &digest)? {
+                Some(here) => Some(here.bytes),
+                None => return Ok(None),
+            },
+        };
+        Ok(Some(PulledManifest { digest, media_type, size, bytes, index, stale }))
+    }
+
+    /// Serves a peer that considers this node the fetcher. The request is never forwarded.
+    pub async fn for_peer(&self, question: AskManifest) -> Result<Vec<u8>, Fault> {
+        let AskManifest { repo, reference, head, have, for_user } = question;
+        let name = UpstreamName::from_stored(&repo).ok_or(Fault::Unknown)?;
+        may_tell(&self.registries, &name, for_user)?;
+        let pulled = self.fetcher.manifest(&name, &reference.into(), head).await.map_err(errors::to_peer)?;
+        let PulledManifest { digest, media_type, size, bytes, index, stale } = pulled;
+        let bytes = bytes.filter(|_| have != Some(digest));
+        let told = ManifestAnswer { digest, media_type, size, index, stale, follows: bytes.is_some() };
+        Ok(told.write(&bytes.unwrap_or_default()))
+    }
+}

@@ -1,0 +1,168 @@
+//! Records cached manifests and their tags in the metadata store, in the background.
+//!
+//! The number and rate of attempts are limited. An unrecorded manifest is served from memory, and the next
+//! request for it triggers another attempt.
+
+mod attempt;
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
+
+use tokio::sync::Semaphore;
+use tracing::debug;
+use trow_api_spec::UpstreamName;
+use trow_blobs::AgreedState;
+use trow_raft_types::command::NewManifest;
+use trow_raft_types::{Digest, RepoName, Tag};
+
+use super::last_answers::LastAnswers;
+use crate::cache::local_manifests::LocalManifests;
+use crate::cache::meter::{Meter, Recorded};
+use attempt::{Attempt, Proposer};
+
+/// The maximum number of concurrent proposals, which share the Raft log with pushes.
+const AT_ONCE: usize = 32;
+/// The size limit for a recorded manifest in bytes, about a hundred times the usual size. Larger manifests
+/// could be used to fill the log and metadata store of every node.
+const RECORDED_MAX: usize = 1 << 20;
+/// The maximum total size of manifests waiting to be recorded, in bytes.
+const ROOM: usize = 32 << 20;
+/// The delays between attempts.
+const PAUSES: [Duration; 4] =
+    [Duration::from_secs(1), Duration::from_secs(3), Duration::from_secs(10), Duration::from_secs(20)];
+/// The minimum time before a failed record is attempted again.
+const AGAIN: Duration = Duration::from_secs(60);
+/// The maximum number of tracked failures.
+const REMEMBERED: usize = 8192;
+
+/// A manifest to record, optionally with a tag.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct NewRecord {
+    /// The manifest.
+    pub digest: Digest,
+    /// The tag that points to the manifest, with its revision from before the upstream request.
+    pub tag: Option<(Tag, u64)>,
+}
+
+impl NewRecord {
+    /// Creates a record for a manifest without a known tag.
+    pub fn manifest(digest: Digest) -> NewRecord {
+        NewRecord { digest, tag: None }
+    }
+}
+
+type Key = (RepoName, NewRecord);
+
+/// Records cached manifests and tags in the metadata store.
+pub struct Recorder {
+    proposer: Proposer,
+    local: Arc<LocalManifests>,
+    answers: Arc<LastAnswers>,
+    meter: Meter,
+    at_once: Semaphore,
+    room: Arc<Semaphore>,
+    /// Records in progress (`None`), and failed ones with the time of their failure.
+    known: Mutex<HashMap<Key, Option<Instant>>>,
+}
+
+impl Recorder {
+    /// Creates a recorder that reads manifests from `local` and notifies `answers` when a tag is recorded.
+    pub fn new(
+        agreed: AgreedState,
+        local: Arc<LocalManifests>,
+        answers: Arc<LastAnswers>,
+        meter: Meter,
+    ) -> Recorder {
+        Recorder {
+            proposer: Proposer { agreed, meter: meter.clone() },
+            local,
+            answers,
+            meter,
+            at_once: Semaphore::new(AT_ONCE),
+            room: Arc::new(Semaphore::new(ROOM)),
+            known: Mutex::default(),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<Key, Option<Instant>>> {
+        self.known.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+    }
+
+    /// Starts recording a local manifest, unless that is already in progress or failed recently.
+    pub fn record(self: &Arc<Self>, name: &UpstreamName, record: NewRecord) {
+        let Some(manifest) = self.local.to_record(name, &record.digest) else { return };
+        // Only manifests that would be valid as a push are recorded.
+        let Some(parsed) = manifest.parsed else { return };
+        let bytes = parsed.manifest.bytes.len();
+        if bytes > RECORDED_MAX {
+            return;
+        }
+        // If too much is waiting, the next request for the manifest tries again.
+        let Ok(room) = Arc::clone(&self.room).try_acquire_many_owned(bytes as u32) else { return };
+        let (key, now) = ((name.as_stored().clone(), record), self.answers.now());
+        {
+            let mut known = self.lock();
+            match known.get(&key) {
+                Some(None) => return,
+                Some(Some(since)) if now.saturating_duration_since(*since) < AGAIN => return,
+                _ => {}
+            }
+            if known.len() >= REMEMBERED {
+                known.retain(|_, failed| failed.is_none());
+            }
+            known.insert(key.clone(), None);
+        }
+        let this = Arc::clone(self);
+        tokio::spawn(async move {
+            let attempt = this.try_often(&key, &parsed.manifest).await;
+            drop(room);
+            this.finish(key, attempt, now);
+        });
+    }
+
+    async fn try_often(&self, (repo, record): &Key, manifest: &NewManifest) -> Attempt {
+        for pause in PAUSES.iter().map(Some).chain([None]) {
+            let attempt = {
+                let Ok(_turn) = self.at_once.acquire().await else { return Attempt::Later };
+                self.proposer.attempt(repo, record, manifest).await
+            };
+            match (attempt, pause) {
+                (Attempt::Later, Some(pause)) => tokio::time::sleep(*pause).await,
+                (Attempt::Later, None) => {
+                    self.meter.recorded(Recorded::Failed);
+                    debug!(%repo, digest = %record.digest, "postponed recording cached manifest");
+                }
+                (attempt, _) => return attempt,
+            }
+        }
+        Attempt::Later
+    }
+
+    fn finish(&self, key: Key, attempt: Attempt, begun: Instant) {
+        let revision = match attempt {
+            Attempt::Later | Attempt::Never => {
+                self.lock().insert(key, Some(begun));
+                return;
+            }
+            Attempt::Done(revision) => Some(revision),
+            Attempt::Moved => None,
+        };
+        self.lock().remove(&key);
+        let (repo, NewRecord { digest, tag }) = key;
+        // The lookup drops the in-memory copy once the metadata store has the manifest.
+        self.local.has(&repo, &digest);
+        if let Some((tag, _)) = tag {
+            self.answers.recorded(&repo, &tag, &digest, revision);
+        }
+    }
+
+    /// Deletes, in the background, a tag that the upstream deleted, if it still points to `manifest`.
+    pub fn delete_tag(self: &Arc<Self>, repo: &RepoName, tag: &Tag, manifest: Digest) {
+        let (this, repo, tag) = (Arc::clone(self), repo.clone(), tag.clone());
+        tokio::spawn(async move {
+            let Ok(_turn) = this.at_once.acquire().await else { return };
+            this.proposer.delete_tag(repo, tag, manifest).await;
+        });
+    }
+}

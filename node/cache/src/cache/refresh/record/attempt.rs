@@ -1,0 +1,148 @@
+//! A single attempt to record a cached manifest or tag: builds the command and interprets its outcome.
+//!
+//! **Invariant:** a tag is recorded only if it has not moved since before the upstream request.
+
+use tracing::{debug, warn};
+use trow_blobs::AgreedState;
+use trow_raft_consensus::ProposeError;
+use trow_raft_state::StateError;
+use trow_raft_state::limits::{CACHED_MAX, CACHED_TAGS_MAX};
+use trow_raft_types::command::{NewManifest, SYSTEM, TagCondition};
+use trow_raft_types::{Command, Digest, Outcome, Rejection, RepoName, Tag};
+
+use super::NewRecord;
+use crate::cache::meter::{Meter, Recorded};
+
+/// The outcome of an attempt.
+pub enum Attempt {
+    /// The record is in the metadata store as of this log index.
+    Done(u64),
+    /// The tag was moved concurrently.
+    Moved,
+    /// The metadata store will not accept the record.
+    Never,
+    /// A retry may succeed.
+    Later,
+}
+
+/// Proposes cache changes through Raft.
+pub struct Proposer {
+    pub agreed: AgreedState,
+    pub meter: Meter,
+}
+
+impl Proposer {
+    /// Proposes the record, unless the metadata store already has it or would reject it.
+    pub async fn attempt(&self, repo: &RepoName, record: &NewRecord, manifest: &NewManifest) -> Attempt {
+        match self.already(repo, record) {
+            Ok(Some(attempt)) => return attempt,
+            Ok(None) => {}
+            Err(error) => return unreadable(&error),
+        }
+        let command = match self.command(repo, record, manifest) {
+            Ok(Some(command)) => command,
+            Ok(None) => {
+                self.meter.recorded(Recorded::Failed);
+                debug!(%repo, digest = %record.digest, "cache metadata limit reached, keeping manifest or tag in memory only");
+                return Attempt::Never;
+            }
+            Err(error) => return unreadable(&error),
+        };
+        match (self.agreed.propose)(SYSTEM, command).await {
+            Ok(applied) => match applied.outcome {
+                Outcome::Done => {
+                    self.meter.recorded(Recorded::Stored);
+                    Attempt::Done(applied.index)
+                }
+                Outcome::Rejected(refusal) => self.refused(repo, record, &refusal),
+            },
+            Err(error @ ProposeError::TooLarge(_)) => {
+                self.meter.recorded(Recorded::Failed);
+                debug!(%repo, digest = %record.digest, %error, "failed to record cached manifest, keeping it in memory only");
+                Attempt::Never
+            }
+            // This also happens while a node joins, or just before the feature level rises.
+            Err(_) => Attempt::Later,
+        }
+    }
+
+    fn refused(&self, repo: &RepoName, record: &NewRecord, refusal: &Rejection) -> Attempt {
+        match refusal {
+            Rejection::ConditionFailed { .. } => {
+                self.meter.recorded(Recorded::Dropped);
+                Attempt::Moved
+            }
+            // The manifest was just purged. The next attempt sends its bytes again.
+            Rejection::NotFound => Attempt::Later,
+            // The leader frees space and logs the condition (see `expiry.rs`).
+            Rejection::TooMany { .. } => {
+                self.meter.recorded(Recorded::Failed);
+                debug!(%repo, digest = %record.digest, %refusal, "cache metadata limit reached, keeping manifest in memory only");
+                Attempt::Never
+            }
+            refusal => {
+                self.meter.recorded(Recorded::Failed);
+                warn!(%repo, digest = %record.digest, %refusal, "metadata store rejected cached manifest, keeping it in memory only");
+                Attempt::Never
+            }
+        }
+    }
+
+    /// Returns the outcome if the record already exists or the tag was moved concurrently.
+    fn already(&self, repo: &RepoName, record: &NewRecord) -> Result<Option<Attempt>, StateError> {
+        let state = (self.agreed.view)()?;
+        let Some((tag, seen)) = &record.tag else {
+            let row = state.manifest(repo, &record.digest)?;
+            return Ok(row.map(|row| Attempt::Done(row.index)));
+        };
+        let row = state.tag(repo, tag)?;
+        let revision = row.as_ref().map_or(0, |row| row.revision);
+        Ok(match row {
+            Some(row) if row.digest == record.digest => Some(Attempt::Done(row.revision)),
+            _ if revision > *seen => {
+                self.meter.recorded(Recorded::Dropped);
+                Some(Attempt::Moved)
+            }
+            _ => None,
+        })
+    }
+
+    /// Returns the command to propose, or `None` if a metadata limit is reached. Even a rejected entry would
+    /// take space in every node's log.
+    fn command(
+        &self,
+        repo: &RepoName,
+        record: &NewRecord,
+        manifest: &NewManifest,
+    ) -> Result<Option<Command>, StateError> {
+        let state = (self.agreed.view)()?;
+        let (repo, digest) = (repo.clone(), record.digest);
+        if record.tag.is_some() && state.tag_count(&repo, &digest)? >= CACHED_TAGS_MAX {
+            return Ok(None);
+        }
+        if state.requested_at(&repo, &digest)?.is_some()
+            && let Some((tag, seen)) = record.tag.clone()
+        {
+            // The manifest's body is already stored, so the entry carries only the tag.
+            return Ok(Some(Command::TagCached { repo, digest, tag, seen }));
+        }
+        if state.cached_bytes()? + trow_raft_state::ManifestRow::weight_of(manifest) > CACHED_MAX {
+            return Ok(None);
+        }
+        Ok(Some(Command::PutCached { repo, manifest: manifest.clone(), tag: record.tag.clone() }))
+    }
+
+    /// Proposes to remove a tag, if it still points to `manifest`.
+    pub async fn delete_tag(&self, repo: RepoName, tag: Tag, manifest: Digest) {
+        let condition = Some(TagCondition::Is(manifest));
+        let command = Command::DeleteTag { repo: repo.clone(), tag: tag.clone(), condition };
+        if let Err(error) = (self.agreed.propose)(SYSTEM, command).await {
+            debug!(%repo, %tag, %error, "postponed deleting cached tag");
+        }
+    }
+}
+
+fn unreadable(error: &StateError) -> Attempt {
+    debug!(cause = %error, "failed to read the metadata store");
+    Attempt::Later
+}

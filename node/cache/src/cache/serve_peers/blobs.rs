@@ -1,0 +1,87 @@
+//! Peer endpoints to read a cached blob, check for its presence, or store a replica.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::{Path, State};
+use axum::response::Response;
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use http::{HeaderMap, StatusCode, header};
+use trow_api_spec::UpstreamName;
+use trow_blobs::peers::answer::{JsonReply, Refused, repo_of};
+use trow_blobs::peers::wire::{self, Fault, KeepFrom};
+use trow_blobs::peers::{body_of, range};
+use trow_raft_types::Digest;
+
+use crate::cache::blobs::UpstreamBlobs;
+use crate::cache::errors;
+use crate::cache::local_blobs::BlobRequest;
+use crate::cache::logins::may_tell;
+
+const OCTETS: &str = "application/octet-stream";
+
+/// Returns the routes, without the peer listener's middleware.
+pub fn routes(blobs: Arc<UpstreamBlobs>) -> Router {
+    Router::new()
+        .route("/cache/blob/{digest}", get(blob))
+        .route("/cache/blob/{digest}/keep", post(keep))
+        .with_state(blobs)
+}
+
+/// `GET` streams the blob from the store or a fill, and may start one. `HEAD` only reports local presence.
+async fn blob(
+    State(blobs): State<Arc<UpstreamBlobs>>,
+    Path(digest): Path<Digest>,
+    method: http::Method,
+    headers: HeaderMap,
+) -> Result<Response, Refused> {
+    let fetcher = &blobs.fetcher;
+    // Before the index is loaded, cached blobs would look like pushed ones.
+    fetcher.local.store.indexed().await;
+    let mut reply = Response::builder().header(header::CONTENT_TYPE, OCTETS);
+    let failed = |error: http::Error| Refused(Fault::unavailable(error));
+    let name = UpstreamName::from_stored(&repo_of(&headers)?).ok_or(Fault::Unknown)?;
+    may_tell(&fetcher.upstream.registries, &name, headers.contains_key(wire::FOR_USER))?;
+    if method == http::Method::HEAD {
+        let size = match fetcher.local.size(&name, &digest) {
+            Some(size) => size,
+            None => {
+                reply = reply.header(wire::ARRIVING, "1");
+                fetcher.fills.size_of_arriving(&name, &digest).ok_or(Fault::Unknown)?
+            }
+        };
+        return reply.header(wire::SIZE, size).body(Body::empty()).map_err(failed);
+    }
+    let size = headers.get(wire::SIZE).and_then(|size| size.to_str().ok()?.parse().ok());
+    let size: u64 = size.ok_or(Fault::Unknown)?;
+    let range = match headers.get(header::RANGE) {
+        None => 0..size,
+        Some(range) => {
+            let range = range.to_str().ok().and_then(|text| range::parse(text, size));
+            reply = reply.status(StatusCode::PARTIAL_CONTENT);
+            range.ok_or(Fault::OutOfOrder { have: size })?
+        }
+    };
+    let length = range.end - range.start;
+    let request = BlobRequest { name, digest, size, range };
+    let opened = match headers.contains_key(wire::ONLY_THERE) {
+        true => fetcher.open_present(&request).await.map_err(errors::to_peer)?.ok_or(Fault::Unknown)?,
+        false => fetcher.open(&request).await.map_err(errors::to_peer)?,
+    };
+    if let Some(origin) = opened.origin {
+        reply = reply.header(wire::ORIGIN, origin.as_str());
+    }
+    let reply = reply.header(wire::SIZE, size).header(header::CONTENT_LENGTH, length);
+    reply.body(body_of(opened.source.body)).map_err(failed)
+}
+
+/// Fetches the blob from another node and caches it, unless this node already has it.
+async fn keep(
+    State(blobs): State<Arc<UpstreamBlobs>>,
+    Path(digest): Path<Digest>,
+    Json(from): Json<KeepFrom>,
+) -> JsonReply<()> {
+    blobs.fetcher.local.store.indexed().await;
+    Ok(Json(blobs.copies.keep(&digest, from).await?))
+}

@@ -1,0 +1,98 @@
+//! Deletes the files of evicted blobs.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use trow_blobs::AgreedState;
+use trow_blobs::removal::Fence;
+use trow_blobs::store::{CachedBlob, Store, blocking};
+use trow_raft_types::Digest;
+
+use super::rule::{self, Fate};
+use super::{EvictError, Evicted, Meter};
+
+/// The number of candidates selected at a time.
+const BATCH: usize = 512;
+
+/// Unlinks cached blobs of one store.
+pub(super) struct Unlinker {
+    pub(super) store: Store,
+    pub(super) state: AgreedState,
+    pub(super) fence: Fence,
+    pub(super) meter: Meter,
+}
+
+impl Unlinker {
+    /// Evicts the least recently read blobs until `goal` bytes are freed or no evictable blob remains.
+    pub(super) async fn evict(&self, goal: u64) -> Result<Evicted, EvictError> {
+        let (mut evicted, mut stay) = (Evicted::default(), HashSet::new());
+        while evicted.bytes < goal {
+            let (store, stayed) = (self.store.clone(), std::mem::take(&mut stay));
+            let find = move || (store.cached().oldest(BATCH, |blob| !stayed.contains(&blob.digest)), stayed);
+            let (batch, stayed) = blocking(find).await;
+            stay = stayed;
+            if batch.is_empty() {
+                break;
+            }
+            self.evict_these(&batch, goal, &mut evicted, &mut stay).await?;
+        }
+        Ok(evicted)
+    }
+
+    /// Evicts the eligible blobs in `batch` until `goal` bytes are freed. Ineligible blobs are added to `stay`.
+    pub(super) async fn evict_these(
+        &self,
+        batch: &[CachedBlob],
+        goal: u64,
+        evicted: &mut Evicted,
+        stay: &mut HashSet<Digest>,
+    ) -> Result<(), EvictError> {
+        // The ledger lacks what earlier processes acknowledged. Only a fence invalidates that evidence.
+        if !self.store.ledger().is_fenced() {
+            self.fence.raise().await?;
+        }
+        let state = self.state.clone();
+        // Reread for each batch, because pins change and tags move.
+        let pinned = Arc::new(blocking(move || trow_blobs::pins::pinned(&(state.view)()?)).await?);
+        for blob in batch {
+            if evicted.bytes >= goal {
+                break;
+            }
+            match self.evict_one(blob, &pinned).await? {
+                Fate::Evict => {
+                    tracing::debug!(digest = %blob.digest, size = blob.size, "evicted");
+                    self.meter.evicted(blob.size);
+                    evicted.blobs += 1;
+                    evicted.bytes += blob.size;
+                }
+                verdict => {
+                    evicted.acknowledged += u64::from(verdict == Fate::Acknowledged);
+                    stay.insert(blob.digest);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Unlinks a blob if it is eligible for eviction.
+    async fn evict_one(&self, blob: &CachedBlob, pinned: &Arc<HashSet<Digest>>) -> Result<Fate, EvictError> {
+        let (digest, pinned) = (blob.digest, Arc::clone(pinned));
+        let (state, store) = (self.state.clone(), self.store.clone());
+        let (said, verdict) = std::sync::mpsc::channel();
+        let deleted = self.store.delete(&digest, move |blob| {
+            let cached = store.cached().contains(&digest);
+            let view = (state.view)().ok()?;
+            let decided = rule::verdict(&view, &digest, blob.acknowledged(), cached, &pinned);
+            let proof = blob.cache_entry(&view).filter(|_| matches!(decided, Ok(Fate::Evict)));
+            let _ = said.send(decided);
+            proof
+        });
+        let unlinked = deleted.await?.blob.is_some();
+        match verdict.try_recv() {
+            // The file was already deleted, or is kept as an unknown file.
+            Ok(Ok(Fate::Evict)) if !unlinked => Ok(Fate::NotCached),
+            Ok(decided) => Ok(decided?),
+            Err(_) => Ok(Fate::NotCached),
+        }
+    }
+}

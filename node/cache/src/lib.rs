@@ -1,0 +1,12 @@
+//! The pull-through cache for images from upstream registries.
+//!
+//! `upstream` is the registry client, and `cache` stores upstream content for the whole cluster. `eviction`
+//! deletes blobs when the disk is full, `expiry` removes unused manifests, and `warm` prefetches images.
+
+pub mod cache;
+pub mod eviction;
+pub mod expiry;
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod fuzzing;
+pub mod upstream;
+pub mod warm;

@@ -1,0 +1,252 @@
+//! The HTTP client for upstream registries.
+//!
+//! It is read-only, and contacts only the repositories and addresses that the settings allow. It returns what
+//! the registries send. `cache` stores that content, verifies blobs, and decides to whom it may be served.
+//!
+//! A request passes from [`Registries`] through the current settings (`active_config.rs`) to a `registry.rs`,
+//! which applies rate limits (`rate_limit.rs`), authenticates (`tokens.rs`) and sends it (`transport.rs`).
+
+mod active_config;
+mod address;
+mod blobs;
+mod body;
+mod budget;
+mod challenge;
+mod clients;
+mod credential_helper;
+pub mod credentials;
+mod dns;
+mod error;
+mod files;
+#[cfg(any(test, feature = "fuzzing"))]
+pub(crate) mod fuzzing;
+mod limit_headers;
+mod lists;
+mod login_history;
+mod manifests;
+mod meter;
+mod pages;
+mod proxies;
+mod registry;
+mod reload;
+mod settings;
+mod shared;
+pub mod tally;
+#[cfg(test)]
+mod tests;
+mod token_service;
+mod tokens;
+mod transport;
+mod via;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use http::HeaderMap;
+use tokio_util::sync::CancellationToken;
+use trow_api_spec::{Prefixes, UpstreamName};
+use trow_raft_types::{Digest, Reference};
+
+pub use blobs::BlobStream;
+pub use dns::{Lookup, System};
+pub use error::UpstreamError;
+pub use lists::ListPage;
+pub use login_history::LoginHistory;
+pub use manifests::{Manifest, ManifestInfo};
+pub use pages::last_entry;
+pub use proxies::Proxies;
+pub use settings::{HostSettings, Repositories, Rules, UpstreamSettings};
+pub use via::ViaName;
+
+use trow_tls::watch;
+
+use active_config::ActiveConfig;
+use files::Files;
+use registry::Registry;
+use reload::Reloader;
+use shared::Shared;
+
+/// The client for all upstream registries, using the current configuration. Clones share the same state.
+#[derive(Clone)]
+pub struct Registries {
+    active: Arc<ArcSwap<ActiveConfig>>,
+    shared: Arc<Shared>,
+}
+
+/// Logs any problems with the files that `settings` refers to, as at startup.
+pub fn warn_of_files(settings: &UpstreamSettings) {
+    drop(Files::load(settings, &Files::default(), watch::read));
+}
+
+impl Registries {
+    /// Creates a client with the system resolver and the proxies set in the environment.
+    pub fn new(settings: UpstreamSettings) -> Registries {
+        Registries::with(settings, Arc::new(System), Proxies::of_process())
+    }
+
+    /// Creates a client with a custom resolver and proxies.
+    pub fn with(settings: UpstreamSettings, lookup: Arc<dyn Lookup>, proxies: Proxies) -> Registries {
+        // The binary has already installed the provider, but a unit test has not.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let shared = Arc::new(Shared::new(lookup, proxies));
+        let files = Files::load(&settings, &Files::default(), watch::read);
+        let active = ActiveConfig::new(settings, files, shared.clone());
+        Registries { active: Arc::new(ArcSwap::from_pointee(active)), shared }
+    }
+
+    /// Reloads the settings and their files when they change, until `closing` is cancelled. `file` is the
+    /// configuration file. `read_settings` returns its current settings, or `None` if it is invalid.
+    pub async fn reload_on_change(
+        self,
+        file: Option<PathBuf>,
+        read_settings: impl FnMut() -> Option<UpstreamSettings>,
+        closing: CancellationToken,
+    ) {
+        let Registries { active, shared } = self;
+        Reloader { active, shared, file, read_settings, is_behind: false }.run(closing).await;
+    }
+
+    /// Sets the `Via` name that identifies this cluster in all later requests.
+    pub fn mark_requests(&self, via: ViaName) {
+        self.shared.via.store(Some(Arc::new(via)));
+    }
+
+    /// Returns whether a client request came from this cluster, because an upstream points back to it. Such a
+    /// request must be rejected with 508 (Loop Detected) before any upstream is contacted.
+    pub fn is_own_request(&self, headers: &HeaderMap) -> bool {
+        self.shared.via.load().as_ref().is_some_and(|via| via.is_in(headers))
+    }
+
+    /// Returns the record of which repositories have ever had credentials.
+    pub fn login_history(&self) -> &LoginHistory {
+        &self.shared.logins
+    }
+
+    /// Returns the traffic and health statistics of the upstreams.
+    pub fn tally(&self) -> &tally::Tally {
+        &self.shared.meter.tally
+    }
+
+    /// Registers the metrics `trow_upstream_…`.
+    pub fn register(&self, registry: &mut prometheus_client::registry::Registry) {
+        self.shared.meter.register(registry);
+    }
+
+    /// Uses the credential helpers in `dir`.
+    #[cfg(test)]
+    fn helpers_in(&self, dir: &std::path::Path) {
+        self.shared.helpers.store(Arc::new(credential_helper::CredentialHelpers::of(dir.to_owned())));
+    }
+
+    /// Returns the repository name prefixes that map to registries. They follow configuration changes.
+    pub fn prefixes(&self) -> Prefixes {
+        self.shared.prefixes.clone()
+    }
+
+    /// Returns the effective settings for a repository.
+    pub fn rules(&self, name: &UpstreamName) -> Rules {
+        self.active.load().rules(name)
+    }
+
+    /// Returns whether the repository is private: it is or was fetched with credentials that are not `public`.
+    pub fn needs_user(&self, name: &UpstreamName) -> bool {
+        self.active.load().needs_user(name)
+    }
+
+    /// Returns whether any upstream has, had or may have had credentials.
+    pub fn had_logins(&self) -> bool {
+        self.active.load().had_logins()
+    }
+
+    /// Resolves a manifest's digest, type and size, without fetching it if the upstream supports HEAD.
+    ///
+    /// # Errors
+    /// See [`UpstreamError`].
+    pub async fn describe(
+        &self,
+        name: &UpstreamName,
+        reference: &Reference,
+    ) -> Result<ManifestInfo, UpstreamError> {
+        let registry = self.registry(name)?;
+        manifests::describe(&registry, name, reference).await
+    }
+
+    /// Checks that the upstream's rate limit currently allows fetching a manifest.
+    ///
+    /// # Errors
+    /// `Unavailable` if it does not.
+    pub fn may_fetch(&self, name: &UpstreamName) -> Result<(), UpstreamError> {
+        self.registry(name)?.may_fetch()
+    }
+
+    /// Fetches a manifest and checks its digest.
+    ///
+    /// # Errors
+    /// See [`UpstreamError`]; `Bad` if it is larger than 4 MiB or has another digest.
+    pub async fn manifest(
+        &self,
+        name: &UpstreamName,
+        reference: &Reference,
+    ) -> Result<Manifest, UpstreamError> {
+        let registry = self.registry(name)?;
+        manifests::fetch(&registry, name, reference).await
+    }
+
+    /// Streams a blob from offset `from`. The data is not verified.
+    ///
+    /// # Errors
+    /// See [`UpstreamError`].
+    pub async fn blob(
+        &self,
+        name: &UpstreamName,
+        digest: &Digest,
+        from: u64,
+    ) -> Result<BlobStream, UpstreamError> {
+        let registry = self.registry(name)?;
+        blobs::open(&registry, name, digest, from).await
+    }
+
+    /// Returns the size of a blob in bytes.
+    ///
+    /// # Errors
+    /// See [`UpstreamError`].
+    pub async fn blob_size(&self, name: &UpstreamName, digest: &Digest) -> Result<u64, UpstreamError> {
+        let registry = self.registry(name)?;
+        blobs::size(&registry, name, digest).await
+    }
+
+    /// Lists up to `n` tags after `last`, or one upstream page if `n` is not set.
+    ///
+    /// # Errors
+    /// See [`UpstreamError`].
+    pub async fn tags(
+        &self,
+        name: &UpstreamName,
+        n: Option<usize>,
+        last: Option<&str>,
+    ) -> Result<ListPage, UpstreamError> {
+        let registry = self.registry(name)?;
+        lists::tags::list(&registry, name, n, last).await
+    }
+
+    /// Lists the referrers of a manifest, continuing from the cursor `last` of an earlier response.
+    ///
+    /// # Errors
+    /// See [`UpstreamError`]. Also returns `NotFound` if the upstream has no referrers API.
+    pub async fn referrers(
+        &self,
+        name: &UpstreamName,
+        subject: &Digest,
+        artifact_type: Option<&str>,
+        last: Option<&str>,
+    ) -> Result<ListPage, UpstreamError> {
+        let registry = self.registry(name)?;
+        lists::referrers::list(&registry, name, subject, artifact_type, last).await
+    }
+
+    /// Returns the registry for a repository, if the settings allow requests to it.
+    fn registry(&self, name: &UpstreamName) -> Result<Arc<Registry>, UpstreamError> {
+        self.active.load().registry(name)
+    }
+}

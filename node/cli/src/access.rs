@@ -1,0 +1,277 @@
+//! `trow access`: manages and tests the access policy.
+
+mod shown;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use clap::{Args, Subcommand};
+use serde::{Deserialize, Serialize};
+use trow_api_admin::client::Call;
+use trow_api_admin::client::IntoCall;
+use trow_api_admin::endpoints::access::RevokeSessions;
+use trow_api_admin::endpoints::access::{ExplainAccess, GetAccessPolicy, SetAccessPolicy};
+use trow_api_admin::text::human_duration;
+use trow_api_admin::types::access::{AccessAnswer, AccessQuestion, LogIdDocument};
+use trow_api_policy::access::{AccessPolicy, AccessRules, AnonymousLimits, Verb, explain};
+
+use super::client::block_on;
+use super::common::Common;
+use super::document::{Document, errors, file};
+use super::failure::Failure;
+use super::output::{Output, note};
+
+const ACCESS: Document = Document {
+    get: || GetAccessPolicy {}.into_call(),
+    name: "the access policy",
+    none: "no access policy is set: these defaults follow from the auth settings",
+    stale: "no quorum: the result is based on the last known access policy",
+};
+
+/// `trow access`.
+#[derive(Debug, Subcommand)]
+pub enum Access {
+    /// Print the access policy and its revision
+    Get {
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Replace the access policy and wait until all reachable nodes apply it
+    Set {
+        /// Access policy in YAML, or - for standard input
+        file: PathBuf,
+        /// Fail unless this is the current revision
+        #[arg(long, value_name = "N")]
+        revision: Option<u64>,
+        /// Apply the policy even if it locks out all current administrators (requires the admin token)
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Compare a file with the current access policy
+    Diff {
+        /// Access policy in YAML, or - for standard input
+        file: PathBuf,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Check a permission; exit with 0 if it is granted and 1 if not
+    Test {
+        /// Identity: a user, robot+NAME, ISSUER:SUBJECT, group:NAME or anyone
+        who: String,
+        /// Action: pull, create, push or delete
+        verb: Verb,
+        /// Repository name; use f/HOST/REPO for an upstream repository
+        repo: String,
+        #[command(flatten)]
+        assumed: Assumed,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Show an identity's permissions on a repository and the rules that grant them
+    #[command(allow_missing_positional = true)]
+    Explain {
+        /// Identity: a user, robot+NAME, ISSUER:SUBJECT, group:NAME or anyone
+        #[arg(required_unless_present = "token", conflicts_with = "token")]
+        who: Option<String>,
+        /// Repository name; use f/HOST/REPO for an upstream repository
+        repo: String,
+        /// Use the OIDC token in this file instead of WHO, or - for standard input
+        #[arg(long, value_name = "FILE", conflicts_with_all = ["file", "claim"])]
+        token: Option<PathBuf>,
+        #[command(flatten)]
+        assumed: Assumed,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// List all identities with permissions on a repository
+    #[command(name = "who-can", alias = "who")]
+    Who {
+        /// Repository name; use f/HOST/REPO for an upstream repository
+        repo: String,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Exchange an OIDC token on standard input for a password that is valid for auth.session_ttl
+    Login {
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Revoke all sessions and bearer tokens; passwords and robot secrets stay valid
+    #[command(name = "revoke-sessions", alias = "log-out")]
+    LogOut {
+        #[command(flatten)]
+        common: Common,
+    },
+}
+
+/// What is taken for granted in a question.
+#[derive(Debug, Args)]
+pub struct Assumed {
+    /// Evaluate this policy file offline, ignoring Kubernetes Roles, robot account groups and server settings
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Token claim to assume for ISSUER:SUBJECT (repeatable)
+    #[arg(long, value_name = "NAME=VALUE", value_parser = claim)]
+    claim: Vec<(String, String)>,
+}
+
+/// The reply of the token service to a login.
+#[derive(Deserialize)]
+struct LoginReply {
+    refresh_token: Option<String>,
+    refresh_expires_in: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct Password {
+    password: String,
+    /// The remaining lifetime in seconds.
+    expires_in: u64,
+}
+
+/// The result of `test`.
+#[derive(Serialize)]
+struct Tested<'a> {
+    who: &'a str,
+    verb: Verb,
+    repository: &'a str,
+    allowed: bool,
+    rule: Option<&'a str>,
+    line: Option<u64>,
+    revision: Option<u64>,
+    stale: bool,
+}
+
+fn claim(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE, such as ref=refs/heads/main")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+impl Access {
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        let show = |answer: AccessAnswer, common: &Common| {
+            ACCESS.finish(common.print(&answer, shown::answer), answer.stale)
+        };
+        match self {
+            Access::Get { common } => ACCESS.get(&common),
+            Access::Set { file, revision, force, common } => {
+                ACCESS.set(&file, |text| Call::yaml(SetAccessPolicy { revision, force }, text), &common)
+            }
+            Access::Diff { file, common } => ACCESS.diff(&valid(&file, &common)?.1, &common),
+            Access::Test { who, verb, repo, assumed, common } => {
+                test(&assumed.ask(who, &repo, &common)?, verb, &common)
+            }
+            Access::Explain { who, repo, token: None, assumed, common } => {
+                show(assumed.ask(who.unwrap_or_default(), &repo, &common)?, &common)
+            }
+            Access::Explain { repo, token: Some(token), common, .. } => {
+                let answer = ask(
+                    &repo,
+                    AccessQuestion { token: Some(read_token(&token)?), ..Default::default() },
+                    &common,
+                )?;
+                let refused =
+                    answer.refused.clone().map(|why| Failure::Failed(format!("token rejected: {why}")));
+                match (refused, common.output) {
+                    (Some(refused), Output::Table) => Err(refused),
+                    (Some(refused), Output::Json) => Err(refused.after(show(answer, &common))),
+                    (None, _) => show(answer, &common),
+                }
+            }
+            Access::Who { repo, common } => show(ask(&repo, AccessQuestion::default(), &common)?, &common),
+            Access::Login { common } => login(&common),
+            Access::LogOut { common } => {
+                let done: LogIdDocument = common.call(RevokeSessions {})?;
+                done.warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
+                common.print(&done, |_| "revoked all sessions and tokens".to_owned())
+            }
+        }
+    }
+}
+
+impl Assumed {
+    fn ask(self, who: String, repo: &str, common: &Common) -> Result<AccessAnswer, Failure> {
+        let Some(path) = self.file else {
+            return ask(
+                repo,
+                AccessQuestion { who: Some(who), claims: self.claim, ..Default::default() },
+                common,
+            );
+        };
+        let (repo, (document, _)) =
+            (explain::repository(repo, &Default::default()).map_err(Failure::Usage)?, valid(&path, common)?);
+        let rules =
+            Arc::new(AccessRules::new(document, 0, Vec::new(), AnonymousLimits { pull: true, push: true }));
+        Ok(AccessAnswer {
+            repository: repo.to_string(),
+            immutable: rules.immutable_tags(&repo).0,
+            caller: Some(explain::for_name(&rules, None, &who, self.claim, &repo).map_err(Failure::Usage)?),
+            ..AccessAnswer::default()
+        })
+    }
+}
+
+fn ask(repo: &str, question: AccessQuestion, common: &Common) -> Result<AccessAnswer, Failure> {
+    let repository = explain::repository(repo, &Default::default()).map_err(Failure::Usage)?.to_string();
+    common.call(Call::json(ExplainAccess {}, &AccessQuestion { repository, ..question }))
+}
+
+fn valid(path: &Path, common: &Common) -> Result<(AccessPolicy, String), Failure> {
+    let text = file::read(path)?;
+    let document =
+        AccessPolicy::parse(&text).map_err(|mistakes| errors::invalid(path, &mistakes, common.output))?;
+    Ok((document, text))
+}
+
+fn test(answer: &AccessAnswer, verb: Verb, common: &Common) -> Result<(), Failure> {
+    let unclear = || Failure::Failed("invalid response from the server".to_owned());
+    let caller = answer.caller.as_ref().ok_or_else(unclear)?;
+    let decision = caller.verbs.iter().find(|it| it.right == verb.to_string()).ok_or_else(unclear)?;
+    let (who, repository) = (caller.who.as_str(), answer.repository.as_str());
+    let (allowed, rule, line) = (decision.allowed, decision.rule.as_deref(), decision.line);
+    caller.notes.iter().for_each(|text| note(text));
+    let tested =
+        Tested { who, verb, repository, allowed, rule, line, revision: answer.revision, stale: answer.stale };
+    let printed = common.print(&tested, |_| match rule {
+        Some(rule) => format!("allowed: {who} may {verb} {repository} by {}", shown::rule(rule, line)),
+        None => format!("denied: no rule allows {who} to {verb} {repository}"),
+    });
+    match allowed || answer.stale {
+        true => ACCESS.finish(printed, answer.stale),
+        false => Err(Failure::Failed("permission denied".to_owned()).after(printed)),
+    }
+}
+
+fn read_token(path: &Path) -> Result<String, Failure> {
+    let token = file::read(path)?.trim_start_matches('\u{feff}').trim().to_owned();
+    if token.is_empty() || token.contains(char::is_whitespace) {
+        return Err(Failure::Usage(format!("{}: expected exactly one token", file::name(path))));
+    }
+    Ok(token)
+}
+
+fn login(common: &Common) -> Result<(), Failure> {
+    let (token, client) = (read_token(Path::new("-"))?, common.server.client()?);
+    // The token identifies the caller. No user can have this name.
+    let form = [
+        ("grant_type", "password"),
+        ("username", "anonymous"),
+        ("password", &token),
+        ("access_type", "offline"),
+    ];
+    let reply: LoginReply = block_on(async { Ok(client.ask_for_token(&form).await?) })?;
+    let Some((password, expires_in)) = reply.refresh_token.zip(reply.refresh_expires_in) else {
+        return Err(Failure::Failed(
+            "the token is not from an OIDC provider in the access policy".to_owned(),
+        ));
+    };
+    if common.output == Output::Table {
+        note(&format!(
+            "this password is valid for {}; use it with any username that is not an existing user",
+            human_duration(expires_in.saturating_mul(1000))
+        ));
+    }
+    common.print(&Password { password, expires_in }, |it| it.password.clone())
+}

@@ -1,0 +1,314 @@
+//! `trow backup`: adds a consistent copy of a running cluster to a backup directory.
+
+mod copy;
+pub mod hold;
+
+use std::cell::RefCell;
+use std::collections::HashSet;
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use clap::Args;
+use serde::Serialize;
+use tokio::signal::unix::{SignalKind, signal};
+use trow_api_admin::endpoints::backup::{BeginBackup, RecordBackup, ReleaseBackupHold};
+use trow_api_admin::text::{counted, human_bytes};
+use trow_api_admin::types::backup::BackupDocument;
+use trow_raft_types::{ClusterId, Digest};
+
+use super::client::registry::with_retries;
+use super::client::{Client, block_on};
+use super::common::Common;
+use super::failure::Failure;
+use super::output::note;
+use super::transfer::report::Amount;
+use super::transfer::{in_background, with_outcome};
+use crate::backup_dir::{Backups, Description, Pruned, Pruning};
+use crate::image_layout::LayoutWriter;
+use copy::{Copied, Copier};
+use hold::{renew, try_renew};
+
+const EXAMPLES: &str = "\
+Examples:
+
+  trow backup /mnt/backups/trow
+  trow backup /mnt/backups/trow --keep 30 --verify
+
+A backup contains every write that was acknowledged before it started. Backups are incremental, and an interrupted \
+one resumes when you run the command again. The directory is an OCI image layout, which `trow restore` and other \
+tools can read. See docs/operations/backup.md.
+
+Exit code 4 means that the backup is incomplete: the cluster has lost blobs that no earlier backup in the directory \
+contains. Everything else is backed up, and no older backup is deleted.";
+
+/// The maximum number of attempts, if a purge ends the hold each time.
+const ATTEMPTS: usize = 3;
+
+/// `trow backup`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Backup {
+    /// Backup directory: new, empty, or containing earlier backups of this cluster
+    dir: PathBuf,
+    /// Number of backups to keep, including this one
+    #[arg(long, value_name = "N", default_value = "7")]
+    keep: NonZeroUsize,
+    /// Verify the files of earlier backups and replace corrupt ones
+    #[arg(long)]
+    verify: bool,
+    #[command(flatten)]
+    common: Common,
+}
+
+/// What was done.
+#[derive(Serialize)]
+struct Report {
+    name: String,
+    #[serde(flatten)]
+    description: Description,
+    copied: Amount,
+    /// Whether the backup has every blob that an image references.
+    complete: bool,
+    /// The referenced blobs that are missing from the backup.
+    missing_blobs: Vec<Digest>,
+    #[serde(flatten)]
+    pruned: Pruned,
+    /// The number of the cluster's lost blobs that the directory contains.
+    #[serde(skip)]
+    repairable: usize,
+}
+
+/// The files listed by this run's attempts. Reset if the cluster ID changes.
+#[derive(Default)]
+struct Attempts {
+    cluster: Option<ClusterId>,
+    listed: RefCell<HashSet<Digest>>,
+}
+
+impl Backup {
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        let client = self.common.server.client()?;
+        let report = block_on(async {
+            let mut attempts = Attempts::default();
+            for _ in 0..ATTEMPTS {
+                match self.attempt(&client, &mut attempts).await? {
+                    Some(report) => return Ok(report),
+                    None => note(
+                        &"the backup's hold expired, was released or was ended by a purge; starting again",
+                    ),
+                }
+            }
+            Err(Failure::Failed(format!(
+                "the backup lost its hold {ATTEMPTS} times: run it again when no purge is running"
+            )))
+        })?;
+        let dir = self.dir.display();
+        if report.repairable > 0 {
+            note(&format_args!(
+                "the cluster has lost {} that this directory still has: repair it with `trow lost repair {dir}`",
+                counted(report.repairable as u64, "blob")
+            ));
+        }
+        let rolled_back = &report.description.rolled_back;
+        if let Some(name) = rolled_back.iter().rfind(|name| !report.pruned.removed.contains(name)) {
+            note(&format_args!(
+                "warning: the cluster has no record of the backup {name}, so it may have been rolled back to an older \
+                 volume snapshot. That backup may have the last copy of later images, and is deleted one gc.grace after \
+                 it exceeds --keep. To get them back, run `trow restore {dir} --backup {name}` on a new cluster"
+            ));
+        }
+        let printed = self.common.print(&report, Report::text);
+        if report.complete {
+            return printed;
+        }
+        let why = format!(
+            "the backup lacks {} that the cluster has lost, so no older backup was deleted; run `trow lost list` \
+             for the affected images and how to repair them",
+            counted(report.missing_blobs.len() as u64, "blob")
+        );
+        Err(Failure::Incomplete(why).after(printed))
+    }
+
+    /// Runs one backup attempt. Returns `None` if the hold ended early.
+    async fn attempt(&self, client: &Client, attempts: &mut Attempts) -> Result<Option<Report>, Failure> {
+        let began_at = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
+        let begun: BackupDocument = client.call(BeginBackup {}).await?;
+        if attempts.cluster != begun.clusters.first().copied() {
+            *attempts = Attempts { cluster: begun.clusters.first().copied(), ..Attempts::default() };
+        }
+        let (hold, backups, listed) = (begun.id.to_string(), Backups::at(&self.dir), &attempts.listed);
+        let prune = async |writer: &Arc<LayoutWriter>, is_finished, must_free| {
+            let (history, attempted) = (begun.history.clone(), listed.borrow().clone());
+            self.prune(writer, Pruning { keep: self.keep.get(), history, attempted, is_finished, must_free })
+                .await
+        };
+        let copy = async {
+            let (dir, clusters) = (backups.clone(), begun.clusters.clone());
+            let writer = Arc::new(in_background(move || dir.begin(&clusters)).await?);
+            let (layout, verify) = (backups.layout(), self.verify);
+            let copier = Copier {
+                client,
+                hold: &hold,
+                layout,
+                writer: writer.clone(),
+                verify,
+                listed,
+                needed: RefCell::default(),
+            };
+            let make_space = async |must_free| prune(&writer, false, must_free).await.removed;
+            // While blobs are lost, any older backup may be the last one with a complete image.
+            let (copied, removed) = self.copy(&copier, (begun.lost_blobs == 0).then_some(make_space)).await?;
+            Ok((writer.clone(), copied, removed))
+        };
+        let copied = tokio::select! {
+            copied = copy => copied,
+            () = renew(client, &hold) => return Ok(None),
+            () = interrupted() => Err(Failure::Failed("interrupted: run the backup again to resume it".to_owned())),
+        };
+        // An intact hold proves that the copy contains nothing purged. If releasing it fails, it expires.
+        let renewed = async || Ok(try_renew(client, &hold).await?);
+        let has_lasted =
+            if copied.is_ok() { with_retries(renewed).await? } else { renewed().await.unwrap_or(true) };
+        let _ = client.call(ReleaseBackupHold { id: hold.clone() }).await;
+        if !has_lasted {
+            return Ok(None);
+        }
+
+        let (writer, copied, removed_for_space) = copied?;
+        let (description, finisher) =
+            (copied.contents.describe(begun.id, began_at, copied.metadata, &copied.lost), writer.clone());
+        let crate::backup_dir::Backup { name, mut description } =
+            in_background(move || backups.finish(&finisher, description, &copied.contents)).await?;
+        description.documents.clear();
+        let (missing_blobs, mut pruned) = (copied.lost.missing, Pruned::default());
+        let complete = missing_blobs.is_empty();
+        if complete {
+            // A node of an earlier version reports no history, and cannot record this either.
+            if begun.history.is_some() {
+                record_success(client, &hold).await;
+            }
+            pruned = prune(&writer, true, 0).await;
+        }
+        pruned.removed.splice(..0, removed_for_space);
+        let (repairable, copied) = (copied.lost.found.len(), copied.amount);
+        Ok(Some(Report { name, description, copied, complete, missing_blobs, pruned, repairable }))
+    }
+
+    /// Copies everything. If the disk fills up, `make_space` may delete backups to free a number of bytes. Also
+    /// returns the names of those backups.
+    async fn copy(
+        &self,
+        copier: &Copier<'_>,
+        make_space: Option<impl AsyncFn(u64) -> Vec<String>>,
+    ) -> Result<(Copied, Vec<String>), Failure> {
+        let (mut copied, mut removed) = (copier.everything().await, Vec::new());
+        // Pushes continue meanwhile, so the first retry may need more space again.
+        for _ in 0..2 {
+            let Err(Failure::DiskFull(_)) = copied else { break };
+            copier.writer.discard_partial_blobs()?;
+            if let Some(make_space) = &make_space {
+                let deleted = make_space(copier.missing_space().await).await;
+                if !deleted.is_empty() {
+                    note(&format_args!(
+                        "the disk is full, so {} had to be deleted first",
+                        deleted.join(", ")
+                    ));
+                }
+                removed.extend(deleted);
+            }
+            if copier.missing_space().await > 0 {
+                break;
+            }
+            copied = copier.everything().await;
+        }
+        let outcome = match &copied {
+            Err(Failure::DiskFull(_)) => {
+                copier.writer.discard_partial_blobs()?;
+                let add = match copier.missing_space().await {
+                    0 => "Add space".to_owned(),
+                    bytes => format!("Add at least {} of space", human_bytes(bytes)),
+                };
+                let or_else = match (make_space, self.keep.get()) {
+                    (None, _) => ": no older backup is deleted while the cluster has lost blobs",
+                    (_, 1) => ", and run it again",
+                    _ => {
+                        ", or run it again with a lower --keep, which deletes older backups if that frees enough"
+                    }
+                };
+                format!("The backup is unfinished. {add}{or_else}.")
+            }
+            _ => "The backup is unfinished, and earlier ones are intact. Run it again to resume.".to_owned(),
+        };
+        Ok((copied.map_err(with_outcome(&outcome))?, removed))
+    }
+
+    /// Prunes older backups. A failure does not fail the backup.
+    async fn prune(&self, writer: &Arc<LayoutWriter>, pruning: Pruning) -> Pruned {
+        let (backups, writer) = (Backups::at(&self.dir), writer.clone());
+        in_background(move || backups.prune(&writer, pruning)).await.unwrap_or_else(|why| {
+            note(&format_args!("failed to delete older backups: {why}"));
+            Pruned::default()
+        })
+    }
+}
+
+async fn record_success(client: &Client, hold: &str) {
+    let record = async || Ok(client.call(RecordBackup { id: hold.to_owned() }).await?);
+    if let Err(why) = with_retries(record).await {
+        note(&format_args!("the backup is complete, but the cluster has not recorded its time: {why}"));
+    }
+}
+
+impl Report {
+    fn text(&self) -> String {
+        let Pruned { removed, retained, unknown_files } = &self.pruned;
+        let state = if self.complete { "complete" } else { "INCOMPLETE" };
+        let (name, contents, copied) = (&self.name, summary(&self.description), &self.copied);
+        let mut text = format!("The backup {name} is {state}: {contents}.\nCopied {copied}.");
+        if !removed.is_empty() {
+            text += &format!(" Removed {}.", removed.join(", "));
+        }
+        if !retained.is_empty() {
+            let names = retained.join(", ");
+            text += &format!(
+                "\nKept for gc.grace, because they cannot be read or may have images that this cluster never had: {names}."
+            );
+        }
+        if *unknown_files > 0 {
+            text +=
+                &format!("\nKept for gc.grace: {} that no backup lists.", counted(*unknown_files, "file"));
+        }
+        text
+    }
+}
+
+/// Describes the contents of a backup.
+pub(crate) fn summary(backup: &Description) -> String {
+    let repositories = if backup.repositories == 1 {
+        "1 repository".to_owned()
+    } else {
+        format!("{} repositories", backup.repositories)
+    };
+    format!(
+        "{repositories}, {}, {}, {} ({})",
+        counted(backup.tags, "tag"),
+        counted(backup.manifests, "manifest"),
+        counted(backup.blobs, "blob"),
+        human_bytes(backup.bytes)
+    )
+}
+
+/// Waits for SIGINT or SIGTERM, so that the hold can be released.
+async fn interrupted() {
+    let (Ok(mut interrupt), Ok(mut terminate)) =
+        (signal(SignalKind::interrupt()), signal(SignalKind::terminate()))
+    else {
+        return std::future::pending().await;
+    };
+    tokio::select! {
+        _ = interrupt.recv() => {}
+        _ = terminate.recv() => {}
+    }
+}

@@ -1,0 +1,168 @@
+//! The CLI's client for the distribution API (`/v2`).
+//!
+//! Credentials are sent only to the server that the user specified, and a response that no quorum confirmed is
+//! an error. Transient failures, such as a leader election, are [`Failure::Unavailable`] and are retried.
+
+mod pull;
+mod push;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use clap::Args;
+use reqwest::{Method, RequestBuilder, Response, StatusCode};
+use tokio::time::sleep;
+use trow_api_admin::types::errors::ErrorResponse;
+use trow_raft_types::limits::MANIFEST_MAX;
+
+use super::{Client, STREAM_MAX, Server};
+use crate::failure::Failure;
+
+/// The delays between attempts, in seconds.
+const PAUSES: [u64; 3] = [1, 2, 4];
+
+/// The flags that say which registry to call, and as whom.
+#[derive(Debug, Args)]
+pub struct Login {
+    #[command(flatten)]
+    server: Server,
+    /// Authenticate as this user instead of using the admin token
+    #[arg(long, value_name = "NAME", requires = "password_file")]
+    user: Option<String>,
+    /// File containing the user's password
+    #[arg(long, value_name = "FILE", requires = "user")]
+    password_file: Option<PathBuf>,
+}
+
+/// Calls `/v2` of one server.
+pub struct Registry {
+    client: Client,
+    user_and_password: Option<(String, String)>,
+}
+
+impl Login {
+    /// Creates a login that uses the admin token.
+    pub fn as_admin(server: Server) -> Login {
+        Login { server, user: None, password_file: None }
+    }
+
+    /// Creates a client and checks that the registry responds.
+    ///
+    /// # Errors
+    /// Fails if a flag is invalid or the registry is unreachable.
+    pub async fn connect(&self) -> Result<Registry, Failure> {
+        let read = |file: &PathBuf| match std::fs::read_to_string(file) {
+            Ok(password) => Ok(password.trim().to_owned()),
+            Err(error) => Err(Failure::Usage(format!("--password-file {}: {error}", file.display()))),
+        };
+        let password = self.password_file.as_ref().map(read).transpose()?;
+        let registry =
+            Registry { client: self.server.client()?, user_and_password: self.user.clone().zip(password) };
+        // 401 is not an error here, since a registry that allows anonymous pulls also returns it.
+        match registry.in_time(registry.request(Method::GET, "").send()).await?.status() {
+            StatusCode::NOT_FOUND => Err(registry.client.refusal(StatusCode::NOT_FOUND, b"").into()),
+            _ => Ok(registry),
+        }
+    }
+}
+
+/// Runs `attempt`, and retries it a few times while the server or its quorum is unavailable.
+pub async fn with_retries<T>(mut attempt: impl AsyncFnMut() -> Result<T, Failure>) -> Result<T, Failure> {
+    for seconds in PAUSES {
+        match attempt().await {
+            Err(Failure::Unanswered(_)) => sleep(Duration::from_secs(seconds)).await,
+            done => return done,
+        }
+    }
+    attempt().await
+}
+
+impl Registry {
+    /// Builds a request for `path` under `/v2/`.
+    fn request(&self, method: Method, path: &str) -> RequestBuilder {
+        let url = format!("{}/v2/{path}", self.client.base.as_str().trim_end_matches('/'));
+        let request = self.client.http.request(method, url).timeout(STREAM_MAX);
+        match (&self.user_and_password, &self.client.token) {
+            (Some((user, password)), _) => request.basic_auth(user, Some(password)),
+            (None, Some(token)) => token.sign(request),
+            (None, None) => request,
+        }
+    }
+
+    async fn in_time<T>(&self, step: impl Future<Output = reqwest::Result<T>>) -> Result<T, Failure> {
+        Ok(self.client.in_time(step).await?)
+    }
+
+    /// Sends a request that must succeed.
+    async fn send(&self, request: RequestBuilder) -> Result<Response, Failure> {
+        self.successful(self.in_time(request.send()).await?).await
+    }
+
+    /// Sends a request, and returns `None` for 404.
+    async fn find(&self, request: RequestBuilder) -> Result<Option<Response>, Failure> {
+        match self.in_time(request.send()).await? {
+            reply if reply.status() == StatusCode::NOT_FOUND => Ok(None),
+            reply => self.successful(reply).await.map(Some),
+        }
+    }
+
+    async fn successful(&self, mut reply: Response) -> Result<Response, Failure> {
+        if header(&reply, "warning").is_some_and(|warning| warning.contains("no quorum")) {
+            let why = "the cluster has no quorum, so its tags may be out of date: see `trow cluster status`";
+            return Err(Failure::Unanswered(why.to_owned()));
+        }
+        let status = reply.status();
+        if status.is_success() {
+            return Ok(reply);
+        }
+        let response = ErrorResponse::parse(&self.body(&mut reply).await.unwrap_or_default());
+        let why = response.message("\n").map(|why| format!(": {why}")).unwrap_or_default();
+        let what = format!("the server returned {status} for {}{why}", reply.url().path());
+        Err(match status.as_u16() {
+            401 => Failure::Denied(format!(
+                "{what}; pass this cluster's admin.token with --token-file, or use --user and --password-file"
+            )),
+            // A HEAD response has no body.
+            403 if why.is_empty() => {
+                Failure::Denied(format!("{what}: permission denied; see `trow access explain`"))
+            }
+            403 => Failure::Denied(what),
+            502..=504 => Failure::Unanswered(what),
+            _ => Failure::Failed(what),
+        })
+    }
+
+    /// Returns the next chunk of a response body, or `None` at its end.
+    ///
+    /// # Errors
+    /// Fails if the connection breaks or times out.
+    pub async fn next_piece(&self, reply: &mut Response) -> Result<Option<Bytes>, Failure> {
+        self.in_time(reply.chunk()).await
+    }
+
+    /// Reads a whole manifest, page or error. A page may be slightly larger than the largest manifest.
+    async fn body(&self, reply: &mut Response) -> Result<Bytes, Failure> {
+        let mut body = BytesMut::new();
+        while let Some(piece) = self.next_piece(reply).await? {
+            body.extend_from_slice(&piece);
+            if body.len() > 2 * MANIFEST_MAX {
+                return Err(unusable(reply, "the response is too large"));
+            }
+        }
+        Ok(body.freeze())
+    }
+}
+
+fn header<'a>(reply: &'a Response, name: &str) -> Option<&'a str> {
+    reply.headers().get(name)?.to_str().ok()
+}
+
+/// Returns the part after `/v2/` of a URL from the server. Its host is never used.
+fn below_v2(address: &str) -> Option<&str> {
+    Some(address.split_once("/v2/")?.1)
+}
+
+fn unusable(reply: &Response, why: impl std::fmt::Display) -> Failure {
+    Failure::Failed(format!("invalid response from the server for {}: {why}", reply.url().path()))
+}

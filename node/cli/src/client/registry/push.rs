@@ -1,0 +1,137 @@
+//! Writing to a registry: blobs, manifests and tags. All operations are idempotent.
+
+use std::path::Path;
+use std::pin::pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::TryStreamExt as _;
+use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use reqwest::{Body, Method, StatusCode};
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tokio_util::io::ReaderStream;
+use trow_api_oci::http::headers::PUSH_ORDER;
+use trow_raft_types::{RepoName, SourceOrder, Tag};
+
+use super::{Registry, below_v2, header, unusable, with_retries};
+use crate::failure::Failure;
+use crate::image_layout::{Blob, LayoutError, Manifest};
+
+/// The size of each file read, in bytes.
+const PIECE: usize = 256 << 10;
+/// The timeout for an upload without progress. After its last byte, several nodes sync it to disk.
+const STALL_MAX: Duration = Duration::from_secs(300);
+
+impl Registry {
+    /// Pushes a blob to `repo`. Returns true if `file` was uploaded, or false if the blob was mounted.
+    /// `on_progress` receives the number of bytes sent.
+    pub async fn push_blob(
+        &self,
+        repo: &RepoName,
+        blob: Blob,
+        file: &Path,
+        mut on_progress: impl FnMut(u64),
+    ) -> Result<bool, Failure> {
+        let algorithm = blob.digest.algorithm().as_str();
+        let start = format!("{repo}/blobs/uploads/?mount={}&digest-algorithm={algorithm}", blob.digest);
+        with_retries(async || {
+            let reply = self.send(self.request(Method::POST, &start).header(CONTENT_LENGTH, 0)).await?;
+            if reply.status() == StatusCode::CREATED {
+                return Ok(false);
+            }
+            let session = header(&reply, "location").and_then(below_v2);
+            let session = session.ok_or_else(|| unusable(&reply, "missing Location header"))?;
+            let uploaded = self.upload(Method::PUT, session, blob, file, &mut on_progress).await;
+            if uploaded.is_err() {
+                // Frees the space now. If this fails too, the session expires.
+                let _ = self.send(self.request(Method::DELETE, session)).await;
+            }
+            uploaded.map(|()| true)
+        })
+        .await
+    }
+
+    /// Checks that the login may push to `repo`, by starting an upload and cancelling it.
+    pub async fn check_push(&self, repo: &RepoName) -> Result<(), Failure> {
+        let start =
+            || self.request(Method::POST, &format!("{repo}/blobs/uploads/")).header(CONTENT_LENGTH, 0);
+        let reply = with_retries(async || self.send(start()).await).await?;
+        if let Some(session) = header(&reply, "location").and_then(below_v2) {
+            // If this fails, the session expires.
+            let _ = self.send(self.request(Method::DELETE, session)).await;
+        }
+        Ok(())
+    }
+
+    /// Uploads a lost blob in a single request, which quotas do not apply to.
+    pub async fn repair_blob(
+        &self,
+        repo: &RepoName,
+        blob: Blob,
+        file: &Path,
+        mut on_progress: impl FnMut(u64),
+    ) -> Result<(), Failure> {
+        let uploads = format!("{repo}/blobs/uploads/");
+        with_retries(async || self.upload(Method::POST, &uploads, blob, file, &mut on_progress).await).await
+    }
+
+    /// Removes a blob from `repo`. The registry rejects that while a manifest there uses it.
+    pub async fn unlink_blob(&self, repo: &RepoName, blob: Blob) -> Result<(), Failure> {
+        self.send(self.request(Method::DELETE, &format!("{repo}/blobs/{}", blob.digest))).await.map(drop)
+    }
+
+    async fn upload(
+        &self,
+        method: Method,
+        session: &str,
+        blob: Blob,
+        path: &Path,
+        mut on_progress: impl FnMut(u64),
+    ) -> Result<(), Failure> {
+        let file =
+            tokio::fs::File::open(path).await.map_err(|error| LayoutError::Disk(path.to_owned(), error))?;
+        let (count, mut sent) = watch::channel(0);
+        let pieces = ReaderStream::with_capacity(file, PIECE)
+            .inspect_ok(move |piece| count.send_modify(|sent| *sent += piece.len() as u64));
+        let separator = if session.contains('?') { '&' } else { '?' };
+        let request = self
+            .request(method, &format!("{session}{separator}digest={}", blob.digest))
+            .header(CONTENT_TYPE, "application/octet-stream")
+            .header(CONTENT_LENGTH, blob.size)
+            .body(Body::wrap_stream(pieces));
+        let mut sending = pin!(request.send());
+        let reply = loop {
+            tokio::select! {
+                reply = &mut sending => break reply.map_err(|error| self.client.no_server(&error))?,
+                Ok(()) = sent.changed() => on_progress(*sent.borrow()),
+                () = sleep(STALL_MAX) => return Err(self.client.silent().into()),
+            }
+        };
+        self.successful(reply).await.map(drop)
+    }
+
+    /// Pushes a manifest and points `tag` to it. It is pushed by digest, since a push by tag always uses SHA-256.
+    /// Returns whether the registry recorded `order`.
+    pub async fn push_manifest(
+        &self,
+        repo: &RepoName,
+        tag: Option<&Tag>,
+        manifest: &Manifest,
+        bytes: Bytes,
+        order: SourceOrder,
+    ) -> Result<bool, Failure> {
+        let query = tag.map(|tag| format!("?tag={tag}")).unwrap_or_default();
+        let path = format!("{repo}/manifests/{}{query}", manifest.file.digest);
+        let request = || {
+            self.request(Method::PUT, &path)
+                .header(CONTENT_TYPE, &manifest.media_type)
+                .header(PUSH_ORDER, order.to_string())
+        };
+        let reply = with_retries(async || self.send(request().body(bytes.clone())).await).await?;
+        if tag.is_some() && header(&reply, "oci-tag").is_none() {
+            return Err(unusable(&reply, "the tag was not confirmed; check that --server is a Trow node"));
+        }
+        Ok(reply.headers().contains_key(PUSH_ORDER))
+    }
+}

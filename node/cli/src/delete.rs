@@ -1,0 +1,176 @@
+//! `trow delete` and `trow undelete`.
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use trow_api_admin::client::IntoCall;
+use trow_api_admin::endpoint::Json;
+use trow_api_admin::endpoints::cluster::LocateBlob;
+use trow_api_admin::endpoints::images::ListPendingPurges;
+use trow_api_admin::endpoints::images::{DeleteImages, PurgeImages, UndeleteImages};
+use trow_api_admin::text::counted;
+use trow_api_admin::types::images::ChangedDocument;
+use trow_api_admin::types::target::Target;
+use trow_raft_types::Digest;
+
+use super::common::Common;
+use super::failure::Failure;
+use super::output::note;
+use super::spinner::spinner;
+
+/// The interval for polling which members still have purged files.
+const POLL: Duration = Duration::from_millis(250);
+
+/// `trow delete`.
+#[derive(Debug, Args)]
+pub struct Delete {
+    /// REPO (the whole repository), REPO:TAG or REPO@DIGEST
+    image: Target,
+    /// Delete even if the image is in use in Kubernetes or has an immutable tag
+    #[arg(long)]
+    force: bool,
+    /// Show what would be deleted
+    #[arg(long)]
+    dry_run: bool,
+    /// Permanently erase the image and its layers from every node, for example after a secret was pushed
+    #[arg(long)]
+    purge: bool,
+    /// Purge only this layer, and keep shared base layers
+    #[arg(long, value_name = "DIGEST", requires = "purge")]
+    layer: Option<Digest>,
+    /// Also purge the images that share the purged layers
+    #[arg(long = "include-shared", alias = "with-shared", requires = "purge")]
+    with_shared: bool,
+    /// How long to wait for all nodes to erase the files
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = humantime::parse_duration)]
+    timeout: Duration,
+    #[command(flatten)]
+    common: Common,
+}
+
+/// `trow undelete`.
+#[derive(Debug, Args)]
+pub struct Undelete {
+    /// REPO (everything deleted in the repository), REPO:TAG or REPO@DIGEST
+    image: Target,
+    /// Show what would be restored
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Delete {
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        let Delete { image, force, dry_run, common, .. } = &self;
+
+        if self.purge {
+            return self.purge();
+        }
+        let deleted =
+            to_the_end(common, DeleteImages { image: image.clone(), force: *force, dry_run: *dry_run })?;
+        for index in &deleted.incomplete {
+            note(&format_args!(
+                "warning: {index} lists this manifest, and cannot be pulled or exported completely without it"
+            ));
+        }
+        common.print(&deleted, |deleted| match dry_run {
+            true => format!("{}{} would be deleted", listed(image, deleted), sum(deleted)),
+            false => {
+                format!("deleted {}; run `trow undelete {image}` within gc.grace to undo this", sum(deleted))
+            }
+        })
+    }
+
+    fn purge(&self) -> Result<(), Failure> {
+        let Delete { layer, with_shared, force, dry_run, .. } = *self;
+        let request = PurgeImages { image: self.image.clone(), layer, with_shared, force, dry_run };
+        let mut purged = self.common.call(request)?;
+        let (began, bar) = (Instant::now(), spinner(String::new()));
+        while !self.dry_run && !purged.holders.is_empty() && began.elapsed() < self.timeout {
+            bar.set_message(format!("waiting for {}", purged.holders.join(", ")));
+            std::thread::sleep(POLL);
+            purged.holders = self.common.call(ListPendingPurges {}).unwrap_or(purged.holders);
+        }
+        drop(bar);
+        let printed = self.common.print(&purged, |purged| {
+            let images: String = purged.images.iter().map(|image| format!("{image}\n")).collect();
+            let (manifests, blobs) =
+                (counted(purged.images.len() as u64, "manifest"), counted(purged.blobs.len() as u64, "blob"));
+            format!(
+                "{images}{manifests} and {blobs} {} purged",
+                if self.dry_run { "would be" } else { "were" }
+            )
+        });
+        let is_back = |blob: &&Digest| self.common.call(LocateBlob { digest: blob.to_string() }).is_ok();
+        if !self.dry_run
+            && let Some(blob) = purged.blobs.iter().find(is_back)
+        {
+            return Err(Failure::Failed(format!(
+                "{blob} was pushed again during the purge: stop that client, then purge again"
+            ))
+            .after(printed));
+        }
+        if self.dry_run || purged.holders.is_empty() {
+            return printed;
+        }
+        let holders = purged.holders.join(", ");
+        Err(Failure::Failed(format!(
+            "the data may still be on {holders}; each node erases it when it reconnects, and a partitioned node may \
+             serve it until then"
+        ))
+        .after(printed))
+    }
+}
+
+impl Undelete {
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        let Undelete { image, dry_run, common } = self;
+        let restored = to_the_end(&common, UndeleteImages { image: image.clone(), dry_run })?;
+        for part in &restored.missing {
+            note(&format_args!(
+                "warning: an index lists {part}, which was permanently deleted: that platform cannot be pulled"
+            ));
+        }
+        common.print(&restored, |restored| match dry_run {
+            true => format!("{}{} would be restored", listed(&image, restored), sum(restored)),
+            false => format!("restored {}", sum(restored)),
+        })
+    }
+}
+
+/// Repeats the request until the operation is complete.
+fn to_the_end(
+    common: &Common,
+    call: impl IntoCall<Response = Json<ChangedDocument>> + Clone,
+) -> Result<ChangedDocument, Failure> {
+    let (bar, mut all) = (spinner(String::new()), ChangedDocument::default());
+    while !all.done {
+        let more: ChangedDocument = common.call(call.clone())?;
+        all.manifests.extend(more.manifests);
+        all.tags.extend(more.tags);
+        all.missing.extend(more.missing);
+        all.attachments.extend(more.attachments);
+        all.incomplete.extend(more.incomplete);
+        all.done = more.done;
+        bar.set_message(format!("{} so far", sum(&all)));
+    }
+    Ok(all)
+}
+
+fn sum(changed: &ChangedDocument) -> String {
+    let (tags, manifests) =
+        (counted(changed.tags.len() as u64, "tag"), counted(changed.manifests.len() as u64, "manifest"));
+    match changed.attachments.len() as u64 {
+        0 => format!("{tags} and {manifests}"),
+        count => {
+            format!("{tags} and {manifests}, with {} in other repositories", counted(count, "attachment"))
+        }
+    }
+}
+
+fn listed(Target { repo, .. }: &Target, changed: &ChangedDocument) -> String {
+    let tags = changed.tags.iter().map(|tag| format!("{repo}:{tag}"));
+    let manifests = changed.manifests.iter().map(|digest| format!("{repo}@{digest}"));
+    tags.chain(manifests).chain(changed.attachments.iter().cloned()).map(|name| name + "\n").collect()
+}

@@ -1,0 +1,41 @@
+//! CLI errors and their exit codes.
+
+/// The reason that a command failed, which determines its exit code.
+#[derive(Debug, thiserror::Error)]
+pub enum Failure {
+    /// The operation failed or was rejected: 1.
+    #[error("{0}")]
+    Failed(String),
+    /// The registry rejected the credentials, or they lack a permission: 1.
+    #[error("{0}")]
+    Denied(String),
+    /// A local disk is full: 1.
+    #[error("{0}")]
+    DiskFull(String),
+    /// The arguments or the configuration are invalid: 2.
+    #[error("{0}")]
+    Usage(String),
+    /// The server is unreachable, or there is no quorum: 3.
+    #[error("{0}")]
+    Unanswered(String),
+    /// The printed result is stale, and is already marked as such: 3.
+    #[error("no quorum")]
+    Stale,
+    /// A backup or restore finished, but lacks referenced blobs: 4. Retrying does not help.
+    #[error("{0}")]
+    Incomplete(String),
+    /// The reader closed the output, as `head` does: 0, with no message.
+    #[error("the output was closed")]
+    OutputClosed,
+}
+
+impl Failure {
+    /// Returns the failure to report after printing a result: this one, unless printing also failed. A closed
+    /// output does not hide it.
+    pub fn after(self, printed: Result<(), Failure>) -> Failure {
+        match printed {
+            Ok(()) | Err(Failure::OutputClosed) => self,
+            Err(unwritten) => unwritten,
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Checks a plan before anything is pushed. It changes neither the layout nor the registry.
+
+use std::collections::BTreeMap;
+
+use trow_raft_types::RepoName;
+
+use super::plan::Naming;
+use crate::client::registry::Registry;
+use crate::failure::Failure;
+use crate::image_layout::{Blob, Layout, LayoutError};
+use crate::output::note;
+use crate::transfer::contents::Repositories;
+use crate::transfer::{concurrently, in_background, progress, refuse};
+
+/// Removes the repositories that `--only` does not select and that the login may not push to.
+pub async fn skip_denied_attachments(
+    registry: &Registry,
+    naming: &Naming,
+    plan: &mut Repositories,
+) -> Result<(), Failure> {
+    let implied: Vec<RepoName> = plan.keys().filter(|repo| naming.is_implied(repo)).cloned().collect();
+    for repo in implied {
+        match registry.check_push(&repo).await {
+            Err(Failure::Denied(why)) => {
+                note(&format_args!(
+                    "warning: skipping the signatures and other attachments in {repo}: {why}"
+                ));
+                plan.remove(&repo);
+            }
+            checked => checked?,
+        }
+    }
+    Ok(())
+}
+
+/// Checks that every blob is intact in the layout, or already in the registry. Reports all bad blobs, so that
+/// one more transfer across the air gap is enough.
+pub async fn blobs(registry: &Registry, layout: &Layout, plan: &Repositories) -> Result<(), Failure> {
+    let left_out = layout.left_out()?.0;
+    let mut needed: BTreeMap<Blob, Vec<&RepoName>> = BTreeMap::new();
+    for (repo, contents) in plan {
+        for blob in &contents.blobs {
+            needed.entry(*blob).or_default().push(repo);
+        }
+    }
+    let bar = progress::of_bytes("checking", needed.keys());
+    let problems = concurrently(needed, async |(blob, repos)| {
+        let (layout, reading) = (layout.clone(), bar.clone());
+        let checked =
+            in_background(move || layout.check(blob, |piece| reading.inc(piece.len() as u64))).await;
+        let Err(missing @ LayoutError::Missing(_)) = checked else {
+            return Ok(checked.err().map(|error| error.to_string()));
+        };
+        bar.dec_length(blob.size);
+        let listed_in = left_out.get(&blob.digest);
+        // Cached blobs cannot be mounted, and checking for one would query the upstream registry.
+        for repo in listed_in.into_iter().chain(repos).filter(|repo| !repo.is_cached()) {
+            if registry.has_blob(repo, blob).await? {
+                return Ok(None);
+            }
+        }
+        Ok(Some(match listed_in {
+            Some(repo) => format!(
+                "{repo}@{} was excluded from the layout, but is missing from this registry: write a new list here \
+                 with `trow export --all --list`, and export again",
+                blob.digest
+            ),
+            None => missing.to_string(),
+        }))
+    });
+    refuse(problems.await?.into_iter().flatten().collect())
+}

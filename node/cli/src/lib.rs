@@ -1,0 +1,165 @@
+//! The client commands of `trow`. They reach a node only through the admin API and the OCI distribution API.
+//!
+//! Every command that prints a table can also print JSON.
+
+// `println!` and `eprintln!` panic if the output is closed.
+#![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
+
+mod access;
+mod audit;
+mod backup;
+mod backup_dir;
+mod bench;
+mod blob;
+mod cache;
+pub mod client;
+mod cluster;
+mod common;
+mod connect_error;
+mod credential_provider;
+mod delete;
+mod document;
+mod export;
+pub mod failure;
+mod gc;
+pub mod image_layout;
+mod import;
+mod lost;
+mod new_cluster;
+pub mod output;
+mod policy;
+mod recover;
+mod restore;
+mod retention;
+mod robot;
+mod scrub;
+mod spinner;
+mod status;
+pub mod table;
+mod tag;
+mod transfer;
+mod warm;
+mod webhook;
+
+use std::path::Path;
+
+use clap::Subcommand;
+use trow_api_spec::Prefixes;
+
+use failure::Failure;
+
+/// The files of a node, which two commands need. The binary implements this, so this crate needs no server code.
+pub trait LocalNode {
+    /// Creates a cluster directory with new keys.
+    ///
+    /// # Errors
+    /// The directory cannot be written.
+    fn create_cluster_dir(&self, dir: &Path) -> anyhow::Result<()>;
+
+    /// Returns the registry's host names and upstream prefixes from a configuration file.
+    ///
+    /// # Errors
+    /// The file is invalid.
+    fn registry_names(&self, config: &Path) -> Result<(Vec<String>, Prefixes), String>;
+}
+
+// A doc comment here would replace the help text of `trow` itself.
+#[allow(missing_docs)]
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Create cluster credentials, show cluster status and manage nodes
+    #[command(subcommand)]
+    Cluster(cluster::Cluster),
+    /// Locate the replicas of a blob
+    #[command(subcommand)]
+    Blob(blob::Blob),
+    /// List images with lost blobs and repair them from a backup
+    #[command(subcommand)]
+    Lost(lost::Lost),
+    /// Verify the data on all nodes and repair corruption
+    Scrub(scrub::Scrub),
+    /// Prefetch images into the pull-through cache
+    Warm(warm::Warm),
+    /// List, pin and purge images in the pull-through cache
+    #[command(subcommand)]
+    Cache(cache::Cache),
+    /// Delete a tag, manifest or repository (reversible unless --purge is used)
+    Delete(delete::Delete),
+    /// Restore a deleted tag, manifest or repository within gc.grace
+    Undelete(delete::Undelete),
+    /// Show the history of a tag or roll it back
+    #[command(subcommand)]
+    Tag(tag::Tag),
+    /// Inspect and run garbage collection
+    #[command(subcommand)]
+    Gc(gc::Gc),
+    /// Manage the retention policy and quotas
+    #[command(subcommand)]
+    Retention(retention::Retention),
+    /// List the Kubernetes workloads that use an image
+    WhoUses(retention::WhoUses),
+    /// Export images and their signatures to an OCI image layout
+    Export(export::Export),
+    /// Verify and import images from an OCI image layout
+    Import(import::Import),
+    /// Back up a running cluster to a directory
+    Backup(backup::Backup),
+    /// Restore a backup into a new cluster
+    Restore(restore::Restore),
+    /// Recover from the permanent loss of a majority of nodes
+    Recover(recover::Recover),
+    /// Manage and test the access policy, or log in with an OIDC token
+    #[command(subcommand)]
+    Access(access::Access),
+    /// Manage robot accounts
+    #[command(subcommand)]
+    Robot(robot::Robot),
+    /// Query the audit log
+    Audit(audit::Audit),
+    /// Manage and test the image policy that the admission webhook enforces
+    #[command(subcommand)]
+    Policy(policy::Policy),
+    /// Manage the CA of the admission webhook
+    #[command(subcommand)]
+    Webhook(webhook::Webhook),
+    /// Run as a kubelet credential provider that authenticates with service account tokens
+    CredentialProvider(credential_provider::CredentialProvider),
+    /// Benchmark a registry or compare several
+    #[command(subcommand)]
+    Bench(bench::Bench),
+}
+
+impl Command {
+    /// Runs the command.
+    ///
+    /// # Errors
+    /// The reason for a non-zero exit code.
+    pub fn run(self, node: &dyn LocalNode) -> Result<(), Failure> {
+        match self {
+            Command::Cluster(cluster) => cluster.run(node),
+            Command::Blob(blob) => blob.run(),
+            Command::Lost(lost) => lost.run(),
+            Command::Scrub(scrub) => scrub.run(),
+            Command::Warm(warm) => warm.run(),
+            Command::Cache(cache) => cache.run(),
+            Command::Delete(delete) => delete.run(),
+            Command::Undelete(undelete) => undelete.run(),
+            Command::Tag(tag) => tag.run(),
+            Command::Gc(gc) => gc.run(),
+            Command::Retention(retention) => retention.run(),
+            Command::WhoUses(who) => who.run(),
+            Command::Export(export) => export.run(),
+            Command::Import(import) => import.run(),
+            Command::Backup(backup) => backup.run(),
+            Command::Restore(restore) => restore.run(),
+            Command::Recover(recover) => recover.run(),
+            Command::Access(access) => access.run(),
+            Command::Robot(robot) => robot.run(),
+            Command::Audit(audit) => audit.run(),
+            Command::Policy(policy) => policy.run(node),
+            Command::Webhook(webhook) => webhook.run(),
+            Command::CredentialProvider(provider) => provider.run(),
+            Command::Bench(bench) => bench.run(),
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! `trow lost`: lists the images that have lost blobs, and uploads those blobs again from a directory.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use clap::Subcommand;
+use serde::Serialize;
+use trow_api_admin::endpoints::storage::ListLostBlobs;
+use trow_api_admin::health::HEAL_LOST;
+use trow_api_admin::text::{counted, human_bytes};
+use trow_api_admin::types::recovery::{LostBlob, LostDocument};
+use trow_raft_types::Digest;
+
+use super::client::block_on;
+use super::client::registry::Login;
+use super::common::Common;
+use super::failure::Failure;
+use super::output::note;
+use super::table::Table;
+use super::transfer::{concurrently, in_background, progress};
+use crate::image_layout::{Blob, Layout, LayoutError};
+
+const REPAIR_HELP: &str = "\
+Examples:
+
+  trow lost repair /mnt/backups/trow
+  crane pull --format oci docker.io/library/alpine:3 alpine && trow lost repair alpine
+
+Only the lost blobs are uploaded. No tag or manifest changes, and the directory is only read.
+Quotas do not apply. Exit code 1 if an upload fails, or an image still lacks a blob afterwards.";
+
+/// `trow lost`.
+#[derive(Debug, Subcommand)]
+pub enum Lost {
+    /// List every image that cannot be pulled because no node has one of its blobs
+    List {
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Upload the lost blobs from a backup directory or any other OCI image layout
+    #[command(after_help = REPAIR_HELP)]
+    Repair {
+        /// The directory that `trow backup` or `trow export` wrote, or another OCI image layout
+        dir: PathBuf,
+        #[command(flatten)]
+        common: Common,
+    },
+}
+
+/// The result of `trow lost repair`.
+#[derive(Serialize)]
+struct Repaired {
+    repaired: Vec<Digest>,
+    /// The blobs that the directory contains, but that failed to upload.
+    failed: Vec<Digest>,
+    still_lost: LostDocument,
+}
+
+impl Lost {
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        match self {
+            Lost::List { common } => {
+                let lost: LostDocument = common.call(ListLostBlobs {})?;
+                let printed = common.print(&lost, list);
+                if lost.stale { Err(Failure::Stale.after(printed)) } else { printed }
+            }
+            Lost::Repair { dir, common } => {
+                let done = block_on(repair(&dir, &common))?;
+                let printed = common.print(&done, |Repaired { repaired, still_lost, .. }| {
+                    format!("Repaired {}.\n{}", counted(repaired.len() as u64, "blob"), list(still_lost))
+                });
+                match done.still_lost.blobs.iter().filter(|blob| !blob.images.is_empty()).count() as u64 {
+                    _ if done.still_lost.stale => Err(Failure::Stale.after(printed)),
+                    _ if !done.failed.is_empty() => {
+                        let blobs = counted(done.failed.len() as u64, "blob");
+                        Err(Failure::Failed(format!(
+                            "failed to upload {blobs}: fix the cause and run this again"
+                        ))
+                        .after(printed))
+                    }
+                    0 => printed,
+                    left => {
+                        let why = format!(
+                            "{} has no intact file for {}",
+                            dir.display(),
+                            counted(left, "lost blob")
+                        );
+                        Err(Failure::Failed(why).after(printed))
+                    }
+                }
+            }
+        }
+    }
+}
+
+async fn repair(dir: &Path, common: &Common) -> Result<Repaired, Failure> {
+    // The index is not needed, so the directory of an interrupted backup works too.
+    if !dir.join("blobs").is_dir() {
+        return Err(LayoutError::NoLayout(dir.to_owned()).into());
+    }
+    let (layout, client) = (Layout::at(dir), common.server.client()?);
+    let lost: LostDocument = client.call(ListLostBlobs {}).await?;
+    let registry = Login::as_admin(common.server.clone()).connect().await?;
+    let file_of = |lost: &LostBlob| Blob { digest: lost.digest, size: lost.size };
+    let bar = progress::of_bytes("blobs", &lost.blobs.iter().map(file_of).collect::<Vec<_>>());
+    let uploads = concurrently(&lost.blobs, async |lost| {
+        let (blob, files) = (file_of(lost), layout.clone());
+        let repo = match (
+            in_background(move || files.check(blob, |_| ())).await,
+            lost.repos.first().or(lost.deleted_in.first()),
+        ) {
+            (Ok(()), Some(repo)) => repo,
+            (Ok(()) | Err(LayoutError::Missing(_)), _) => return Ok(None),
+            (Err(why), _) => {
+                note(&why);
+                return Ok(None);
+            }
+        };
+        let uploaded =
+            registry.repair_blob(repo, blob, &layout.path(&blob.digest), progress::of_one_file(&bar)).await;
+        match &uploaded {
+            Err(why) => note(&format_args!("failed to upload {}: {why}", blob.digest)),
+            // The repository stays deleted. If this fails, garbage collection removes the link.
+            Ok(()) if lost.repos.is_empty() => drop(registry.unlink_blob(repo, blob).await),
+            Ok(()) => {}
+        }
+        Ok(Some((blob.digest, uploaded.is_ok())))
+    });
+    let (mut repaired, mut failed) = (Vec::new(), Vec::new());
+    for (digest, is_repaired) in uploads.await?.into_iter().flatten() {
+        if is_repaired { &mut repaired } else { &mut failed }.push(digest);
+    }
+    Ok(Repaired { repaired, failed, still_lost: client.call(ListLostBlobs {}).await? })
+}
+
+fn list(lost: &LostDocument) -> String {
+    if lost.blobs.is_empty() {
+        return match lost.stale {
+            true => "No blob was recorded as lost when this node last had a quorum.".to_owned(),
+            false => {
+                "No blob is recorded as lost. Run `trow scrub` to check for undetected corruption.".to_owned()
+            }
+        };
+    }
+    let mut by_image: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
+    for blob in &lost.blobs {
+        for image in &blob.images {
+            let (blobs, bytes) = by_image.entry(image).or_default();
+            (*blobs, *bytes) = (*blobs + 1, *bytes + blob.size);
+        }
+    }
+    let mut table = Table::new(["IMAGE", "LOST BLOBS", "SIZE"]);
+    for (image, (blobs, bytes)) in &by_image {
+        table.row([(*image).to_owned(), blobs.to_string(), human_bytes(*bytes)]);
+    }
+    let unused = match lost.blobs.iter().filter(|blob| blob.images.is_empty()).count() as u64 {
+        0 => String::new(),
+        unused => {
+            format!(
+                " No image needs {unused} of them; those count as lost until garbage collection removes them."
+            )
+        }
+    };
+    let (blobs, images) =
+        (counted(lost.blobs.len() as u64, "lost blob"), counted(by_image.len() as u64, "image"));
+    format!("{table}\n\n{blobs} in {images}.{unused}\nTo repair them: {HEAL_LOST}.")
+}

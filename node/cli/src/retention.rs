@@ -1,0 +1,168 @@
+//! `trow retention` and `trow who-uses`.
+
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use trow_api_admin::client::Call;
+use trow_api_admin::client::IntoCall;
+use trow_api_admin::endpoints::images::ListImageUsers;
+use trow_api_admin::endpoints::policy::{
+    GetRetentionPlan, GetRetentionPolicy, PreviewRetentionPlan, SetRetentionPolicy,
+};
+use trow_api_admin::text::{human_bytes, human_duration};
+use trow_api_admin::types::images::{PlanDocument, RunningList};
+use trow_api_policy::retention::RetentionPolicy;
+
+use super::client::block_on;
+use super::common::Common;
+use super::document::{Document, errors, file};
+use super::failure::Failure;
+use super::spinner::spinner;
+use super::table::Table;
+
+const RULES: Document = Document {
+    get: || GetRetentionPolicy {}.into_call(),
+    name: "the retention policy",
+    none: "no retention policy is set: nothing is deleted, and there are no quotas",
+    stale: "no quorum: this is the last known retention policy",
+};
+
+/// `trow retention`.
+#[derive(Debug, Subcommand)]
+pub enum Retention {
+    /// Print the retention policy and its revision
+    Get {
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Replace the retention policy; it deletes images only with `mode: delete`
+    Set {
+        /// Retention policy in YAML, or - for standard input
+        file: PathBuf,
+        /// Fail unless this is the current revision
+        #[arg(long, value_name = "N")]
+        revision: Option<u64>,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Compare a file with the current retention policy
+    Diff {
+        /// Retention policy in YAML, or - for standard input
+        file: PathBuf,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Preview the images that retention would delete, and show quota usage
+    Plan {
+        /// Use this policy file instead of the current policy, or - for standard input
+        #[arg(long, value_name = "FILE")]
+        file: Option<PathBuf>,
+        #[command(flatten)]
+        common: Common,
+    },
+}
+
+/// `trow who-uses`.
+#[derive(Debug, Args)]
+pub struct WhoUses {
+    /// REPO, REPO:TAG, REPO@DIGEST, or an image reference from a Pod spec
+    image: String,
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Retention {
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        match self {
+            Retention::Get { common } => RULES.get(&common),
+            Retention::Set { file, revision, common } => {
+                RULES.set(&file, |text| Call::yaml(SetRetentionPolicy { revision }, text), &common)
+            }
+            Retention::Diff { file, common } => RULES.diff(&valid(&file, &common)?, &common),
+            Retention::Plan { file, common } => {
+                let rules = file.map(|file| valid(&file, &common)).transpose()?;
+                common.print(&plan(rules.as_deref(), &common)?, shown)
+            }
+        }
+    }
+}
+
+fn valid(path: &Path, common: &Common) -> Result<String, Failure> {
+    let text = file::read(path)?;
+    RetentionPolicy::parse(&text).map_err(|mistakes| errors::invalid(path, &mistakes, common.output))?;
+    Ok(text)
+}
+
+fn plan(rules: Option<&str>, common: &Common) -> Result<PlanDocument, Failure> {
+    let (client, bar) = (common.server.client()?, spinner("planning".to_owned()));
+    let part = async |after| match rules {
+        Some(rules) => client.call(Call::yaml(PreviewRetentionPlan { after }, rules.to_owned())).await,
+        None => client.call(GetRetentionPlan { after }).await,
+    };
+    block_on(async {
+        let mut plan = part(None).await?;
+        while let Some(after) = plan.next {
+            bar.set_message(format!("planned up to {after}"));
+            let more = part(Some(after)).await?;
+            plan.due.extend(more.due);
+            plan.next = more.next;
+        }
+        Ok(plan)
+    })
+}
+
+fn known(running: RunningList) -> &'static str {
+    match running {
+        RunningList::Off => "images in use are not tracked, because retention.running is false",
+        RunningList::Fresh => "images in use in Kubernetes are protected",
+        RunningList::Stale => {
+            "retention is paused because Kubernetes workloads cannot be listed; see the leader's log"
+        }
+    }
+}
+
+fn shown(plan: &PlanDocument) -> String {
+    let mut due = Table::new(["IMAGE", "RULE", "DELETED IN"]);
+    for one in &plan.due {
+        let left = if one.in_ms == 0 { "next run".to_owned() } else { human_duration(one.in_ms) };
+        due.row([one.image.clone(), one.rule.clone(), left]);
+    }
+    let due = match (plan.due.is_empty(), plan.deletes) {
+        (true, _) => "no images to delete".to_owned(),
+        (_, true) => {
+            format!(
+                "these images will be deleted after their notice period, unless they are pulled:\n\n{due}"
+            )
+        }
+        (_, false) => format!(
+            "nothing is deleted; with `mode: delete`, gc.interval and registry.delete enabled, these images would \
+             be deleted:\n\n{due}"
+        ),
+    };
+    let mut limits = Table::new(["QUOTA", "USED", "LIMIT"]);
+    for one in &plan.limits {
+        limits.row([one.repos.join(", "), human_bytes(one.used), human_bytes(one.size)]);
+    }
+    let limits = if plan.limits.is_empty() { String::new() } else { format!("\n\n{limits}") };
+    format!("{}\n{due}{limits}", known(plan.running))
+}
+
+impl WhoUses {
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        let found = self.common.call(ListImageUsers { image: self.image.clone() })?;
+        self.common.print(&found, |found| {
+            let mut table = Table::new(["WORKLOAD", "DIGEST", "SEEN"]);
+            for one in &found.users {
+                let seen =
+                    one.gone_ms.map_or_else(|| "now".to_owned(), |ms| format!("{} ago", human_duration(ms)));
+                table.row([one.user.clone(), one.digest.to_string(), seen]);
+            }
+            match (found.running, found.users.is_empty()) {
+                (RunningList::Fresh, true) => "no Kubernetes workload uses this image".to_owned(),
+                (RunningList::Fresh, false) => table.to_string(),
+                (running, true) => known(running).to_owned(),
+                (running, false) => format!("{}\n\n{table}", known(running)),
+            }
+        })
+    }
+}

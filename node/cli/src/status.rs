@@ -1,0 +1,130 @@
+//! The text output of `trow cluster status`: the health summary and recommended actions, then the details.
+//!
+//! As in the console, the first line says whether anything is wrong. Every finding has a recommended action,
+//! even if it is to do nothing.
+
+mod scrub;
+#[cfg(test)]
+mod tests;
+
+use trow_api_admin::health::Verdict;
+use trow_api_admin::text::{human_bytes, human_duration};
+use trow_api_admin::types::status::{LevelRiseDocument, MissingDocument, StatusDocument};
+use trow_api_admin::zones::SharedZones;
+
+use super::table::Table;
+
+/// Formats the health summary on one line.
+pub(crate) fn summary(status: &StatusDocument) -> String {
+    Verdict::of(status).summary(status)
+}
+
+/// Formats the full status.
+pub(crate) fn report(status: &StatusDocument) -> String {
+    let blobs = &status.blobs;
+    let quorum = if status.quorum { "yes" } else { "NO" };
+    let stale = if status.stale { " (stale: last known state)" } else { "" };
+    let level: String = level(status).iter().map(|what| format!("\nlevel       {what}")).collect();
+    let zones =
+        SharedZones::of(status.members.iter().map(|member| (&*member.name, &*member.zone)), status.rf);
+    let zones = zones.map_or_else(String::new, |shared| format!("\n  note: {shared}"));
+    let scrub = scrub::too_slow(status);
+    let backup = status
+        .last_backup_at
+        .as_ref()
+        .map_or("none recorded".to_owned(), |at| format!("last succeeded at {at}"));
+    let verdict = Verdict::of(status);
+    format!(
+        "{}\n{}{zones}\n\n{}\n\ncluster     {}{stale}\nquorum      {quorum}, leader {}, term {}, level {}, applied \
+         {}, state {} at {}{level}\npartitions  {} of {} ready, {} moving\nblobs       {} durable ({}), replication \
+         factor {}, {}, {} misplaced, {} lost{scrub}\nbackup      {backup}\npolicy      {}",
+        verdict.headline(status),
+        verdict.with_advice(status),
+        members(status),
+        status.cluster_id.as_deref().unwrap_or("(none yet)"),
+        status.leader.as_deref().unwrap_or("-"),
+        status.term,
+        status.level,
+        status.applied,
+        status.state_hash,
+        status.state_hash_at,
+        status.partitions.ready,
+        status.partitions.total,
+        status.partitions.moving,
+        blobs.durable,
+        human_bytes(blobs.bytes),
+        status.rf,
+        match (blobs.under_replicated, blobs.counted) {
+            (count, true) => format!("{count} under-replicated"),
+            (0, false) => "under-replicated count pending".to_owned(),
+            (count, false) => format!("at least {count} under-replicated"),
+        },
+        blobs.away,
+        blobs.lost,
+        match status.policy_revision {
+            Some(revision) => format!("revision {revision}"),
+            None => "no policy is set: every image is allowed".to_owned(),
+        },
+    )
+}
+
+fn members(status: &StatusDocument) -> Table {
+    let none = || "-".to_owned();
+    let mut members = Table::new([
+        "NAME", "ID", "ZONE", "ROLE", "STATE", "CLIENT", "PEER", "APPLIED", "SEEN", "MISSING", "FREE",
+        "UPLOADS",
+    ]);
+    for member in &status.members {
+        members.row([
+            member.name.clone(),
+            member.id.clone(),
+            if member.zone.is_empty() { none() } else { member.zone.clone() },
+            member.role.clone(),
+            member.state.clone(),
+            member.client.clone().unwrap_or_else(none),
+            member.peer.clone().unwrap_or_else(none),
+            member.applied.map_or_else(none, |applied| applied.to_string()),
+            member.last_seen_ms.map_or_else(none, |ms| match ms {
+                0 => "now".to_owned(),
+                ms => format!("{} ago", human_duration(ms)),
+            }),
+            member.missing.map_or_else(none, missing),
+            member.disk.map_or_else(none, |disk| {
+                format!("{} of {}", human_bytes(disk.free), human_bytes(disk.total))
+            }),
+            member.uploads.map_or_else(none, |uploads| {
+                format!("{} ({})", uploads.sessions, human_bytes(uploads.bytes))
+            }),
+        ]);
+    }
+    members
+}
+
+/// Formats the replicas that a member has yet to fetch, with the estimated time.
+fn missing(missing: MissingDocument) -> String {
+    let MissingDocument { blobs, bytes, done_in_ms } = missing;
+    let rest = done_in_ms.map_or_else(String::new, |ms| format!(", about {}", human_duration(ms)));
+    match blobs {
+        0 => "0".to_owned(),
+        blobs => format!("{blobs} ({}){rest}", human_bytes(bytes)),
+    }
+}
+
+/// Describes the pending feature level increase, and the members that block a further one.
+pub(crate) fn level(status: &StatusDocument) -> Vec<String> {
+    let rises = status.level_rise.map(|LevelRiseDocument { level, in_ms }| {
+        let left = human_duration(in_ms);
+        format!(
+            "the feature level rises to {level} in {left}, and rollback is possible until then; `trow cluster \
+             upgrade --finish` raises it now"
+        )
+    });
+    let highest = status.members.iter().map(|member| member.max_level).max().unwrap_or_default();
+    let lagging = status.members.iter().filter(|member| member.max_level < highest);
+    let lagging: Vec<&str> = lagging.map(|member| member.name.as_str()).collect();
+    let stays = (!lagging.is_empty()).then(|| {
+        let (names, level) = (lagging.join(", "), status.level_rise.map_or(status.level, |rise| rise.level));
+        format!("the feature level stays at {level} until a version that supports {highest} runs on {names}")
+    });
+    rises.into_iter().chain(stays).collect()
+}

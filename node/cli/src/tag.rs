@@ -1,0 +1,60 @@
+//! `trow tag`: shows the history of a tag and rolls it back.
+
+use clap::Subcommand;
+use trow_api_admin::endpoints::images::{GetTagHistory, RestoreTag};
+use trow_api_admin::types::images::PlaceDocument;
+use trow_api_admin::types::target::Target;
+use trow_raft_types::Digest;
+
+use super::common::Common;
+use super::failure::Failure;
+use super::table::Table;
+
+/// `trow tag`.
+#[derive(Debug, Subcommand)]
+pub enum Tag {
+    /// Show the digests that a tag has pointed to, even if it was deleted
+    History {
+        /// Tag, as REPO:TAG
+        image: Target,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Roll a tag back to its previous digest
+    Restore {
+        /// Tag, as REPO:TAG
+        image: Target,
+        /// Digest from the tag's history to restore instead
+        #[arg(long, value_name = "DIGEST")]
+        to: Option<Digest>,
+        #[command(flatten)]
+        common: Common,
+    },
+}
+
+impl Tag {
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        match self {
+            Tag::History { image, common } => {
+                let places: Vec<PlaceDocument> = common.call(GetTagHistory { image })?;
+                common.print(&places, |places| history(places).to_string())
+            }
+            Tag::Restore { image, to, common } => {
+                let place = common.call(RestoreTag { image: image.clone(), to })?;
+                common.print(&place, |place| format!("restored {image} to {}", place.digest))
+            }
+        }
+    }
+}
+
+fn history(places: &[PlaceDocument]) -> Table {
+    let mut table = Table::new(["SINCE", "ACTOR", "DIGEST", "STATE"]);
+    for place in places {
+        let ended = place.ended_at.as_ref().zip(place.ended_by.as_ref());
+        let ended = ended.map(|(at, by)| format!(" {at} by {}", by.escape_debug())).unwrap_or_default();
+        let gone = if place.restorable { "" } else { "; the manifest no longer exists" };
+        let (since, by) = (place.at.clone().unwrap_or_default(), place.by.escape_debug().to_string());
+        table.row([since, by, place.digest.to_string(), format!("{}{ended}{gone}", place.state)]);
+    }
+    table
+}

@@ -1,0 +1,166 @@
+//! `trow warm`: prefetches images into the pull-through cache.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::Args;
+use indicatif::{ProgressBar, ProgressStyle};
+use serde::Serialize;
+use trow_api_admin::client::Call;
+use trow_api_admin::endpoints::cache::WarmCache;
+use trow_api_admin::text::{counted, human_bytes};
+use trow_api_admin::types::platform::Platform;
+use trow_api_admin::types::warm::{Event, Request};
+use trow_api_spec::UpstreamImage;
+
+use super::client::{Server, block_on};
+use super::failure::Failure;
+use super::output::{Output, print_json, print_line};
+use super::table::Table;
+
+const EXAMPLES: &str = "\
+Examples:
+
+  trow warm nginx:1.29 quay.io/org/app:v1
+  trow warm --platform linux/amd64 --platform linux/arm64 registry.k8s.io/pause:3.10
+
+If an image fails, the others are still cached and the exit code is 1. Use `trow cache list` to see cached images \
+and `trow cache pin` to protect them from eviction.";
+
+/// `trow warm`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Warm {
+    /// Image reference, such as nginx, quay.io/org/app:1.2 or registry.k8s.io/pause@sha256:…
+    #[arg(required = true, value_name = "IMAGE")]
+    images: Vec<UpstreamImage>,
+    /// Platform to fetch from a multi-platform image (repeatable) [default: the server's platform]
+    #[arg(long, value_name = "OS/ARCH", conflicts_with = "all_platforms")]
+    platform: Vec<Platform>,
+    /// Fetch all platforms
+    #[arg(long)]
+    all_platforms: bool,
+    /// Output format
+    #[arg(long, default_value = "table")]
+    output: Output,
+    #[command(flatten)]
+    server: Server,
+}
+
+/// The result for one image.
+#[derive(Debug, Default, Serialize)]
+struct Row {
+    image: String,
+    digest: Option<String>,
+    blobs: u64,
+    bytes: u64,
+    /// The reason that the image may be older than the upstream one.
+    stale: Option<String>,
+    error: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct WarmReport<'a> {
+    images: &'a [Row],
+}
+
+struct Progress {
+    bar: ProgressBar,
+    /// The received and total bytes of each image.
+    images: BTreeMap<String, (u64, u64)>,
+}
+
+impl Progress {
+    fn new() -> Self {
+        let bar = ProgressBar::new(0);
+        let form = "{msg} {wide_bar} {binary_bytes} of {binary_total_bytes}, {binary_bytes_per_sec}";
+        if let Ok(style) = ProgressStyle::with_template(form) {
+            bar.set_style(style);
+        }
+        bar.enable_steady_tick(Duration::from_millis(200));
+        Progress { bar, images: BTreeMap::new() }
+    }
+
+    fn note(&mut self, event: &Event) {
+        match event {
+            Event::Found { image, bytes, .. } => self.images.entry(image.clone()).or_default().1 = *bytes,
+            Event::Progress { image, bytes } => self.images.entry(image.clone()).or_default().0 = *bytes,
+            Event::Done { image, bytes, .. } => drop(self.images.insert(image.clone(), (*bytes, *bytes))),
+            Event::Failed { image, .. } => drop(self.images.remove(image)),
+        }
+        let (came, all) =
+            self.images.values().fold((0, 0), |(came, all), image| (came + image.0, all + image.1));
+        self.bar.set_length(all);
+        self.bar.set_position(came);
+        self.bar.set_message(counted(self.images.len() as u64, "image"));
+    }
+}
+
+impl Warm {
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        let request = Request {
+            images: self.images.iter().map(ToString::to_string).collect(),
+            platforms: self.platform.iter().map(ToString::to_string).collect(),
+            all_platforms: self.all_platforms,
+        };
+        let client = self.server.client()?;
+        let mut progress = Progress::new();
+        let mut rows: Vec<Row> =
+            request.images.iter().map(|image| Row { image: image.clone(), ..Row::default() }).collect();
+        let on_event = |event: Event| {
+            progress.note(&event);
+            record(&mut rows, event);
+        };
+        let ended = block_on(async { Ok(client.lines(Call::json(WarmCache {}, &request), on_event).await?) });
+        progress.bar.finish_and_clear();
+        ended?;
+        // The response ends early if the server stops.
+        for row in rows.iter_mut().filter(|row| row.digest.is_none() && row.error.is_none()) {
+            row.error = Some("the server closed the connection".to_owned());
+        }
+        match self.output {
+            Output::Json => print_json(&WarmReport { images: &rows })?,
+            Output::Table => print_line(&shown(&rows).to_string())?,
+        }
+        let failed: Vec<&str> =
+            rows.iter().filter(|row| row.error.is_some()).map(|row| row.image.as_str()).collect();
+        if failed.is_empty() {
+            return Ok(());
+        }
+        let count = counted(rows.len() as u64, "image");
+        Err(Failure::Failed(format!("{} of {count} failed: {}", failed.len(), failed.join(", "))))
+    }
+}
+
+/// Records the final result of an image in its row.
+fn record(rows: &mut [Row], event: Event) {
+    let (name, done) = match event {
+        Event::Done { image, digest, blobs, bytes, stale } => {
+            (image, Row { digest: Some(digest), blobs, bytes, stale, ..Row::default() })
+        }
+        Event::Failed { image, error } => (image, Row { error: Some(error), ..Row::default() }),
+        Event::Found { .. } | Event::Progress { .. } => return,
+    };
+    // An image that was specified twice has two rows and two results.
+    let open = |row: &&mut Row| row.image == name && row.digest.is_none() && row.error.is_none();
+    if let Some(row) = rows.iter_mut().find(open) {
+        *row = Row { image: name, ..done };
+    }
+}
+
+fn shown(rows: &[Row]) -> Table {
+    let mut table = Table::new(["IMAGE", "BLOBS", "SIZE", "DIGEST"]);
+    for row in rows {
+        let failed = row.error.as_ref().map(|error| format!("FAILED: {error}"));
+        let stale = row.stale.as_ref().map(|why| format!(" (stale: {why})")).unwrap_or_default();
+        let done = row.digest.clone().unwrap_or_default() + &stale;
+        let figures = |text: String| if failed.is_some() { "-".to_owned() } else { text };
+        table.row([
+            row.image.clone(),
+            figures(row.blobs.to_string()),
+            figures(human_bytes(row.bytes)),
+            failed.clone().unwrap_or(done),
+        ]);
+    }
+    table
+}

@@ -1,0 +1,67 @@
+//! Renders an audit record as a table row.
+
+use maud::{Markup, html};
+use trow_api_admin::audit::line::{Data, Line, PREFIX, kind};
+
+use crate::markup::{self, State};
+
+pub(super) fn row(line: &Line<'_>) -> Markup {
+    let Data { who, from, node, count, .. } = &line.data;
+    let (did, what) = (did(line), what(line));
+    let times = html! { @if let Some(count) = count { (markup::number(*count)) "× more" } };
+    html! {
+        tr {
+            td { (markup::exact_time(line.millis())) }
+            th.wrap scope="row" {
+                bdi { @match &**who { "" => "unknown", who => (who) } }
+                span.small { (did) " " (what) " " (times) }
+            }
+            td.wide-only { (did) } td.wrap.wide-only { (what) } td.n.wide-only { (times) }
+            td.soft.wide-only title=[Some(&line.data.agent).filter(|agent| !agent.is_empty())] {
+                @if from.is_empty() { (node) } @else { (from) }
+            }
+        }
+    }
+}
+
+fn did(line: &Line<'_>) -> Markup {
+    let words = match (&*line.kind, &*line.data.action, &*line.data.outcome) {
+        (kind::LOGIN_FAILED, ..) => return markup::state(State::Warn, "login failed"),
+        (kind::DENIED, ..) => return markup::state(State::Bad, "access denied"),
+        (kind::ADMISSION_DENIED, "dry-run", _) => {
+            return markup::state(State::Warn, "denied in a dry run");
+        }
+        (kind::ADMISSION_DENIED, _, "warned") => {
+            return markup::state(State::Warn, "admitted with a warning");
+        }
+        (kind::ADMISSION_DENIED, _, "audited") => return markup::state(State::Warn, "would be denied"),
+        (kind::ADMISSION_DENIED, ..) => return markup::state(State::Bad, "admission denied"),
+        (kind::PULLED, ..) => "pulled",
+        (kind::LOGGED_IN, ..) => "logged in",
+        (kind::PUSHED, "", _) => "pushed",
+        (kind::DELETED, "" | "retention", _) => "deleted",
+        (kind::DELETED, "untagged", _) => "deleted tag",
+        (kind::CACHE, "purged", _) => "purged",
+        (kind::ACCESS, "log-out", _) => "revoked all",
+        (kind::MEMBER, "joined", _) => "added node",
+        (kind::MEMBER, "draining", _) => "started draining",
+        (kind::ROBOT, "rotated", _) => "rotated secret of",
+        (kind, "", _) => kind.strip_prefix(PREFIX).unwrap_or(kind),
+        (_, action, _) => action,
+    };
+    html! { (words) }
+}
+
+fn what(line: &Line<'_>) -> Markup {
+    let Data { repository, tag, digest, image, reason, revision, action, .. } = &line.data;
+    html! {
+        @match &*line.kind {
+            kind::ADMISSION_DENIED if !image.is_empty() => { bdi { (image) } " " span.soft { "for " bdi { (line.subject) } } },
+            _ if tag.is_empty() && !digest.is_empty() => { (repository) "@" (markup::short_digest(digest)) },
+            _ => bdi { (line.subject) },
+        }
+        @if let Some(revision) = revision.filter(|_| action == "set") { span.soft { ", revision " (revision) } }
+        @if action == "retention" { span.soft { ", by a retention rule" } }
+        @if image.is_empty() && !reason.is_empty() { " " bdi.soft { (reason) } }
+    }
+}

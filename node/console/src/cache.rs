@@ -1,0 +1,50 @@
+//! The cache page: cached images and upstream traffic.
+
+mod actions;
+mod images;
+mod registries;
+
+use maud::html;
+use trow_api_admin::endpoints::cache::{CacheOrder, ListCachedImages, ListUpstreams};
+
+use super::{Failure, Page, Reply, Visit, markup};
+
+const TITLE: &str = "Cache";
+
+pub(crate) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> {
+    match (rest, visit.field("do")) {
+        ("", Some(action)) => Box::pin(actions::answer(visit, action)).await,
+        ("", None) if visit.is_poll() => Ok(Page::unchanged(TITLE, visit).into()),
+        ("", None) => Ok(page(visit).await?.into()),
+        _ => Err(Failure::no_such_page()),
+    }
+}
+
+async fn page(visit: &Visit) -> Result<Page, Failure> {
+    let (host, after) = (visit.field("host"), visit.field("after").map(str::to_owned));
+    let list = ListCachedImages {
+        order: Some(CacheOrder::Recent),
+        n: Some(50),
+        host: host.map(str::to_owned),
+        after,
+    };
+    let (all, cached) = tokio::try_join!(visit.call(ListUpstreams {}), visit.call(list))?;
+    let shown = all.registries.iter().filter(|registry| host.is_none_or(|host| registry.host == host));
+    let total = shown.map(|registry| registry.images).sum();
+    let main = html! {
+        @if all.registries.is_empty() {
+            h1 { "The pull-through cache is empty." }
+            p.lede { "An upstream image is cached the first time it is pulled through this registry:" }
+            (markup::copy("Pull", &format!("docker pull {}/f/docker.io/library/alpine:3", visit.host())))
+        } @else {
+            (registries::summary(&all))
+        }
+        (markup::silent(&all.silent, "cache traffic"))
+        (registries::to_do(&all))
+        (registries::table(visit, &all))
+        (images::table(visit, &cached, total))
+        (actions::fetch_form(visit))
+    };
+    let page = Page::new(TITLE, main).command("trow cache list").json(&ListUpstreams {});
+    Ok(page.stale(all.stale || cached.stale))
+}

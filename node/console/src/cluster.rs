@@ -1,0 +1,111 @@
+//! The cluster page: health and recommended actions.
+
+mod figures;
+mod lately;
+mod leave;
+mod nodes;
+pub(crate) mod picture;
+
+use http::StatusCode;
+use maud::{Markup, html};
+use trow_api_admin::endpoints::cluster::{GetPartitions, GetStatus};
+use trow_api_admin::health::NOT_BORN;
+use trow_api_admin::text::human_duration;
+use trow_api_admin::types::cluster::{PlacementDocument, VerdictDocument};
+use trow_api_admin::types::status::StatusDocument;
+use trow_api_policy::access::ClusterPermission;
+use trow_raft_types::member::write_quorum;
+
+use super::{Failure, Page, Reply, Visit, markup};
+
+/// The status route. All open pages of a node share one cached status.
+const STATUS: GetStatus = GetStatus { shared: true };
+
+pub(crate) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> {
+    if rest == "nodes" {
+        return leave::answer(visit).await;
+    }
+    let status: StatusDocument = visit.call(STATUS).await?;
+    let placement: PlacementDocument = visit.call(GetPartitions {}).await?;
+    let verdict = status.verdict.clone().unwrap_or_default();
+    let main = html! {
+        (picture::patterns())
+        h1 #headline data-live { (verdict.headline) }
+        p.lede #lede data-live { (lede(&status, &verdict)) }
+        div #todo data-live { (todo(&verdict)) }
+        div #nodes data-live { (nodes::all(&status, &placement)) }
+        div #figures data-live { (figures::all(&status, &verdict, &visit.link("policy/", &[]))) }
+        @if visit.is_logged_in() && visit.may_cluster(ClusterPermission::Admin) {
+            p.acts { a href=(visit.link("nodes", &[])) { "Drain or remove a node" } }
+        }
+    };
+    let page = Page::new(title(&verdict), main)
+        .command("trow cluster status")
+        .json(&GetStatus::default())
+        .stale(status.stale);
+    Ok(Reply::Page(match visit.may_cluster(ClusterPermission::Audit) {
+        true => page.later(lately::events(visit.clone())),
+        false => page,
+    }))
+}
+
+/// Returns the page shown until the node joins a cluster. Login is not possible yet, so it reveals nothing else.
+pub(crate) fn not_born() -> Page {
+    let main = html! {
+        h1 { (NOT_BORN) }
+        p.lede { "Start the other nodes, which are listed in this node's log. Pushes and pulls are unavailable \
+            until then." }
+    };
+    Page::new("No cluster yet", main)
+        .command("trow cluster status")
+        .status(StatusCode::SERVICE_UNAVAILABLE)
+        .waiting()
+}
+
+/// Returns the page title, which includes the severity for background tabs.
+fn title(verdict: &VerdictDocument) -> String {
+    let mut letters = verdict.severity.chars();
+    match letters.next() {
+        Some(first) if verdict.severity != "healthy" => {
+            format!("{}{}", first.to_ascii_uppercase(), letters.as_str())
+        }
+        _ => "Cluster".to_owned(),
+    }
+}
+
+/// Renders the findings and their effect on pushes and pulls.
+fn lede(status: &StatusDocument, verdict: &VerdictDocument) -> Markup {
+    let service = match (status.quorum, status.restoring) {
+        (false, _) => "Images can still be pulled, at least by digest.",
+        (true, true) => "Pushes are rejected until the restore finishes.",
+        (true, false) if verdict.severity == "healthy" => "Any node can serve pulls and pushes.",
+        (true, false) if serves_all(status, verdict) => "Pulls and pushes are still available.",
+        (true, false) => "",
+    };
+    html! {
+        @for finding in &verdict.findings { (markup::sentence(finding)) " " }
+        (service)
+        @if let Some(ms) = verdict.settled_in_ms { " Replication will finish in about " (human_duration(ms).replace(' ', "\u{a0}")) "." }
+    }
+}
+
+/// Returns whether nothing is known to fail pulls or pushes: no lost blob, no nearly full disk, and enough
+/// reachable owners for every blob.
+fn serves_all(status: &StatusDocument, verdict: &VerdictDocument) -> bool {
+    let down = status.members.iter().filter(|member| member.is_down()).count();
+    let copies = (status.rf as usize).min(status.members.len());
+    let has_owners = down + write_quorum(status.rf, status.members.len()) <= copies;
+    let is_filling = verdict.findings.iter().any(|finding| finding.ends_with(" left"));
+    status.blobs.lost == 0 && has_owners && !is_filling
+}
+
+fn todo(verdict: &VerdictDocument) -> Markup {
+    // The headline already says if no action is needed.
+    let steps: Vec<_> = verdict.todo.iter().filter(|step| !step.text.starts_with("nothing")).collect();
+    html! {
+        @if !steps.is_empty() {
+            h2 { "Recommended actions" }
+            ol.todo { @for step in steps { li.wrap { (markup::sentence(&step.text)) } } }
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! The pages under `images/`: the repository list, a repository, an image, search, and tag and image changes.
+
+mod change;
+mod commands;
+mod image;
+mod pullers;
+mod repos;
+mod repository;
+mod save;
+mod search;
+
+use maud::{Markup, html};
+use trow_api_admin::types::browse::NamedDocument;
+use trow_api_admin::types::target::Target;
+use trow_raft_types::{Reference, RepoName};
+
+use super::{Failure, Page, Reply, Visit, markup};
+
+/// The name of an image, as used in its page's URL.
+#[derive(Clone)]
+struct ImageName {
+    repo: RepoName,
+    reference: Reference,
+}
+
+pub(crate) async fn answer(visit: &Visit, rest: &str) -> Result<Reply, Failure> {
+    let (action, rest) = (visit.field("do"), rest.trim_end_matches('/'));
+    if visit.is_post() && action.is_none() {
+        return Err(Failure::no_such_page());
+    }
+    if rest.is_empty() {
+        return match visit.field("q").map(str::trim).filter(|text| !text.is_empty()) {
+            Some(text) => search::page(visit, text).await,
+            None => repos::page(visit).await,
+        }
+        .map(Reply::from);
+    }
+    let Target { repo, reference } = rest.parse().map_err(Failure::not_found)?;
+    let Some(reference) = reference else { return repository::page(visit, &repo).await.map(Reply::from) };
+    let name = ImageName { repo, reference };
+    match action {
+        None => image::page(visit, &name).await.map(Reply::from),
+        Some("save") => save::layer(visit, &name).await,
+        Some(action) => change::answer(visit, &name, action).await,
+    }
+}
+
+impl ImageName {
+    /// Returns the name of another reference in the same repository.
+    fn with(&self, reference: Reference) -> ImageName {
+        ImageName { repo: self.repo.clone(), reference }
+    }
+
+    /// Returns the reference with its separator, such as `:2.14` or `@sha256:…`.
+    fn suffix(&self) -> String {
+        match &self.reference {
+            Reference::Tag(tag) => format!(":{tag}"),
+            Reference::Digest(digest) => format!("@{digest}"),
+        }
+    }
+
+    /// Returns the name as the admin API takes it.
+    fn target(&self) -> Target {
+        Target::of(&self.repo, self.reference.clone())
+    }
+
+    /// Returns the repository and reference, without the host.
+    fn full(&self) -> String {
+        format!("{}{}", self.repo, self.suffix())
+    }
+
+    /// Returns the suffix with an abbreviated digest.
+    fn short_suffix(&self) -> String {
+        match &self.reference {
+            Reference::Tag(_) => self.suffix(),
+            Reference::Digest(digest) => format!("@{}", short(digest)),
+        }
+    }
+
+    fn link(&self, visit: &Visit, query: &[(&str, &str)]) -> String {
+        visit.link(&format!("images/{}", self.full()), query)
+    }
+
+    /// Renders a link to another image in the repository, by tag if it has one.
+    fn other(&self, visit: &Visit, other: &NamedDocument) -> Markup {
+        let reference = other.tags.first().cloned().map_or(Reference::Digest(other.digest), Reference::Tag);
+        html! { a.mono.wrap href=(self.with(reference).link(visit, &[])) { (called(other)) } }
+    }
+}
+
+fn page(title: impl Into<String>, main: Markup) -> Page {
+    Page::new(title, html! { div.images { (main) } })
+}
+
+/// Renders breadcrumbs to the repository list, and optionally to `repo`.
+fn trail(visit: &Visit, repo: Option<&RepoName>) -> Markup {
+    html! {
+        p.trail {
+            a href=(visit.link("images/", &[])) { "Images" }
+            @if let Some(repo) = repo { " / " a href=(repo_link(visit, repo)) { (repo) } }
+        }
+    }
+}
+
+fn repo_link(visit: &Visit, repo: &RepoName) -> String {
+    visit.link(&format!("images/{repo}"), &[])
+}
+
+/// Renders a time and user, such as `16:20 by alice`.
+fn pushed(at: Option<&str>, by: &str) -> Markup {
+    html! { (markup::time_of(at.unwrap_or_default())) " " span.soft { "by " (by) } }
+}
+
+fn short(digest: &trow_raft_types::Digest) -> String {
+    markup::short_digest(&digest.hex()).to_owned()
+}
+
+/// Returns the image's first tag, or otherwise its abbreviated digest.
+fn called(image: &NamedDocument) -> String {
+    image.tags.first().map_or_else(|| short(&image.digest), ToString::to_string)
+}
+
+/// Returns a label for an artifact type.
+fn artifact(kind: &str) -> &'static str {
+    const WORDS: [(&str, &str); 12] = [
+        ("simplesigning", "Signature"),
+        (".sig.", "Signature"),
+        ("sigstore.bundle", "Signature or attestation"),
+        ("signature", "Signature"),
+        ("spdx", "SBOM"),
+        ("cyclonedx", "SBOM"),
+        ("syft", "SBOM"),
+        ("in-toto", "Attestation"),
+        ("dsse", "Attestation"),
+        ("sarif", "Scan"),
+        ("cncf.helm", "Helm chart"),
+        ("buildkit.cacheconfig", "Build cache"),
+    ];
+    WORDS.iter().find(|(part, _)| kind.contains(part)).map_or("Artifact", |(_, word)| word)
+}

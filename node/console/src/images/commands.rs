@@ -1,0 +1,61 @@
+//! Image names and commands to copy. They must work without editing.
+
+use maud::{Markup, html};
+use trow_api_admin::types::browse::IMAGE;
+use trow_api_policy::access::Verb;
+use trow_raft_types::{Digest, Reference, RepoName};
+
+use super::ImageName;
+use crate::{Visit, markup};
+
+/// Renders the pull commands for an image or artifact of this `kind`.
+pub(super) fn pull(visit: &Visit, name: &ImageName, digest: &Digest, kind: &str) -> Markup {
+    let (host, full) = (visit.host(), format!("{}/{}", visit.host(), name.full()));
+    let plain = |flag: &'static str| if visit.is_plain_http() { flag } else { "" };
+    let chart_version = match &name.reference {
+        Reference::Tag(tag) if kind.contains("cncf.helm") => Some(tag),
+        _ => None,
+    };
+    html! {
+        (markup::copy("Name", &full))
+        @if matches!(name.reference, Reference::Tag(_)) { (markup::copy("By digest", &format!("{full}@{digest}"))) }
+        @if kind == IMAGE {
+            (markup::copy("Docker", &format!("docker pull {full}")))
+            (markup::copy("Podman", &format!("podman pull {}{full}", plain("--tls-verify=false "))))
+            (docker_needs_tls(visit))
+        } @else if let Some(tag) = chart_version {
+            // A tag cannot contain `+`, so Helm replaces it with `_`.
+            @let version = tag.as_str().replace('_', "+");
+            (markup::copy("Helm", &format!("helm pull {}oci://{host}/{} --version {version}", plain("--plain-http "), name.repo)))
+        } @else {
+            (markup::copy("ORAS", &format!("oras pull {}{full}", plain("--plain-http "))))
+        }
+    }
+}
+
+/// Renders the commands for a first push. Returns `None` if the user has no obvious repository to push to.
+pub(super) fn first_push(visit: &Visit) -> Option<Markup> {
+    let rights = visit.rights();
+    let mut places = rights
+        .pull_prefixes()
+        .into_iter()
+        .filter_map(|prefix| format!("{prefix}alpine").parse::<RepoName>().ok());
+    let repo = places.find(|repo| rights.may(Verb::Create, repo))?;
+    let (host, full) = (visit.host(), format!("{}/{repo}:3", visit.host()));
+    Some(html! {
+        @if visit.is_logged_in() { (markup::copy("Log in", &format!("docker login {host}"))) }
+        (markup::copy("Pull", "docker pull alpine:3"))
+        (markup::copy("Tag", &format!("docker tag alpine:3 {full}")))
+        (markup::copy("Push", &format!("docker push {full}")))
+        (docker_needs_tls(visit))
+    })
+}
+
+fn docker_needs_tls(visit: &Visit) -> Markup {
+    let is_loopback = ["localhost:", "127.", "[::1]"].iter().any(|start| visit.host().starts_with(start));
+    html! {
+        @if visit.is_plain_http() && !is_loopback {
+            p.soft { "This registry uses plain HTTP, so add its host to Docker's " code { "insecure-registries" } "." }
+        }
+    }
+}

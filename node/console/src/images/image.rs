@@ -1,0 +1,146 @@
+//! The image page: pull commands and image details.
+
+mod parts;
+mod states;
+
+use maud::{Markup, html};
+use trow_api_admin::endpoints::browse::GetImage;
+use trow_api_admin::types::browse::{DetailDocument, IMAGE};
+use trow_api_policy::access::ClusterPermission;
+use trow_raft_types::Reference;
+
+use super::{ImageName, artifact, commands, pullers, pushed, trail};
+use crate::markup::{self, counted, number};
+use crate::{Failure, Page, Visit};
+
+pub(super) async fn page(visit: &Visit, name: &ImageName) -> Result<Page, Failure> {
+    let request = GetImage { name: name.target() };
+    let (detail, may_run) = tokio::join!(visit.call(request.clone()), states::may_run(visit, name));
+    let detail = detail?;
+    let main = main(visit, name, &detail, may_run.filter(|_| detail.image.kind == IMAGE));
+    let page =
+        super::page(format!("{}{}", name.repo, name.short_suffix()), main).json(&request).stale(detail.stale);
+    if !visit.may_cluster(ClusterPermission::Audit) {
+        return Ok(page);
+    }
+    let (visit, name) = (visit.clone(), name.with(Reference::Digest(detail.image.digest)));
+    Ok(page.later(async move { pullers::section(&pullers::ask(&visit, &name).await) }))
+}
+
+fn main(visit: &Visit, name: &ImageName, detail: &DetailDocument, may_run: Option<Markup>) -> Markup {
+    let image = &detail.image;
+    html! {
+        (trail(visit, Some(&name.repo)))
+        h1 { (markup::repo_name(name.repo.as_str())) (name.short_suffix()) }
+        p.lede { (summary(visit, name, detail)) }
+        (markup::newer(&image.digest.hex()))
+        p.states { (states::signed(detail)) @if let Some(may_run) = may_run { (may_run) } (states::copies(detail)) }
+        h2 { "Pull commands" }
+        (commands::pull(visit, name, &image.digest, &image.kind))
+        (parts::platforms_and_layers(visit, name, detail))
+        @if !detail.attached.is_empty() || !detail.moves.is_empty() {
+            div.two { (attached(visit, name, detail)) (moves(visit, name, detail)) }
+        }
+        @if !detail.annotations.is_empty() {
+            h2 { "Annotations" }
+            table.keyed { tbody { @for (key, value) in &detail.annotations {
+                tr { th.wrap.soft scope="row" { (key) } td.wrap { (value) } }
+            } } }
+        }
+        @if visit.is_logged_in() { (actions(visit, name, detail)) }
+    }
+}
+
+fn summary(visit: &Visit, name: &ImageName, detail: &DetailDocument) -> Markup {
+    let image = &detail.image;
+    let others: Vec<_> =
+        image.tags.iter().filter(|tag| name.reference != Reference::Tag((*tag).clone())).collect();
+    let more = image.tag_count.saturating_sub(image.tags.len() as u64);
+    html! {
+        @if image.kind != IMAGE { (artifact(&image.kind)) ", " code { (image.kind) } ". " }
+        @if !others.is_empty() {
+            @if matches!(name.reference, Reference::Tag(_)) { "Also tagged " } @else { "Tagged " }
+            @for (at, tag) in others.iter().enumerate() {
+                @if at > 0 { @if at + 1 == others.len() && more == 0 { " and " } @else { ", " } }
+                a href=(name.with(Reference::Tag((*tag).clone())).link(visit, &[])) { (tag) }
+            }
+            @if more > 0 { " and " (number(more)) " more" }
+            ". "
+        } @else if image.tags.is_empty() && detail.listed_by.is_empty() && detail.subject.is_none() {
+            "Untagged. "
+        }
+        @if !detail.listed_by.is_empty() {
+            "Part of "
+            @for (at, parent) in detail.listed_by.iter().enumerate() { @if at > 0 { ", " } (name.other(visit, parent)) }
+            ". "
+        }
+        @if let Some(subject) = &detail.subject { "Attached to " (name.other(visit, subject)) ". " }
+        "Pushed at " (pushed(image.pushed_at.as_deref(), &image.by)) "."
+    }
+}
+
+fn attached(visit: &Visit, name: &ImageName, detail: &DetailDocument) -> Markup {
+    html! {
+        @if !detail.attached.is_empty() {
+            section {
+                h2 { "Attached artifacts" }
+                table { tbody { @for one in &detail.attached {
+                    @let when = pushed(one.at.as_deref(), &one.by);
+                    tr {
+                        th scope="row" {
+                            a href=(name.with(Reference::Digest(one.digest)).link(visit, &[])) title=(one.kind) { (artifact(&one.kind)) }
+                            span.small { (when) }
+                        }
+                        td.wide-only { (when) }
+                        td.n { (markup::size(one.bytes)) }
+                    }
+                } } }
+            }
+        }
+    }
+}
+
+fn moves(visit: &Visit, name: &ImageName, detail: &DetailDocument) -> Markup {
+    let may_move = visit.is_logged_in() && detail.may.move_tag;
+    html! {
+        @if !detail.moves.is_empty() {
+            section {
+                h2 { "History of " (name.reference) }
+                table #moves { tbody { @for one in &detail.moves {
+                    tr {
+                        td { (pushed(one.at.as_deref(), &one.by)) }
+                        td {
+                            @if one.exists { (name.other(visit, &one.place)) }
+                            @else { span.mono.soft { (super::called(&one.place)) } span.soft { ", deleted" } }
+                        }
+                        @if may_move {
+                            td.n {
+                                @if one.exists && one.place.digest != detail.image.digest {
+                                    @let to = one.place.digest.to_string();
+                                    a href=(name.link(visit, &[("do", "point-back"), ("to", &to)])) { "Roll back to this image" }
+                                }
+                            }
+                        }
+                    }
+                } } }
+            }
+        }
+    }
+}
+
+fn actions(visit: &Visit, name: &ImageName, detail: &DetailDocument) -> Markup {
+    let (may, image) = (&detail.may, &detail.image);
+    html! {
+        @if may.delete_tag || may.delete_image {
+            p.acts {
+                @if may.delete_tag { a href=(name.link(visit, &[("do", "delete-tag")])) { "Delete the tag " (name.reference) } }
+                @if may.delete_image {
+                    a href=(name.with(Reference::Digest(image.digest)).link(visit, &[("do", "delete-image")])) {
+                        "Delete the image" @if image.tag_count > 0 { " with its " (counted(image.tag_count, "tag", "tags")) }
+                    }
+                }
+            }
+        }
+        @if let Some(why) = &may.why_not { p.soft.wrap { (markup::sentence(why)) } }
+    }
+}

@@ -1,0 +1,79 @@
+//! The status line of an image: its signatures, policy decision and replication.
+
+use std::time::Duration;
+
+use maud::{Markup, html};
+use trow_api_admin::client::Call;
+use trow_api_admin::endpoints::policy::ExplainImages;
+use trow_api_admin::types::browse::DetailDocument;
+use trow_api_admin::types::policy::ExplainRequest;
+
+use crate::Visit;
+use crate::images::ImageName;
+use crate::markup::{self, State, counted, state};
+
+/// The timeout for policy evaluation, which may have to fetch signatures.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+pub(super) fn signed(detail: &DetailDocument) -> Markup {
+    html! {
+        @if let Some(keys) = &detail.image.signed_by { (state(State::Up, format!("signed by {}", markup::list(keys)))) }
+    }
+}
+
+/// Renders the policy decision. Returns `None` if no policy is set or the user may not query it.
+pub(super) async fn may_run(visit: &Visit, name: &ImageName) -> Option<Markup> {
+    if visit.is_poll() || !visit.rights().is_authenticated() {
+        return None;
+    }
+    let full = format!("{}/{}", visit.host(), name.full());
+    let link = visit.link("policy/", &[("image", &full)]);
+    let request = ExplainRequest { images: vec![full], ..ExplainRequest::default() };
+    let answer = visit.call(Call::json(ExplainImages {}, &request));
+    let Ok(Ok(answer)) = tokio::time::timeout(PATIENCE, answer).await else {
+        return Some(html! { a href=(link) { "Check against the policy" } });
+    };
+    let decision = answer.decisions.first().filter(|_| answer.revision.is_some())?;
+    let (how, words) = match (decision.verdict.as_str(), decision.mode.as_str()) {
+        ("allow", _) => (State::Up, "allowed"),
+        (_, "enforce") => (State::Bad, "denied"),
+        _ => (State::Warn, "violates the policy (not enforced)"),
+    };
+    let rule = decision.rule.split(" \"").next().unwrap_or_default();
+    Some(state(
+        how,
+        html! { (words) " in the namespace " (answer.namespace) ", by " a href=(link) { (rule) } },
+    ))
+}
+
+pub(super) fn copies(detail: &DetailDocument) -> Markup {
+    let nodes = |complete: Option<bool>| -> Vec<&str> {
+        detail.nodes.iter().filter(|node| node.complete == complete).map(|node| node.node.as_str()).collect()
+    };
+    let (have, lack, silent) = (nodes(Some(true)), nodes(Some(false)), nodes(None));
+    let said = |nodes: &[&str], one: &str, many: &str| {
+        (!nodes.is_empty())
+            .then(|| format!("{} {}", markup::list(nodes), if nodes.len() == 1 { one } else { many }))
+    };
+    let parts = [
+        (!have.is_empty()).then(|| format!("on {}", markup::list(&have))),
+        said(&lack, "is still replicating it", "are still replicating it"),
+        said(&silent, "did not respond", "did not respond"),
+    ];
+    let words = parts.into_iter().flatten().collect::<Vec<_>>().join("; ");
+    html! {
+        span #copies data-live {
+            @if detail.missing > 0 {
+                (state(State::Bad, format!("{} missing: push the image again", counted(detail.missing, "blob or manifest", "blobs or manifests"))))
+            } @else if have.is_empty() && lack.is_empty() && !silent.is_empty() {
+                (state(State::Warn, "replication status unknown: some nodes did not respond in time"))
+            } @else if !silent.is_empty() {
+                (state(State::Warn, words))
+            } @else if !lack.is_empty() {
+                (state(State::Working, words))
+            } @else if !have.is_empty() {
+                (state(State::Up, words))
+            }
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! The images page: the list of repositories and their sizes.
+
+use maud::{Markup, html};
+use trow_api_admin::endpoints::browse::ListRepositories;
+use trow_api_admin::types::browse::{RepoDocument, ReposDocument};
+use trow_api_policy::access::{ClusterPermission, Verb};
+use trow_raft_types::Digest;
+
+use super::{commands, pushed, repo_link};
+use crate::markup::{self, State, counted, number};
+use crate::{Failure, Page, Visit};
+
+const WEEK_MS: u64 = 7 * 24 * 3_600_000;
+
+pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
+    let after = visit.field("after").map(str::to_owned);
+    let request = ListRepositories { order: visit.choice("order")?, after, ..ListRepositories::default() };
+    let repos = visit.call(request.clone()).await?;
+    let main = if repos.total == 0 { empty(visit) } else { list(visit, &repos) };
+    Ok(super::page("Images", main).json(&request).stale(repos.stale))
+}
+
+fn empty(visit: &Visit) -> Markup {
+    let sees_all = visit.may_cluster(ClusterPermission::View) || visit.rights().rules().revision().is_none();
+    html! {
+        h1 { @if sees_all { "There are no images yet." } @else { "There are no images that you can pull." } }
+        (markup::newer("none"))
+        @if let Some(commands) = commands::first_push(visit) {
+            p.lede { "Push your first image:" }
+            div.lead { (commands) }
+        } @else if visit.is_logged_in() {
+            p.lede { "See " a href=(visit.link("you", &[])) { "your permissions" } "." }
+        } @else {
+            p.lede { a href=(visit.link("login", &[("next", visit.address())])) { "Log in" } " to see more, or to push." }
+        }
+    }
+}
+
+fn list(visit: &Visit, repos: &ReposDocument) -> Markup {
+    let rows = repos.repos.iter().map(|repo| (&repo.name, repo.newest.as_ref().map(|it| (&it.tag, &it.at))));
+    let mark = Digest::sha256(format!("{:?}", rows.collect::<Vec<_>>()).as_bytes()).hex();
+    html! {
+        h1 #headline data-live {
+            (counted(repos.total, "repository", "repositories"))
+            @if let Some(bytes) = repos.bytes { " with " (markup::size(bytes)) }
+            "."
+        }
+        p.lede {
+            (rights(visit, repos))
+            @if visit.may_cluster(ClusterPermission::View) {
+                " Upstream images are listed in the " a href=(visit.link("cache/", &[])) { "cache" } "."
+            }
+        }
+        (markup::newer(&mark))
+        h2.off { "Repositories" }
+        table.first {
+            thead { tr {
+                (column(visit, "Repository", "name", ""))
+                th.wide-only scope="col" { "Newest tag" }
+                (column(visit, "Pushed", "pushed", "wide-only"))
+                (column(visit, "Tags", "tags", "n wide-only"))
+                (column(visit, "Size", "size", "n"))
+                (column(visit, "Pulls in 7 days", "pulls", "n wide-only"))
+            } }
+            tbody { @for repo in &repos.repos { (row(visit, repo)) } }
+        }
+        (markup::pager(visit, repos.repos.len(), Some(repos.total), repos.next.as_deref(), "Next"))
+        (notes(repos))
+    }
+}
+
+fn rights(visit: &Visit, repos: &ReposDocument) -> Markup {
+    let pushed = repos.repos.iter().filter(|repo| repo.may.contains(&Verb::Create)).count();
+    let is_all = repos.repos.len() as u64 == repos.total;
+    let which = if is_all { "them" } else { "those on this page" };
+    html! {
+        @if !visit.is_logged_in() {
+            "Anyone can pull " @if repos.total == 1 { "it." } @else { "these." }
+            @if visit.rights().rules().revision().is_some() { " Log in to see any private repositories." }
+        } @else if pushed == 0 {
+            "You cannot push to any of " (which) "."
+        } @else if pushed == repos.repos.len() {
+            "You can push to all of " (which) "."
+        } @else {
+            "You can push to " (pushed) " of " (which) "."
+        }
+    }
+}
+
+/// Renders the header of a sortable column.
+fn column(visit: &Visit, label: &str, order: &str, class: &str) -> Markup {
+    let is_current = visit.field("order").unwrap_or("pushed") == order;
+    let (direction, arrow) = if order == "name" { ("ascending", " ↑") } else { ("descending", " ↓") };
+    html! {
+        th scope="col" class=(class) aria-sort=[is_current.then_some(direction)] {
+            a href=(visit.link("images/", &[("order", order)])) { (label) @if is_current { (arrow) } }
+        }
+    }
+}
+
+fn row(visit: &Visit, repo: &RepoDocument) -> Markup {
+    let when = repo.newest.as_ref().map(|newest| pushed(newest.at.as_deref(), &newest.by));
+    html! {
+        tr {
+            th.wrap scope="row" {
+                a.name href=(repo_link(visit, &repo.name)) { (markup::repo_name(repo.name.as_str())) }
+                @if let Some(when) = &when { span.small { (when) } }
+            }
+            td.wide-only.wrap {
+                @match (&repo.newest, repo.tags) {
+                    (Some(newest), _) => { a.mono href=(visit.link(&format!("images/{}:{}", repo.name, newest.tag), &[])) { (newest.tag) } }
+                    (None, Some(_)) => { span.soft { "none" } }
+                    (None, None) => { (markup::counting()) }
+                }
+            }
+            td.wide-only { @if let Some(when) = &when { (when) } }
+            td.n.wide-only { @if let Some(tags) = repo.tags { (number(tags)) } @else { (markup::counting()) } }
+            td.n { (repo.bytes.map_or_else(markup::counting, markup::size)) }
+            td.n.wide-only { (number(repo.pulls_7d)) }
+        }
+    }
+}
+
+fn notes(repos: &ReposDocument) -> Markup {
+    html! {
+        p.soft {
+            @if let (Some(shared), Some(at)) = (repos.shared_bytes, &repos.counted_at) {
+                @if shared > 0 { "Sizes exclude " (markup::size(shared)) " of layers shared between these repositories. " }
+                "Calculated at " (markup::time_of(at)) "."
+            } @else {
+                "Tag counts and sizes are being calculated."
+            }
+            @if let Some(since) = recent_start(repos) {
+                " Pull counts reset when a node restarts, so pulls before " (markup::time_of(since)) " may be missing."
+            }
+        }
+        @if !repos.pulls_missing.is_empty() {
+            p { (markup::state(State::Warn, format!("Pulls served by {} are not included.", markup::list(&repos.pulls_missing)))) }
+        }
+    }
+}
+
+/// Returns the time since which pull counts are complete, if that is less than a week ago.
+pub(super) fn recent_start(repos: &ReposDocument) -> Option<&str> {
+    let since = repos.pulls_since.as_deref()?;
+    let ago = humantime::parse_rfc3339(since).ok()?.elapsed().unwrap_or_default();
+    (ago.as_millis() < u128::from(WEEK_MS)).then_some(since)
+}

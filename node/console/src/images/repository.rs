@@ -1,0 +1,228 @@
+//! The repository page: a row for each image, with its tags.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use maud::{Markup, html};
+use trow_api_admin::endpoints::browse::{ListImages, ListRepositories, sees_untagged};
+use trow_api_admin::types::browse::{IMAGE, ImageDocument, ImagesDocument, PlatformDocument};
+use trow_api_admin::types::target::Target;
+use trow_raft_types::{Reference, RepoName};
+
+use super::{ImageName, artifact, pushed, repos, short, trail};
+use crate::markup::{self, State, counted, number};
+use crate::{Failure, Page, Visit};
+
+/// The maximum number of platform columns, and of tags per row.
+const COLUMNS_MAX: usize = 3;
+const TAGS_MAX: usize = 12;
+
+/// The columns needed for the images on a page.
+struct Columns<'i> {
+    /// The platforms with a column, most frequent first. Empty if there is a single size column.
+    platforms: Vec<&'i str>,
+    has_others: bool,
+    has_signers: bool,
+}
+
+pub(super) async fn page(visit: &Visit, repo: &RepoName) -> Result<Page, Failure> {
+    let text = visit.field("tag").unwrap_or_default().trim();
+    let pattern = if text.is_empty() || text.contains('*') { text.to_owned() } else { format!("*{text}*") };
+    let request = ListImages {
+        repo: Target { repo: repo.clone(), reference: None },
+        tag: Some(pattern).filter(|pattern| !pattern.is_empty()),
+        n: None,
+        order: visit.choice("order")?,
+        untagged: visit.parsed("untagged")?.unwrap_or(false),
+        after: visit.field("after").map(str::to_owned),
+    };
+    // A poll needs only the totals.
+    let images: ImagesDocument =
+        visit.call(ListImages { n: visit.is_poll().then_some(1), ..request.clone() }).await?;
+    let page = super::page(repo.as_str(), main(visit, repo, &images)).json(&request).stale(images.stale);
+    Ok(page.later(figures(visit.clone(), repo.clone())))
+}
+
+fn main(visit: &Visit, repo: &RepoName, images: &ImagesDocument) -> Markup {
+    let (is_untagged, filter) = (visit.field("untagged") == Some("true"), visit.field("tag"));
+    let here = |query: &[(&str, &str)]| visit.link(&format!("images/{repo}"), query);
+    let by_name = visit.field("order") == Some("name");
+    html! {
+        (trail(visit, None))
+        h1 { (markup::repo_name(repo.as_str())) }
+        p.lede #totals data-live {
+            @if is_untagged {
+                (counted(images.total, "image has", "images have")) " no tag."
+            } @else if images.total == 0 {
+                @if filter.is_some() { "No tag matches." } @else { "This repository has no tags." }
+            } @else {
+                (counted(images.tags, "tag", "tags")) " of " (counted(images.total, "image", "images"))
+                @if filter.is_some() { @if images.tags == 1 { " matches" } @else { " match" } }
+                "."
+            }
+        }
+        div.lead {
+            @match &images.newest {
+                Some(newest) => { (markup::copy("Newest tag", &format!("{}/{repo}:{}", visit.host(), newest.tag))) }
+                None => { (markup::copy("Name", &format!("{}/{repo}", visit.host()))) }
+            }
+        }
+        @if !is_untagged && (images.total > 0 || filter.is_some()) {
+            form.row action=(here(&[])) {
+                label { "Tag contains " input name="tag" size="26" value=[filter]; }
+                label {
+                    "Sort "
+                    select name="order" {
+                        option value="newest" { "newest first" }
+                        option value="name" selected[by_name] { "by name" }
+                    }
+                }
+                button { "Filter" }
+            }
+        }
+        @if !images.images.is_empty() {
+            h2 { "Images " small { @if is_untagged { "untagged" } @else { "grouped by digest" } } }
+        }
+        (markup::newer_counted(images.total, &format!("{:?}", images.newest), "image", "images"))
+        @if !images.images.is_empty() { (table(visit, repo, &images.images)) }
+        (markup::pager(visit, images.images.len(), Some(images.total), images.next.as_deref(), if by_name { "Next" } else { "Older" }))
+        p.acts {
+            @if is_untagged { a href=(here(&[])) { "Tagged images" } }
+            @else if sees_untagged(visit.rights(), repo) { a href=(here(&[("untagged", "true")])) { "Untagged images" } }
+        }
+    }
+}
+
+fn table(visit: &Visit, repo: &RepoName, images: &[ImageDocument]) -> Markup {
+    let columns = Columns::of(images);
+    html! {
+        table.tagged {
+            thead { tr {
+                th scope="col" { @if images.iter().all(|image| image.tags.is_empty()) { "Image" } @else { "Tags" } }
+                @if columns.platforms.is_empty() { th.n scope="col" { "Size" } }
+                @for (at, platform) in columns.platforms.iter().enumerate() {
+                    th.n.wide-only[at > 0] scope="col" { (label(platform)) }
+                }
+                @if columns.has_others { th.wide-only scope="col" { "Other platforms" } }
+                @if columns.has_signers { th.wide-only scope="col" { "Signed by" } }
+                th.wide-only scope="col" { "Pushed" }
+                th.wide-only scope="col" { "Digest" }
+            } }
+            tbody { @for image in images { (row(visit, repo, image, &columns)) } }
+        }
+    }
+}
+
+fn row(visit: &Visit, repo: &RepoName, image: &ImageDocument, columns: &Columns<'_>) -> Markup {
+    let link = |reference| ImageName { repo: repo.clone(), reference }.link(visit, &[]);
+    let (when, by_digest) =
+        (pushed(image.pushed_at.as_deref(), &image.by), link(Reference::Digest(image.digest)));
+    let more = image.tag_count.saturating_sub(TAGS_MAX as u64);
+    html! {
+        tr {
+            th scope="row" {
+                span.tags {
+                    @for tag in image.tags.iter().take(TAGS_MAX) { a.mono.name href=(link(Reference::Tag(tag.clone()))) { (tag) } }
+                    @if more > 0 { a href=(by_digest) { "and " (number(more)) " more" } }
+                    @if image.tags.is_empty() { a.mono.name href=(by_digest) { (short(&image.digest)) } }
+                }
+                @if image.kind != IMAGE { span.soft { (artifact(&image.kind)) } }
+                span.small { (when) }
+            }
+            @if columns.platforms.is_empty() { td.n { (size(image.platforms.first())) } }
+            @for (at, platform) in columns.platforms.iter().enumerate() {
+                td.n.wide-only[at > 0] { (size(image.platforms.iter().find(|it| it.platform.as_deref() == Some(*platform)))) }
+            }
+            @if columns.has_others { td.wide-only.soft { (columns.others(image)) } }
+            @if columns.has_signers {
+                td.wide-only {
+                    @match &image.signed_by {
+                        Some(keys) => { (markup::state(State::Up, markup::list(keys))) }
+                        None => { span.soft { "unknown" } }
+                    }
+                }
+            }
+            td.wide-only { (when) }
+            td.wide-only.mono.soft { (short(&image.digest)) }
+        }
+    }
+}
+
+fn size(platform: Option<&PlatformDocument>) -> Markup {
+    html! {
+        @match platform.map(|platform| platform.bytes) {
+            Some(Some(bytes)) => { (markup::size(bytes)) }
+            Some(None) => { span.soft { "unknown" } }
+            None => { span.soft { "none" } }
+        }
+    }
+}
+
+/// Abbreviates a platform name for a column header.
+fn label(platform: &str) -> String {
+    platform.strip_prefix("linux/").unwrap_or(platform).chars().take(20).collect()
+}
+
+impl<'i> Columns<'i> {
+    fn of(images: &'i [ImageDocument]) -> Columns<'i> {
+        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+        for platform in
+            images.iter().flat_map(|image| &image.platforms).filter_map(|it| it.platform.as_deref())
+        {
+            *counts.entry(platform).or_default() += 1;
+        }
+        let mut platforms: Vec<&str> = counts.keys().copied().collect();
+        platforms.sort_by_key(|platform| Reverse(counts[platform]));
+        platforms.truncate(COLUMNS_MAX);
+        let has_signers = images.iter().any(|image| image.signed_by.is_some());
+        let mut columns = Columns { platforms, has_others: false, has_signers };
+        columns.has_others = images.iter().any(|image| !columns.others(image).0.is_empty());
+        columns
+    }
+
+    /// Renders the platforms that have no column of their own.
+    fn others(&self, image: &ImageDocument) -> Markup {
+        let has_column = |at: usize, one: &PlatformDocument| {
+            (self.platforms.is_empty() && at == 0)
+                || one.platform.as_deref().is_some_and(|name| self.platforms.contains(&name))
+        };
+        let others =
+            image.platforms.iter().enumerate().filter(|(at, one)| !has_column(*at, one)).map(|(_, one)| one);
+        let others: Vec<&PlatformDocument> = others.collect();
+        let count = image.platform_count.saturating_sub((image.platforms.len() - others.len()) as u64);
+        html! {
+            @match others.as_slice() {
+                [only] if count == 1 => { @if let Some(name) = &only.platform { (label(name)) ", " } (size(Some(*only))) }
+                _ if count > 0 => { (counted(count, "platform", "platforms")) }
+                _ => {}
+            }
+        }
+    }
+}
+
+/// Renders the size and pull count, which are slow because they wait for a count and for other nodes.
+async fn figures(visit: Visit, repo: RepoName) -> Markup {
+    let request = ListRepositories { pattern: Some(repo.to_string()), ..ListRepositories::default() };
+    let Ok(found) = visit.call(request).await else {
+        return html! {};
+    };
+    let Some(this) = found.repos.first() else { return html! {} };
+    html! {
+        p.soft #figures {
+            @if let (Some(own), Some(all)) = (this.bytes, found.bytes) {
+                "Total size " (markup::size(all))
+                @if own < all { ", of which " (markup::size(all - own)) " are shared with other repositories" }
+                ". "
+            } @else {
+                "The size is being calculated. "
+            }
+            (counted(this.pulls_7d, "pull", "pulls"))
+            @match repos::recent_start(&found) {
+                Some(since) => { " (some before " (markup::time_of(since)) " may be missing)" }
+                None => { " in 7 days" }
+            }
+            @if !found.pulls_missing.is_empty() { ", excluding pulls served by " (markup::list(&found.pulls_missing)) }
+            "."
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! The admission denials of the last 24 hours. Identical denials are grouped and counted.
+
+use std::collections::{BTreeSet, HashMap};
+
+use maud::{Markup, html};
+use serde::Deserialize as _;
+use trow_api_admin::audit::line::{Data, Line};
+use trow_api_admin::endpoints::audit::QueryAudit;
+use trow_api_admin::types::audit::{EventsDocument, GapDocument};
+
+use super::answer::fault;
+use crate::{ApiError, Visit, activity, markup};
+
+/// The maximum number of rows.
+const ROWS: usize = 50;
+
+/// The denials, newest first.
+pub(super) struct Denials {
+    rows: Vec<Row>,
+    /// Whether the audit log may have more denials than were read.
+    has_more: bool,
+    gaps: Vec<GapDocument>,
+}
+
+struct Row {
+    denial: Denial,
+    last: String,
+    count: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Denial {
+    namespace: String,
+    object: String,
+    image: String,
+    why: String,
+    /// The reason that the denial was not enforced, if it was not.
+    harmless: Option<&'static str>,
+}
+
+impl Denial {
+    fn of(line: &Line<'_>) -> Denial {
+        let Data { namespace, object, image, denial, why, reason, outcome, action, .. } = &line.data;
+        Denial {
+            namespace: namespace.to_string(),
+            // Records from an earlier version have only the subject and the reason.
+            object: if object.is_empty() { &line.subject } else { object }.to_string(),
+            image: image.to_string(),
+            why: if why.is_empty() { reason.to_string() } else { fault(*denial, why).to_owned() },
+            harmless: match (&**action, &**outcome) {
+                ("dry-run", _) => Some("dry run"),
+                (_, "warned") => Some("admitted with a warning"),
+                (_, "audited") => Some("admitted and audited"),
+                _ => None,
+            },
+        }
+    }
+}
+
+impl Denials {
+    pub(super) async fn read(visit: &Visit) -> Result<Denials, ApiError> {
+        let query = QueryAudit::of_types(&["admission.denied"]).newest(1000);
+        Ok(Denials::of(visit.call(query).await?))
+    }
+
+    fn of(found: EventsDocument) -> Denials {
+        let (mut rows, mut places) = (Vec::<Row>::new(), HashMap::new());
+        for line in found.events.iter().filter_map(|event| Line::deserialize(event).ok()) {
+            let denial = Denial::of(&line);
+            let at = *places.entry(denial.clone()).or_insert(rows.len());
+            if at == rows.len() {
+                rows.push(Row { denial, last: line.time.to_string(), count: 0 });
+            }
+            rows[at].count = rows[at].count.saturating_add(line.data.count.unwrap_or(1));
+        }
+        Denials { rows, has_more: found.next.is_some() || !found.complete, gaps: found.gaps }
+    }
+
+    pub(super) fn headline(&self) -> String {
+        let stopped = self.rows.iter().map(|row| &row.denial).filter(|denial| denial.harmless.is_none());
+        let workloads: BTreeSet<_> = stopped.map(|denial| (&denial.namespace, &denial.object)).collect();
+        let counted = markup::counted(workloads.len() as u64, "workload was", "workloads were");
+        match (workloads.is_empty(), self.has_more || !self.gaps.is_empty()) {
+            (true, false) => "Nothing was denied in the last 24 hours.".to_owned(),
+            (true, true) => {
+                "No recent denials were found, but only part of the audit log was searched.".to_owned()
+            }
+            (false, false) => format!("{counted} denied in the last 24 hours."),
+            (false, true) => format!("At least {counted} denied in the last 24 hours."),
+        }
+    }
+
+    pub(super) fn table(&self, visit: &Visit) -> Markup {
+        html! {
+            @if !self.rows.is_empty() {
+                h2 { "Denials " small { "identical denials are grouped" } }
+                table #denied {
+                    thead { tr {
+                        th scope="col" { "Last seen" } th.wide-only scope="col" { "Workload" } th scope="col" { "Image" }
+                        th.wide-only scope="col" { "Reason" } th.n scope="col" { "Count" }
+                    } }
+                    tbody { @for row in self.rows.iter().take(ROWS) { (row.markup(visit)) } }
+                }
+            }
+            @if self.has_more || self.rows.len() > ROWS {
+                p.pages { span { "Only the most recent denials are included." } a href=(visit.link("activity/", &[("what", "admission")])) { "All denials" } }
+            }
+            (activity::gaps(&self.gaps))
+        }
+    }
+}
+
+impl Row {
+    fn markup(&self, visit: &Visit) -> Markup {
+        let Denial { namespace, object, image, why, harmless } = &self.denial;
+        let why = html! { (why) @if let Some(harmless) = harmless { " " span.soft { "(" (harmless) ")" } } };
+        html! {
+            tr {
+                td { (markup::time_of(&self.last)) }
+                td.wide-only.wrap { (namespace) br; span.soft { (object) } }
+                th.wrap scope="row" {
+                    @if image.is_empty() {
+                        span.soft { "not evaluated" }
+                    } @else {
+                        a href=(visit.link("policy/", &[("image", image), ("namespace", namespace)])) { (image) }
+                    }
+                    span.small { (namespace) ", " (object) ": " (why) }
+                }
+                td.wide-only.wrap { (why) }
+                td.n { (markup::number(self.count)) "×" }
+            }
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Renders the text of a policy, and the diff between two.
+
+use maud::{Markup, html};
+use serde_json::Value;
+use similar::ChangeTag;
+use trow_api_admin::diff;
+use trow_api_admin::types::policy::{ExplainDocument, PolicyDocument};
+
+use crate::Visit;
+use crate::markup::{self, State};
+
+/// The number of context lines around a change.
+const CONTEXT: usize = 2;
+
+/// Renders the policy with the deciding lines highlighted. `last_set` is the audit record of its latest change.
+pub(super) fn section(
+    visit: &Visit,
+    policy: &PolicyDocument,
+    explained: Option<&ExplainDocument>,
+    last_set: Option<&Value>,
+) -> Markup {
+    // The policy may have changed between the two requests.
+    let decisions =
+        explained.filter(|explained| explained.revision == policy.revision).map(|it| &it.decisions);
+    let hits: Vec<(u64, u64)> =
+        decisions.into_iter().flatten().filter_map(|it| it.line.zip(it.last_line)).collect();
+    let last_set = last_set.filter(|line| line["data"]["revision"].as_u64() == policy.revision);
+    let last_set = last_set.and_then(|line| line["data"]["who"].as_str().zip(line["time"].as_str()));
+    html! {
+        @if let Some((revision, text)) = policy.revision.zip(policy.document.as_ref()) {
+            h2 { "Current policy " small {
+                "revision " (revision)
+                @if let Some((who, time)) = last_set { ", set by " (who) " at " (markup::time_of(time)) }
+            } }
+            (warnings(&policy.warnings))
+            pre #policy tabindex="0" role="region" aria-label="Current policy" {
+                @for (number, line) in (1_u64..).zip(text.lines()) {
+                    @let is_hit = hits.iter().any(|(first, last)| (*first..=*last).contains(&number));
+                    span.hit[is_hit] id=[is_hit.then(|| format!("line-{number}"))] { (line) "\n" }
+                }
+            }
+        }
+        @if visit.is_logged_in() {
+            p.acts { a.button href=(visit.link("policy/try", &[])) {
+                @if policy.revision.is_some() { "Edit policy" } @else { "Create policy" }
+            } }
+        }
+    }
+}
+
+pub(super) fn warnings(warnings: &[String]) -> Markup {
+    html! { @for warning in warnings { (markup::remark(State::Warn, warning)) } }
+}
+
+/// Renders the changed lines with their context.
+pub(super) fn difference(old: &str, new: &str) -> Markup {
+    let lines = diff::compare(old, new);
+    let is_shown = |at: usize| {
+        let near = &lines[at.saturating_sub(CONTEXT)..lines.len().min(at + CONTEXT + 1)];
+        near.iter().any(|(change, _)| *change != ChangeTag::Equal)
+    };
+    html! {
+        h2 { "Diff" }
+        @if lines.iter().all(|(change, _)| *change == ChangeTag::Equal) {
+            p { "No changes." }
+        } @else {
+            pre.diff tabindex="0" role="region" aria-label="Policy diff" {
+                @for (at, (change, line)) in lines.iter().enumerate() {
+                    @if is_shown(at) {
+                        span.add[*change == ChangeTag::Insert].del[*change == ChangeTag::Delete] { (line) "\n" }
+                    } @else if at > 0 && is_shown(at - 1) {
+                        span.soft { "…\n" }
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Maps paths to pages, and authorizes access to them.
+
+use futures::FutureExt as _;
+use trow_api_policy::access::{ClusterPermission, Verb};
+
+use super::{Failure, Reply, Visit, login};
+
+/// A navigation entry and its pages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Section {
+    Cluster,
+    Images,
+    Cache,
+    Policy,
+    Activity,
+    Disk,
+}
+
+impl Section {
+    /// All sections in navigation order, with their labels and paths.
+    pub(crate) const ALL: [(Section, &str, &str); 6] = [
+        (Section::Cluster, "Cluster", ""),
+        (Section::Images, "Images", "images/"),
+        (Section::Cache, "Cache", "cache/"),
+        (Section::Policy, "Policy", "policy/"),
+        (Section::Activity, "Audit", "activity/"),
+        (Section::Disk, "Storage", "disk/"),
+    ];
+
+    /// Returns the section of a path, and the rest of the path.
+    pub(crate) fn of(path: &str) -> Option<(Section, &str)> {
+        if matches!(path, "" | "nodes") {
+            return Some((Section::Cluster, path));
+        }
+        Section::ALL[1..].iter().find_map(|(section, _, start)| Some((*section, path.strip_prefix(start)?)))
+    }
+
+    pub(crate) fn is_open_to(self, visit: &Visit) -> bool {
+        self.admit(visit).is_ok()
+    }
+
+    fn admit(self, visit: &Visit) -> Result<(), Failure> {
+        let rights = visit.rights();
+        match self {
+            Section::Cluster | Section::Cache | Section::Disk => visit.require(ClusterPermission::View),
+            Section::Activity => visit.require(ClusterPermission::Audit),
+            Section::Images if rights.may_below(Verb::Pull, "") => Ok(()),
+            Section::Images | Section::Policy => {
+                rights.is_authenticated().then_some(()).ok_or(Failure::LogIn)
+            }
+        }
+    }
+}
+
+/// Routes a request that has passed the `Sec-Fetch-Site` check.
+pub(crate) async fn answer(visit: &Visit) -> Result<Reply, Failure> {
+    let path = visit.path();
+    if visit.cluster().is_none() {
+        return Ok(super::cluster::not_born().into());
+    }
+    match path {
+        "login" => return login::answer(visit).await,
+        "logout" if !visit.is_logged_in() => return Ok(Reply::SeeOther(visit.link("login", &[]))),
+        _ if visit.is_post() => visit.check_form()?,
+        _ => {}
+    }
+    match (path, Section::of(path)) {
+        ("logout", _) => Ok(login::log_out(visit)),
+        ("you", _) => super::you::answer(visit),
+        ("", _) if !Section::Cluster.is_open_to(visit) && Section::Images.is_open_to(visit) => {
+            Ok(Reply::SeeOther(visit.link("images/", &[])))
+        }
+        (_, Some((section, rest))) => {
+            section.admit(visit)?;
+            page(visit, section, rest).await
+        }
+        _ if Section::of(&format!("{path}/")).is_some() => Ok(Reply::SeeOther(
+            visit.link(&format!("{path}/"), &visit.query_fields().pairs().collect::<Vec<_>>()),
+        )),
+        _ => Err(Failure::no_such_page()),
+    }
+}
+
+async fn page(visit: &Visit, section: Section, rest: &str) -> Result<Reply, Failure> {
+    match section {
+        Section::Cluster => super::cluster::answer(visit, rest).boxed().await,
+        Section::Images => super::images::answer(visit, rest).boxed().await,
+        Section::Cache => super::cache::answer(visit, rest).boxed().await,
+        Section::Policy => super::policy::answer(visit, rest).boxed().await,
+        Section::Activity => super::activity::answer(visit, rest).boxed().await,
+        Section::Disk => super::disk::answer(visit, rest).boxed().await,
+    }
+}

@@ -1,0 +1,266 @@
+//! Manages the PodDisruptionBudget: one Pod may be evicted at a time, or none while blobs stay under-replicated.
+//!
+//! Otherwise Kubernetes nodes could be drained faster than blobs are replicated. Lost blobs are ignored, because
+//! waiting does not restore them. The leader writes `maxUnavailable`, which the chart omits.
+
+use std::time::{Duration, Instant};
+
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use tokio::time::sleep;
+use trow_blobs::replica_counts::ReplicaCounter;
+use trow_cluster::peers::{PeerCounts, Peers};
+use trow_raft_consensus::Metadata;
+use trow_raft_state::StateError;
+use trow_raft_types::{Member, NodeId, Partition, PartitionId};
+
+use super::trouble::Trouble;
+use super::{ApiError, Kubernetes, leads};
+
+/// The interval between the leader's checks, and therefore the minimum between its writes.
+const LOOK: Duration = Duration::from_secs(10);
+/// How long under-replication is tolerated. A push is acknowledged before its last replica is written.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// The maximum age of a member's last status for it to count as up.
+const UP: Duration = Duration::from_secs(5);
+
+/// Whether all blobs are fully replicated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Copies {
+    All,
+    /// Some node has not counted its replicas since it started.
+    Unknown,
+    /// Replicas are missing, the oldest since this log index or later.
+    Missing(u64),
+}
+
+/// A member's report on its replicas.
+#[derive(Clone, Copy)]
+enum Report {
+    /// The member is unreachable.
+    Down,
+    Counts(Option<PeerCounts>),
+}
+
+/// Combines the members' reports. `has_blobs` returns whether a partition has any blobs, if known.
+fn copies(
+    members: &[(Member, Report)],
+    partitions: &[Partition],
+    rf: usize,
+    has_blobs: impl Fn(PartitionId) -> Option<bool>,
+) -> Copies {
+    let (mut oldest, mut unknown) = (None::<u64>, false);
+    let mut missing = |since: u64| oldest = Some(oldest.map_or(since, |oldest| oldest.min(since)));
+    for (_, report) in members {
+        let Report::Counts(Some(counts)) = report else { continue };
+        unknown |= counts.uncounted > 0;
+        if counts.missing > 0 {
+            missing(counts.oldest.unwrap_or_default());
+        }
+    }
+    let is_up = |node: NodeId| {
+        members.iter().any(|(member, report)| member.id == node && !matches!(report, Report::Down))
+    };
+    let goal = rf.min(members.iter().filter(|(member, _)| member.state.has_joined()).count());
+    for (partition, id) in partitions.iter().zip(PartitionId::all()) {
+        if partition.owners.iter().filter(|owner| is_up(owner.node)).count() < goal {
+            match has_blobs(id) {
+                Some(true) => missing(0),
+                Some(false) => {}
+                None => unknown = true,
+            }
+        }
+    }
+    match oldest {
+        Some(oldest) => Copies::Missing(oldest),
+        None if unknown => Copies::Unknown,
+        None => Copies::All,
+    }
+}
+
+/// Tracks under-replication during one leadership.
+#[derive(Default)]
+struct Watch {
+    /// The time and log index at which under-replication was first seen.
+    short: Option<(Instant, u64)>,
+}
+
+impl Watch {
+    /// Returns the number of Pods that may be evicted, or `None` to leave it unchanged. A new leader does not know
+    /// how long replicas have been missing. `applied` is the current log index.
+    fn judge(&mut self, copies: Copies, applied: u64, now: Instant) -> Option<i32> {
+        let oldest = match copies {
+            Copies::Unknown => return None,
+            Copies::All => {
+                self.short = None;
+                return Some(1);
+            }
+            Copies::Missing(oldest) => oldest,
+        };
+        match self.short {
+            Some((since, at)) if oldest <= at => (now.duration_since(since) >= PATIENCE).then_some(0),
+            // The earlier replicas have all been written, and those missing now are newer.
+            Some(_) => {
+                self.short = Some((now, applied));
+                Some(1)
+            }
+            None => {
+                self.short = Some((now, applied));
+                None
+            }
+        }
+    }
+}
+
+/// The controller for the PodDisruptionBudget.
+pub struct Budget(pub Kubernetes);
+
+impl Budget {
+    /// Reconciles the budget while this node is the leader. Never returns.
+    pub async fn keep(self, metadata: Metadata, peers: Peers, counts: ReplicaCounter) {
+        let (mut watch, mut trouble) = (Watch::default(), Trouble::default());
+        loop {
+            if leads(&metadata) {
+                match look(&metadata, &peers, &counts) {
+                    Ok((copies, applied)) => {
+                        if let Some(allowed) = watch.judge(copies, applied, Instant::now()) {
+                            trouble
+                                .note("write the PodDisruptionBudget", &self.allow_evictions(allowed).await);
+                        }
+                    }
+                    Err(error) => trouble.note("write the PodDisruptionBudget", &Err::<(), _>(error)),
+                }
+            } else {
+                watch = Watch::default();
+            }
+            sleep(LOOK).await;
+        }
+    }
+
+    /// Sets the number of Pods that may be evicted, unless it is already set to that value.
+    pub(crate) async fn allow_evictions(&self, allowed: i32) -> Result<(), ApiError> {
+        let (api, name) = (&self.0.api, &self.0.names.set);
+        let spec = match api.get::<PodDisruptionBudget>(name).await {
+            // An uninstall deletes the budget before the Pods, and some installations have none.
+            Err(error) if error.is_absent() => return Ok(()),
+            found => found?.spec.unwrap_or_default(),
+        };
+        // The two fields are mutually exclusive, and `minAvailable` was set by an operator.
+        if spec.min_available.is_some() || spec.max_unavailable == Some(IntOrString::Int(allowed)) {
+            return Ok(());
+        }
+        let fields = serde_json::json!({ "spec": { "maxUnavailable": allowed } });
+        api.merge(&api.here::<PodDisruptionBudget>(), name, &fields).await?;
+        match allowed {
+            0 => tracing::info!("blobs are under-replicated, blocking Pod evictions"),
+            _ => tracing::info!("blobs are fully replicated, allowing one Pod eviction at a time"),
+        }
+        Ok(())
+    }
+}
+
+/// Returns the replication status from the members' latest reports, and this node's applied log index.
+fn look(metadata: &Metadata, peers: &Peers, counts: &ReplicaCounter) -> Result<(Copies, u64), StateError> {
+    let view = metadata.local();
+    let report = |member: &Member| {
+        if member.id == metadata.id() {
+            let own = counts.latest();
+            return Report::Counts(Some(PeerCounts {
+                uncounted: own.uncounted,
+                missing: own.sum.missing,
+                oldest: own.sum.oldest,
+                ..PeerCounts::default()
+            }));
+        }
+        peers.last_status(member.id, UP).map_or(Report::Down, |status| Report::Counts(status.counts))
+    };
+    let members: Vec<_> =
+        view.members()?.into_iter().map(|member| (member.clone(), report(&member))).collect();
+    let has_blobs = |id| counts.blobs_in(id).map(|blobs| blobs > 0);
+    let rf = usize::try_from(view.rf()?).unwrap_or(usize::MAX);
+    Ok((copies(&members, &view.partitions()?, rf, has_blobs), view.applied()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use trow_raft_types::{Generation, MemberState, Owner};
+
+    use super::*;
+
+    fn after(start: Instant, seconds: u64) -> Instant {
+        start + Duration::from_secs(seconds)
+    }
+
+    #[test]
+    fn only_copies_that_are_missing_for_long_close_the_budget() {
+        let (mut watch, start) = (Watch::default(), Instant::now());
+        assert_eq!(watch.judge(Copies::All, 10, start), Some(1));
+        assert_eq!(watch.judge(Copies::Missing(11), 12, after(start, 10)), None);
+        assert_eq!(watch.judge(Copies::Missing(11), 90, after(start, 30)), None);
+        assert_eq!(watch.judge(Copies::Missing(11), 95, after(start, 40)), Some(0));
+        assert_eq!(watch.judge(Copies::All, 99, after(start, 50)), Some(1));
+    }
+
+    #[test]
+    fn pushes_without_a_pause_leave_it_open() {
+        let (mut watch, start) = (Watch::default(), Instant::now());
+        watch.judge(Copies::All, 0, start);
+        for look in 1..20 {
+            // Each time the third copy of what was just pushed is on its way.
+            let allowed = watch.judge(Copies::Missing(look * 100 - 1), look * 100, after(start, look * 10));
+            assert_ne!(allowed, Some(0), "at look {look}");
+        }
+    }
+
+    #[test]
+    fn a_new_leader_does_not_open_it_before_it_knows() {
+        let (mut watch, start) = (Watch::default(), Instant::now());
+        assert_eq!(watch.judge(Copies::Unknown, 500, start), None);
+        assert_eq!(
+            watch.judge(Copies::Missing(3), 500, after(start, 10)),
+            None,
+            "it may be closed, and rightly so"
+        );
+        assert_eq!(watch.judge(Copies::Missing(3), 500, after(start, 40)), Some(0));
+        assert_eq!(watch.judge(Copies::Missing(501), 502, after(start, 50)), Some(1));
+    }
+
+    #[test]
+    fn copies_are_missing_where_a_node_lacks_them_and_where_one_is_down() {
+        let member = |id| Member {
+            id: NodeId(id),
+            name: id.to_string(),
+            zone: String::new(),
+            state: MemberState::Active,
+            generation: Generation(0),
+            max_level: 1,
+            weight: 1,
+            client: String::new(),
+            peer: String::new(),
+        };
+        let counts = |missing, oldest, uncounted| {
+            Report::Counts(Some(PeerCounts { missing, oldest, uncounted, ..PeerCounts::default() }))
+        };
+        let fine = counts(0, Some(7), 0);
+        let owners = (1..=3).map(|id| Owner { node: NodeId(id), added_at: 0, ready: true }).collect();
+        let partitions = [Partition { owners, ..Partition::default() }];
+        let seen = |reports: [Report; 3], has_blobs| {
+            let members: Vec<_> = (1..).map(member).zip(reports).collect();
+            copies(&members, &partitions, 3, |_| has_blobs)
+        };
+        assert_eq!(seen([fine; 3], Some(true)), Copies::All, "strays do not count");
+        assert_eq!(
+            seen([fine, counts(2, Some(40), 0), counts(1, Some(30), 0)], Some(true)),
+            Copies::Missing(30)
+        );
+        assert_eq!(seen([fine, fine, Report::Down], Some(true)), Copies::Missing(0));
+        assert_eq!(seen([fine, fine, Report::Down], Some(false)), Copies::All);
+        assert_eq!(seen([fine, fine, Report::Down], None), Copies::Unknown);
+        assert_eq!(seen([fine, fine, counts(0, None, 9)], Some(true)), Copies::Unknown);
+        assert_eq!(
+            copies(&[(member(1), fine)], &partitions, 3, |_| Some(true)),
+            Copies::All,
+            "one node alone"
+        );
+    }
+}

@@ -1,0 +1,102 @@
+//! The handlers of the admin API, below `/-/trow/v1/` on the client listener.
+//!
+//! `trow_api_admin::endpoints` declares each route with its permission. `routes` gives each one a handler, and `router`
+//! checks the permission before the handler runs. Information about other nodes is at most two seconds old.
+
+mod access;
+pub mod audit;
+pub mod backup;
+mod blob;
+pub mod browse;
+mod cache;
+pub mod distinct;
+pub mod error;
+mod health;
+pub mod images;
+pub mod lost;
+pub mod members;
+mod metadata;
+mod partitions;
+pub mod policy;
+mod request;
+mod robots;
+mod router;
+mod routes;
+pub mod status;
+pub mod survey;
+#[cfg(test)]
+mod tests;
+mod upgrade;
+pub mod usage;
+mod warm;
+mod webhook;
+
+use std::sync::Arc;
+
+use trow_api_admin::types::status::StatefulSetDocument;
+use trow_api_admission::Explainer;
+use trow_api_oci::Auth;
+use trow_blobs::ClusterBlobs;
+use trow_blobs::scrub::peers::AskMembers;
+use trow_cache::warm::Warmer;
+use trow_raft_consensus::Metadata;
+
+use crate::recovery::restore::Restore;
+use crate::recovery::survivors::Survivors;
+use crate::stats::Observer;
+use crate::webhook_tls::Trust;
+use policy::AskOrigin;
+pub use routes::{openapi, router};
+use survey::{BlobsIn, Holds, IsHeard, Survey};
+
+/// Returns this node's StatefulSet and its desired replica count.
+pub type StatefulSet = Arc<dyn Fn() -> Option<StatefulSetDocument> + Send + Sync>;
+
+/// The node components that the admin API uses. Cheap to clone.
+#[derive(Clone)]
+pub struct Admin {
+    /// The replicated metadata.
+    pub metadata: Metadata,
+    /// The cluster's blobs.
+    pub blobs: ClusterBlobs,
+    /// Queries the status of all members.
+    pub survey: Survey,
+    /// Reports whether a member is reachable.
+    pub is_heard: IsHeard,
+    /// The cached cluster status.
+    pub last_status: status::LastStatus,
+    /// Counts the blobs in a partition.
+    pub blobs_in: BlobsIn,
+    /// Prefetches images from upstream registries.
+    pub warmer: Warmer,
+    /// Evaluates the image policy as the admission webhook does.
+    pub explainer: Explainer,
+    /// Collects statistics from all members.
+    pub observer: Observer,
+    /// Reports disk usage.
+    pub usage: usage::Usage,
+    /// Reports whether a Kubernetes object manages the image policy.
+    pub policy_origin: AskOrigin,
+    /// Returns this node's StatefulSet, if any.
+    pub stateful_set: StatefulSet,
+    /// Queries which members store a set of blobs.
+    pub holds: Holds,
+    /// Starts a scrub on all members, or queries its progress.
+    pub scrub: AskMembers,
+    /// Authenticates and authorizes requests.
+    pub auth: Auth,
+    /// The repository prefixes that map to upstream registries.
+    pub prefixes: trow_api_spec::Prefixes,
+    /// Queries the audit log.
+    pub audit: audit::AuditQueries,
+    /// The CA bundle of the admission webhook.
+    pub trust: Trust,
+    /// Deletion, undelete, retention and garbage collection.
+    pub images: images::Images,
+    /// Lists repositories and images.
+    pub browse: browse::Browse,
+    /// Recovers from quorum loss.
+    pub survivors: Survivors,
+    /// Restores a backup.
+    pub restore: Restore,
+}

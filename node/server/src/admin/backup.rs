@@ -1,0 +1,177 @@
+//! `backups…` and `blobs/<digest>/bytes`: the endpoints that `trow backup` uses.
+//!
+//! A backup takes a hold before it reads the metadata, so no blob in that metadata is garbage-collected.
+//! Below the feature level that supports holds, it runs without one and fails if a blob is collected meanwhile.
+
+use std::io::{self, BufWriter, Write};
+use std::time::Duration;
+
+use axum::body::Body;
+use bytes::Bytes;
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_stream::wrappers::ReceiverStream;
+use trow_api_admin::types::backup::{BackupDocument, ClusterHistory, HoldDocument, HoldsDocument};
+use trow_api_oci::Blobs as _;
+use trow_blobs::ClusterBlobs;
+use trow_raft_consensus::Metadata;
+use trow_raft_state::backup;
+use trow_raft_types::command::{BACKUP_LEVEL, DATA_SAFETY_LEVEL};
+use trow_raft_types::{BackupId, Command, Digest, Outcome, Rejection};
+
+use super::error::AdminError;
+use super::metadata::{CONFIRM_FOR_CHANGE, change};
+
+/// The interval at which a metadata stream checks its hold while the client is not reading.
+const LOOK: Duration = Duration::from_millis(200);
+const PIECE: usize = 256 << 10;
+
+pub(super) async fn begin(
+    metadata: &Metadata,
+    actor: &str,
+    grace: Duration,
+) -> Result<BackupDocument, AdminError> {
+    let (id, view) = (BackupId(rand::random()), metadata.read(CONFIRM_FOR_CHANGE).await?);
+    let (replaced, restored, time_ms) = (view.replaced()?, view.restored()?, view.time()?);
+    let earlier = replaced.iter().map(|(cluster, _)| *cluster).chain(restored.map(|(cluster, _)| cluster));
+    let clusters = view.cluster()?.into_iter().chain(earlier).collect();
+    let history = view.cluster()?.map(|cluster_id| ClusterHistory {
+        cluster_id,
+        replaced,
+        restored_from: restored.map(|(_, backup)| backup),
+        time_ms,
+        grace_ms: grace.as_millis() as u64,
+    });
+    let lost_blobs = view.lost_count()?;
+    drop(view);
+    change_hold(metadata, actor, Command::HoldForBackup { backup: id, renew: false }).await?;
+    tracing::info!(backup = %id, "backup started");
+    Ok(BackupDocument { id, clusters, history, lost_blobs })
+}
+
+pub(super) async fn list_holds(metadata: &Metadata) -> Result<HoldsDocument, AdminError> {
+    let holds = metadata.read(CONFIRM_FOR_CHANGE).await?.backup_holds()?;
+    let hold = |(id, left): (BackupId, Duration)| HoldDocument { id, expires_in_ms: left.as_millis() as u64 };
+    Ok(HoldsDocument { holds: holds.into_iter().map(hold).collect() })
+}
+
+/// Records that a backup is complete and durable. Does nothing below the required feature level.
+pub(super) async fn record_success(
+    metadata: &Metadata,
+    actor: &str,
+    backup: BackupId,
+) -> Result<(), AdminError> {
+    if metadata.check_level(DATA_SAFETY_LEVEL).is_ok() {
+        change(metadata, actor, Command::RecordBackup).await?;
+    }
+    tracing::info!(%backup, "backup succeeded");
+    Ok(())
+}
+
+pub(super) async fn renew(metadata: &Metadata, actor: &str, backup: BackupId) -> Result<(), AdminError> {
+    change_hold(metadata, actor, Command::HoldForBackup { backup, renew: true }).await
+}
+
+pub(super) async fn end(metadata: &Metadata, actor: &str, backup: BackupId) -> Result<(), AdminError> {
+    change_hold(metadata, actor, Command::EndBackup { backup }).await?;
+    tracing::info!(%backup, "backup ended");
+    Ok(())
+}
+
+async fn change_hold(metadata: &Metadata, actor: &str, command: Command) -> Result<(), AdminError> {
+    if metadata.check_level(BACKUP_LEVEL).is_err() {
+        return Ok(());
+    }
+    match metadata.propose(actor, command).await?.outcome {
+        Outcome::Done => Ok(()),
+        Outcome::Rejected(Rejection::NotFound) => Err(hold_is_gone()),
+        Outcome::Rejected(refusal) => {
+            Err(AdminError::Conflict(format!("failed to update the backup hold: {refusal}")))
+        }
+    }
+}
+
+fn hold_is_gone() -> AdminError {
+    AdminError::NotFound(
+        "the backup has no hold: it expired after ten minutes, was released, or was ended by a purge"
+            .to_owned(),
+    )
+}
+
+fn holds(metadata: &Metadata, backup: BackupId) -> bool {
+    metadata.check_level(BACKUP_LEVEL).is_err()
+        || metadata.local().backups().is_ok_and(|all| all.contains(&backup))
+}
+
+/// Streams the metadata, including all acknowledged writes. The body is aborted if the hold ends.
+pub(super) async fn rows(metadata: &Metadata, id: BackupId) -> Result<Body, AdminError> {
+    let view = metadata.read_for_backup(CONFIRM_FOR_CHANGE).await?;
+    if !holds(metadata, id) {
+        return Err(hold_is_gone());
+    }
+    let (pieces, body) = mpsc::channel(2);
+    let sender =
+        Sender { pieces: pieces.clone(), metadata: metadata.clone(), id, runtime: Handle::current() };
+    tokio::spawn(async move {
+        let write = move || {
+            let mut to = BufWriter::with_capacity(PIECE, sender);
+            backup::write(&view, &mut to).map_err(io::Error::other).and_then(|()| to.flush())
+        };
+        if let Err(error) = trow_blobs::store::blocking(write).await {
+            tracing::info!(backup = %id, cause = %error, "metadata transfer interrupted");
+            let _ = pieces.send(Err(error)).await;
+        }
+    });
+    Ok(Body::from_stream(ReceiverStream::new(body)))
+}
+
+/// Forwards bytes from a blocking thread to a response body.
+struct Sender {
+    pieces: mpsc::Sender<io::Result<Bytes>>,
+    metadata: Metadata,
+    id: BackupId,
+    runtime: Handle,
+}
+
+impl Write for Sender {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        while holds(&self.metadata, self.id) {
+            if let Ok(room) = self.runtime.block_on(async { timeout(LOOK, self.pieces.reserve()).await }) {
+                room.map_err(|_| io::Error::other("the client disconnected"))?
+                    .send(Ok(Bytes::copy_from_slice(bytes)));
+                return Ok(bytes.len());
+            }
+        }
+        Err(io::Error::other(hold_is_gone().to_string()))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Streams a blob, whether or not a repository still links it.
+pub(super) async fn bytes(
+    metadata: &Metadata,
+    blobs: &ClusterBlobs,
+    digest: Digest,
+    from: u64,
+) -> Result<Body, AdminError> {
+    let row = match metadata.local().blob(&digest)? {
+        Some(row) => Some(row),
+        None => metadata.read(CONFIRM_FOR_CHANGE).await?.blob(&digest)?,
+    };
+    let size = row
+        .filter(|row| !row.lost)
+        .ok_or_else(|| AdminError::NotFound(format!("the cluster does not have the blob {digest}")))?
+        .size;
+    if from >= size.max(1) {
+        return Err(AdminError::BadRequest(format!("the blob has only {size} bytes")));
+    }
+    let bytes = blobs.open(&digest, size, from..size).await;
+    let bytes = bytes.map_err(|error| {
+        AdminError::Unavailable(format!("{digest}: {error}; see `trow blob locate {digest}`"))
+    })?;
+    Ok(Body::from_stream(bytes))
+}

@@ -1,0 +1,233 @@
+//! `GET repos`, `images`, `image` and `search`: browsing the registry, for callers with pull permission.
+//!
+//! - **Invariant:** no name or statistic in a response comes from a repository that is hidden from the
+//!   caller. Only `signed_by` depends on the digest alone, as in the image policy.
+//! - All reads and counts happen on demand.
+
+mod count;
+mod image;
+mod images;
+mod kept;
+mod layers;
+mod listing;
+mod manifests;
+mod natural;
+mod platforms;
+pub(super) mod pullers;
+mod pulls;
+mod repos;
+mod search;
+mod sizes;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::response::{IntoResponse as _, Response};
+use tokio::sync::Semaphore;
+use trow_api_admin::endpoints::browse::{GetImage, ListImages, ListRepositories, Search, sees_untagged};
+use trow_api_admin::types::browse::{DetailDocument, ImagesDocument, ReposDocument, SearchDocument};
+use trow_api_policy::access::{ClusterPermission, Permissions, Verb};
+use trow_blobs::store::blocking;
+use trow_raft_consensus::Metadata;
+use trow_raft_state::{StateError, View};
+use trow_raft_types::RepoName;
+
+use super::error::AdminError;
+use super::metadata::CONFIRM;
+use super::request::Request;
+pub use sizes::Sizes;
+
+/// The default and maximum page size.
+const PAGE: usize = 50;
+const PAGE_MAX: usize = 500;
+/// The maximum length of a search string or pattern, in bytes.
+const TEXT_MAX: usize = 1024;
+/// Requests stop waiting for a leader once there has been none for this long.
+const PATIENCE: Duration = Duration::from_millis(500);
+/// The maximum number of concurrent reader threads. Anonymous callers can browse, and must not starve pulls.
+const READERS: usize = 2;
+/// The maximum number of concurrent anonymous requests. Other callers never queue behind more than these.
+const STRANGERS: usize = 4;
+
+/// The caches and limits shared by browse requests. Cheap to clone.
+#[derive(Clone)]
+pub struct Browse {
+    metadata: Metadata,
+    /// `registry.delete`.
+    may_delete: bool,
+    readers: Arc<Semaphore>,
+    strangers: Arc<Semaphore>,
+    listings: kept::KeptListings,
+    counter: count::Counter,
+    pulls: pulls::SharedPulls,
+}
+
+/// A caller that browses repositories.
+#[derive(Clone)]
+struct Viewer {
+    rights: Permissions,
+    sees_all: bool,
+}
+
+/// The reason that a browse request failed.
+enum Refused {
+    /// The repository is hidden from the caller. `None` if all repositories are.
+    Hidden(Option<RepoName>),
+    /// The caller may pull from the repository, but not list its untagged images.
+    Untagged(RepoName),
+    Failed(AdminError),
+}
+
+impl Browse {
+    /// Creates the shared state. `may_delete` is `registry.delete`.
+    pub fn new(metadata: Metadata, may_delete: bool) -> Browse {
+        let (listings, counter, pulls) = Default::default();
+        let [readers, strangers] = [READERS, STRANGERS].map(|count| Arc::new(Semaphore::new(count)));
+        Browse { metadata, may_delete, readers, strangers, listings, counter, pulls }
+    }
+
+    /// Returns the sizes of all repositories, or `None` during the first count. `again` forces a recount even if
+    /// the last count is less than five minutes old.
+    pub async fn sizes(&self, again: bool) -> Option<Sizes> {
+        let count = self.counter.get(&self.metadata, again).await?;
+        Some(blocking(move || Sizes::of(&count)).await)
+    }
+
+    /// Waits until this node has applied all acknowledged writes. Returns true if no quorum confirmed that.
+    async fn is_stale(&self) -> bool {
+        self.metadata.confirm_if_quorum(CONFIRM, PATIENCE).await.is_err()
+    }
+
+    /// Runs `read` on the local metadata in a blocking thread.
+    async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&View) -> Result<T, StateError> + Send + 'static,
+    ) -> Result<T, StateError> {
+        let turn = self.readers.clone().acquire_owned().await;
+        let view = self.metadata.local();
+        blocking(move || {
+            let _turn = turn;
+            read(&view)
+        })
+        .await
+    }
+}
+
+impl Viewer {
+    fn new(rights: Permissions) -> Viewer {
+        Viewer { sees_all: rights.decide_cluster(ClusterPermission::View).is_some(), rights }
+    }
+
+    fn sees(&self, repo: &RepoName) -> bool {
+        !repo.is_cached() && (self.sees_all || self.rights.may(Verb::Pull, repo))
+    }
+
+    fn sees_untagged(&self, repo: &RepoName) -> bool {
+        sees_untagged(&self.rights, repo)
+    }
+
+    fn check(&self, repo: &RepoName) -> Result<(), Refused> {
+        if self.sees(repo) { Ok(()) } else { Err(Refused::Hidden(Some(repo.clone()))) }
+    }
+
+    /// Returns the repositories visible to the caller, in byte order.
+    fn repos(&self, view: &View) -> Result<Vec<RepoName>, StateError> {
+        let mut found = Vec::new();
+        for prefix in if self.sees_all { vec![String::new()] } else { self.rights.pull_prefixes() } {
+            let mut last: Option<RepoName> = None;
+            while let Some(repo) = view.next_repo(&prefix, last.as_ref().map(RepoName::as_str))? {
+                found.extend(self.sees(&repo).then(|| repo.clone()));
+                last = Some(repo);
+            }
+        }
+        Ok(found)
+    }
+}
+
+impl<E: Into<AdminError>> From<E> for Refused {
+    fn from(error: E) -> Refused {
+        Refused::Failed(error.into())
+    }
+}
+
+pub(super) async fn list_repositories(request: Request<ListRepositories>) -> Result<ReposDocument, Response> {
+    let viewer = Viewer::new(request.permissions.clone());
+    serve(&request, &viewer, async { Ok(repos::list(&request.admin, &viewer, request.parameters()?).await?) })
+        .await
+}
+
+pub(super) async fn list_images(request: Request<ListImages>) -> Result<ImagesDocument, Response> {
+    let viewer = Viewer::new(request.permissions.clone());
+    serve(&request, &viewer, async { images::list(&request.admin, &viewer, request.parameters()?).await })
+        .await
+}
+
+pub(super) async fn get_image(request: Request<GetImage>) -> Result<DetailDocument, Response> {
+    let viewer = Viewer::new(request.permissions.clone());
+    serve(&request, &viewer, async { image::get(&request.admin, &viewer, request.parameters()?).await }).await
+}
+
+pub(super) async fn search(request: Request<Search>) -> Result<SearchDocument, Response> {
+    let (browse, viewer) = (&request.admin.browse, Viewer::new(request.permissions.clone()));
+    serve(&request, &viewer, async { Ok(search::search(browse, &viewer, request.parameters()?).await?) })
+        .await
+}
+
+/// Runs `handler` if the viewer can see any repository, and records denials in the audit log.
+async fn serve<E, T>(
+    request: &Request<E>,
+    viewer: &Viewer,
+    handler: impl Future<Output = Result<T, Refused>>,
+) -> Result<T, Response> {
+    let Request { admin, permissions, head, .. } = request;
+    let result = if permissions.is_authenticated() {
+        handler.await
+    } else if viewer.sees_all || permissions.may_below(Verb::Pull, "") {
+        let _permit = admin.browse.strangers.acquire().await;
+        handler.await
+    } else {
+        Err(Refused::Hidden(None))
+    };
+    result.map_err(|error| {
+        let why = match error {
+            Refused::Failed(error) => return error.into_response(),
+            Refused::Untagged(repo) => {
+                format!("listing the untagged images of {repo} requires push or delete permission")
+            }
+            Refused::Hidden(repo) => {
+                let (who, what) = (request.actor(), repo.as_ref().map_or("any repository", RepoName::as_str));
+                format!("{who} may not pull from {what}: this requires a rule with `can: [pull]`")
+            }
+        };
+        admin.auth.deny(permissions, head, &admin.auth.client(head), why).into_response()
+    })
+}
+
+fn page_size(n: Option<usize>) -> usize {
+    n.unwrap_or(PAGE).clamp(1, PAGE_MAX)
+}
+
+/// Rejects a search string that is too long. `name` is the query parameter.
+fn check_length(name: &str, text: &str) -> Result<(), AdminError> {
+    match text.len() <= TEXT_MAX {
+        true => Ok(()),
+        false => Err(AdminError::BadRequest(format!("{name} must not exceed {TEXT_MAX} bytes"))),
+    }
+}
+
+fn unknown_cursor() -> AdminError {
+    AdminError::BadRequest(
+        "after: expected the `next` value of the previous page, with the same order".to_owned(),
+    )
+}
+
+/// Returns the first `n` items in `order`, and whether there are more. Avoids sorting the rest.
+fn first_of<T>(mut all: Vec<T>, n: usize, order: &dyn Fn(&T, &T) -> std::cmp::Ordering) -> (Vec<T>, bool) {
+    let has_more = all.len() > n;
+    if has_more {
+        all.select_nth_unstable_by(n, order);
+        all.truncate(n);
+    }
+    all.sort_unstable_by(order);
+    (all, has_more)
+}

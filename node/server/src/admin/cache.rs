@@ -1,0 +1,63 @@
+//! `cache` and `cache/pins`: lists, pins and purges images in the pull-through cache.
+//!
+//! Responses are bounded and carry a cursor for the next request. No files are deleted here: each node deletes
+//! a blob itself once no manifest references it.
+
+mod list;
+mod names;
+mod purge;
+mod recent;
+mod registries;
+
+use trow_api_admin::types::cache::PinDocument;
+use trow_api_spec::UpstreamImage;
+use trow_raft_consensus::Metadata;
+use trow_raft_types::Command;
+
+use super::error::AdminError;
+use super::metadata::{CONFIRM_FOR_CHANGE, SPREAD, change, changed};
+use crate::admin::metadata::Committed;
+pub(super) use list::list;
+use names::image;
+pub(super) use purge::purge;
+pub(super) use registries::registries;
+
+/// Pins an image, whether or not it is cached yet.
+pub(super) async fn pin(
+    metadata: &Metadata,
+    actor: &str,
+    name: &str,
+) -> Result<Committed<PinDocument>, AdminError> {
+    let image = image(name)?;
+    set_pin(metadata, actor, &image, true).await
+}
+
+/// Removes a pin.
+pub(super) async fn unpin(
+    metadata: &Metadata,
+    actor: &str,
+    name: &str,
+) -> Result<Committed<PinDocument>, AdminError> {
+    let image = image(name)?;
+    let view = metadata.read(CONFIRM_FOR_CHANGE).await?;
+    if !view.is_pinned(image.name.as_stored(), &image.reference)? {
+        return Err(AdminError::NotFound(format!("{image} is not pinned: see `trow cache list`")));
+    }
+    drop(view);
+    set_pin(metadata, actor, &image, false).await
+}
+
+async fn set_pin(
+    metadata: &Metadata,
+    actor: &str,
+    image: &UpstreamImage,
+    pinned: bool,
+) -> Result<Committed<PinDocument>, AdminError> {
+    let pin = vec![(image.name.as_stored().clone(), image.reference.clone())];
+    let (add, remove) = if pinned { (pin, Vec::new()) } else { (Vec::new(), pin) };
+    let applied = change(metadata, actor, Command::SetPins { add, remove }).await?;
+    metadata.wait_applied_everywhere(applied.index, SPREAD).await;
+    tracing::info!(%image, pinned, index = applied.index, "cache pins updated");
+    let document = PinDocument { image: image.to_string(), pinned, log_id: applied.index };
+    Ok(changed(document, &applied))
+}

@@ -1,0 +1,88 @@
+//! `GET gc`, `GET gc/files`, `POST gc/run` and `POST gc/delete-unknown`.
+
+use std::time::Duration;
+
+use http::Method;
+use trow_api_admin::endpoints::storage::RunGc;
+use trow_api_admin::text::human_duration;
+use trow_api_admin::types::gc::{GcDocument, MemberFiles, Reclaimed, Untagged};
+use trow_api_oci::registry::cached_count::CachedCount;
+use trow_blobs::gc::steps::Steps;
+use trow_blobs::gc::unused::reclaim;
+use trow_blobs::gc::{Meter, Settings};
+use trow_blobs::removal::peers::AskMembers;
+
+use crate::admin::error::AdminError;
+
+/// The timeout for counting untagged manifests.
+const COUNT: Duration = Duration::from_secs(10);
+
+pub(in crate::admin) async fn status(
+    steps: &Steps,
+    settings: Settings,
+    untagged: &CachedCount<Untagged>,
+    ask: &AskMembers,
+) -> Result<GcDocument, AdminError> {
+    let (report, began, time) = steps
+        .read(move |view| {
+            Ok((trow_blobs::gc::report::compute(view, settings)?, view.indexed_at()?, view.time()?))
+        })
+        .await?;
+    let (untagged, nodes) = tokio::join!(untagged.get(&steps.metadata, COUNT), ask(Method::GET));
+    Ok(GcDocument {
+        grace_ms: settings.grace.as_millis() as u64,
+        interval_ms: settings.interval.as_millis() as u64,
+        begins_in_ms: began.map(|began| began.saturating_add(settings.kept_for()).saturating_sub(time)),
+        backups: steps.metadata.local().backups()?.len(),
+        report,
+        untagged,
+        restoring: steps.metadata.local().is_restoring()?,
+        nodes: nodes?,
+    })
+}
+
+pub(in crate::admin) async fn files(steps: &Steps, ask: &AskMembers) -> Result<Vec<MemberFiles>, AdminError> {
+    // Members report as of this node's applied index, which must include every acknowledged collection.
+    steps.read(|_| Ok(())).await?;
+    Ok(ask(Method::GET).await?)
+}
+
+pub(in crate::admin) async fn delete_unknown(
+    steps: &Steps,
+    ask: &AskMembers,
+) -> Result<Vec<MemberFiles>, AdminError> {
+    reject_while_held(steps).await?;
+    Ok(ask(Method::POST).await?)
+}
+
+/// Rejects `--now` while a backup or a restore needs the blobs.
+async fn reject_while_held(steps: &Steps) -> Result<(), AdminError> {
+    let (holds, is_restoring) = steps.read(|view| Ok((view.backup_holds()?, view.is_restoring()?))).await?;
+    if let Some(left) = holds.into_iter().map(|(_, left)| left).max() {
+        return Err(AdminError::Conflict(format!(
+            "a backup is running and holds all blobs, so nothing was deleted. Its hold expires in {} unless the backup renews \
+             it. Wait for the backup to finish; if its process has died, run `trow gc release-hold`",
+            human_duration(left.as_millis() as u64)
+        )));
+    }
+    if is_restoring {
+        let why = "a restore is running and may need any blob file, so nothing was deleted: finish the restore first";
+        return Err(AdminError::Conflict(why.to_owned()));
+    }
+    Ok(())
+}
+
+pub(in crate::admin) async fn run(
+    steps: &Steps,
+    settings: Settings,
+    meter: &Meter,
+    query: RunGc,
+) -> Result<Reclaimed, AdminError> {
+    if query.give_up.is_some() {
+        reject_while_held(steps).await?;
+    }
+    let reclaimed = reclaim(steps, settings, meter, query.give_up).await?;
+    let Reclaimed { blobs, bytes, .. } = reclaimed;
+    tracing::info!(blobs, bytes, undo_given_up = query.give_up, "ran manual garbage collection");
+    Ok(reclaimed)
+}

@@ -1,0 +1,41 @@
+//! `GET lost`: the blobs with no replica on any member, and the images that reference them.
+
+use trow_api_admin::types::recovery::{LostBlob, LostDocument};
+use trow_blobs::store::blocking;
+use trow_raft_consensus::Metadata;
+use trow_raft_state::{StateError, View};
+use trow_raft_types::PartitionId;
+
+use super::error::AdminError;
+use super::metadata::read_or_stale;
+use crate::recovery::missing::images_using;
+
+pub(super) async fn get(metadata: &Metadata) -> Result<LostDocument, AdminError> {
+    let (view, stale) = read_or_stale(metadata).await;
+    let blobs = blocking(move || lost_blobs(&view)).await?;
+    let images = blobs.iter().flat_map(|blob| blob.images.iter().cloned()).collect();
+    Ok(LostDocument { stale, images, blobs })
+}
+
+fn lost_blobs(view: &View) -> Result<Vec<LostBlob>, StateError> {
+    let mut lost = Vec::new();
+    if view.lost_count()? == 0 {
+        return Ok(lost);
+    }
+    for partition in PartitionId::all() {
+        for (digest, row) in view.blobs_in(partition, None, usize::MAX)? {
+            if row.lost {
+                let images = images_using(view, &digest)?;
+                let deleted_in = view.deleted_with(&digest)?.into_iter().map(|(repo, _)| repo).collect();
+                lost.push(LostBlob {
+                    digest,
+                    size: row.size,
+                    repos: view.repos_of(&digest)?,
+                    deleted_in,
+                    images,
+                });
+            }
+        }
+    }
+    Ok(lost)
+}

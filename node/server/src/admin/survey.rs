@@ -1,0 +1,71 @@
+//! Status queries to cluster members, and their responses.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use trow_cluster::peers::{PeerAudit, PeerStatus};
+use trow_raft_types::{Digest, NodeId, PartitionId};
+
+/// The timeout for member responses.
+pub(super) const ASK: Duration = Duration::from_secs(1);
+/// The data that a survey requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Question {
+    /// Liveness only.
+    Alive,
+    /// Liveness, missing and misplaced replicas, and cached blobs.
+    Counts,
+}
+
+/// Queries every member, including this node, with the given timeout.
+pub type Survey = Arc<dyn Fn(Question, Duration) -> BoxFuture<'static, Vec<MemberReport>> + Send + Sync>;
+
+/// Returns whether a member responded recently, without contacting it.
+pub type IsHeard = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
+
+/// Returns the number of durable blobs in a partition, or `None` until they are counted.
+pub type BlobsIn = Arc<dyn Fn(PartitionId) -> Option<u64> + Send + Sync>;
+
+/// Queries which of these blobs each member stores, in order. Omits members that time out.
+pub type Holds = Arc<dyn Fn(Vec<Digest>) -> BoxFuture<'static, Vec<(NodeId, Vec<bool>)>> + Send + Sync>;
+
+/// The response of one member, which may be this node.
+#[derive(Clone, Debug)]
+pub struct MemberReport {
+    /// The member.
+    pub node: NodeId,
+    /// The member's status, if it responded in time.
+    pub report: Option<PeerStatus>,
+    /// The member's previous status, if its response is merely late.
+    pub late: Option<PeerStatus>,
+    /// The time since the last contact. `None` if the member was never seen.
+    pub silent_for: Option<Duration>,
+    /// A lower bound on the time without contact. For a member never seen, the time since this node started.
+    pub quiet_for: Duration,
+}
+
+impl MemberReport {
+    /// Returns the current or a recent status, or `None` if the member is down.
+    pub fn known(&self) -> Option<&PeerStatus> {
+        self.report.as_ref().or(self.late.as_ref())
+    }
+
+    /// Returns the number of missing replicas, or `None` if the member is down or still counting.
+    pub fn missing(&self) -> Option<u64> {
+        let known = self.known()?;
+        match &known.counts {
+            Some(counts) => (counts.uncounted == 0).then_some(counts.missing),
+            None => known.audit.as_ref().map(|audit| audit.missing),
+        }
+    }
+
+    /// Returns the number of cache-only blobs and their sketch. See [`super::distinct`].
+    pub fn cached(&self) -> (u64, &[u64]) {
+        self.audit().map_or((0, &[]), |audit| (audit.cached, audit.cached_least.as_slice()))
+    }
+
+    fn audit(&self) -> Option<&PeerAudit> {
+        self.known()?.audit.as_ref()
+    }
+}

@@ -1,0 +1,125 @@
+//! A node's configuration, from flags, environment variables and a file.
+//!
+//! Flags take precedence over variables, variables over the file, and the file over defaults. A [`Config`] is
+//! always valid: its values, their combinations and the files that they refer to have been checked. All errors
+//! are reported together.
+
+mod address;
+mod aliases;
+mod audit;
+mod check;
+pub mod read_again;
+mod reader;
+mod tree;
+mod upstream;
+mod value;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+
+use trow_api_spec::Prefixes;
+
+pub use reader::{FlagValue, Problem};
+pub use tree::{Config, host_name};
+
+use reader::Reader;
+
+/// The sources of the configuration.
+#[derive(Clone, Debug, Default)]
+pub struct Sources {
+    /// The command-line flags.
+    pub flags: Vec<FlagValue>,
+    /// The `TROW_…` variables.
+    pub env: BTreeMap<String, String>,
+    /// The file named by `--config`.
+    pub file: Option<PathBuf>,
+}
+
+impl Sources {
+    /// Combines `flags` and `file` with this process's environment variables.
+    pub fn of_process(flags: Vec<FlagValue>, file: Option<PathBuf>) -> Self {
+        let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
+            Some((name.into_string().ok()?, value.to_string_lossy().into_owned()))
+        };
+        let env =
+            std::env::vars_os().filter_map(text).filter(|(name, _)| name.starts_with("TROW_")).collect();
+        Sources { flags, env, file }
+    }
+}
+
+/// All errors in a configuration. Never empty.
+#[derive(Debug)]
+pub struct Problems(pub Vec<Problem>);
+
+impl fmt::Display for Problems {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let count = self.0.len();
+        write!(f, "the configuration has {count} invalid value{}:", if count == 1 { "" } else { "s" })?;
+        self.0.iter().try_for_each(|problem| write!(f, "\n  {problem}"))
+    }
+}
+
+impl std::error::Error for Problems {}
+
+impl Config {
+    /// Returns whether the cluster directory is inside the data directory, and so belongs to this node alone.
+    pub fn has_own_cluster_dir(&self) -> bool {
+        self.cluster.dir.starts_with(&self.data_dir)
+    }
+
+    /// Reads only `server.hostnames` and `[prefixes]`. The configuration may belong to another host, so the files
+    /// that it refers to need not exist.
+    ///
+    /// # Errors
+    /// Returns every invalid value, and every violated constraint on names.
+    pub fn names(sources: Sources) -> Result<(Vec<String>, Prefixes), Problems> {
+        let mut reader = reader(sources)?;
+        let config = Config::read(&mut reader);
+        check::names(&config, &mut reader);
+        upstream::check_prefixes(&config.upstream, &config.server.hostnames, &mut reader);
+        let problems = reader.finish();
+        if !problems.is_empty() {
+            return Err(Problems(problems));
+        }
+        // Validation has confirmed that every prefix parses.
+        let prefixes = config.upstream.prefixes.into_iter();
+        let prefixes = prefixes.filter_map(|(prefix, host)| Some((prefix.parse().ok()?, host)));
+        Ok((config.server.hostnames, prefixes.collect()))
+    }
+
+    /// Reads and validates the configuration.
+    ///
+    /// # Errors
+    /// Returns every invalid value.
+    pub fn load(sources: Sources) -> Result<Config, Problems> {
+        let mut reader = reader(sources)?;
+        let config = Config::read(&mut reader);
+        check::rules(&config, &mut reader);
+        match reader.finish() {
+            problems if problems.is_empty() => Ok(config),
+            problems => Err(Problems(problems)),
+        }
+    }
+}
+
+fn reader(sources: Sources) -> Result<Reader, Problems> {
+    let (file_name, table) = match &sources.file {
+        None => (String::new(), toml::Table::new()),
+        Some(path) => (path.display().to_string(), read_file(path)?),
+    };
+    Ok(Reader::new(sources.flags, sources.env, file_name, table))
+}
+
+fn read_file(path: &std::path::Path) -> Result<toml::Table, Problems> {
+    let problem = |why: String| Problems(vec![Problem { setting: path.display().to_string(), why }]);
+    let text = std::fs::read_to_string(path).map_err(|error| problem(format!("cannot be read: {error}")))?;
+    text.parse().map_err(|error: toml::de::Error| {
+        let line = error.span().map(|span| text[..span.start.min(text.len())].matches('\n').count() + 1);
+        let at = line.map(|line| format!("line {line}: ")).unwrap_or_default();
+        problem(format!("{at}{}", error.message().trim()))
+    })
+}

@@ -1,0 +1,145 @@
+//! Reads the upstream settings: `[upstream]`, its per-host tables, and `[prefixes]`.
+//!
+//! A host's table inherits unset values from `[upstream]`.
+
+use std::path::PathBuf;
+
+use trow_api_spec::Host;
+use trow_cache::upstream::{HostSettings, Repositories, UpstreamSettings, credentials};
+use trow_raft_types::RepoName;
+use trow_tls::trusted_certificates;
+
+use super::address::{is_host, is_host_port};
+use super::reader::{Reader, shown};
+
+/// The first component of cached repository names, which no prefix may use.
+const ROOT: &str = trow_api_spec::upstream_name::ROOT;
+/// The maximum value of `concurrency`.
+const CONCURRENCY_MAX: u64 = 10_000;
+
+/// Reads every setting.
+pub(super) fn read(r: &mut Reader) -> UpstreamSettings {
+    let default = UpstreamSettings::default();
+    let everybody = shared(r, &["upstream"], &default.everybody);
+    let mut settings = UpstreamSettings {
+        offline: r.or("upstream.offline", default.offline),
+        repositories: repositories(r, &["upstream"]),
+        everybody,
+        prefixes: r.map("prefixes"),
+        ..default
+    };
+    for table in r.tables("upstream") {
+        let own = host(r, &table, &settings.everybody);
+        let key = shown(&["upstream".to_owned(), table.clone()]);
+        match table.parse::<Host>() {
+            Err(error) => r.problem(key, error.to_string()),
+            Ok(host) => {
+                if settings.hosts.insert(host.clone(), own).is_some() {
+                    r.problem(key, format!("duplicates the table for {host}"));
+                }
+            }
+        }
+    }
+    settings
+}
+
+/// Reads the settings that can be set both globally and per host.
+fn shared(r: &mut Reader, at: &[&str], default: &HostSettings) -> HostSettings {
+    let path = |key: &str| at.iter().chain(&[key]).map(|part| (*part).to_owned()).collect::<Vec<_>>();
+    HostSettings {
+        auth_file: file(r, &path("auth_file")).unwrap_or_else(|| default.auth_file.clone()),
+        public: r.at(&path("public")).unwrap_or(default.public),
+        freshness: r.at(&path("tag_ttl")).unwrap_or(default.freshness),
+        follow_deletes: r.at(&path("follow_deletes")).unwrap_or(default.follow_deletes),
+        rate: r.at(&path("rate")).unwrap_or(default.rate),
+        concurrency: r.at(&path("concurrency")).unwrap_or(default.concurrency),
+        timeout: r.at(&path("timeout")).unwrap_or(default.timeout),
+        ..HostSettings::default()
+    }
+}
+
+fn host(r: &mut Reader, host: &str, everybody: &HostSettings) -> HostSettings {
+    let at = ["upstream", host];
+    let path = |key: &str| ["upstream".to_owned(), host.to_owned(), key.to_owned()];
+    HostSettings {
+        endpoint: r.at(&path("endpoint")),
+        insecure: r.at(&path("insecure")).unwrap_or(false),
+        allow_private: r.at(&path("allow_private")).unwrap_or(false),
+        ca: file(r, &path("ca")).unwrap_or(None),
+        realms: r.at(&path("realms")).unwrap_or_default(),
+        repositories: repositories(r, &at),
+        ..shared(r, &at, everybody)
+    }
+}
+
+fn repositories(r: &mut Reader, at: &[&str]) -> Repositories {
+    let path = |key: &str| at.iter().chain(&[key]).map(|part| (*part).to_owned()).collect::<Vec<_>>();
+    let default = Repositories::default();
+    Repositories {
+        allow: r.at(&path("allow")).unwrap_or(default.allow),
+        deny: r.at(&path("deny")).unwrap_or(default.deny),
+    }
+}
+
+/// Reads a file path. An empty string means no file, even if `[upstream]` sets one.
+fn file(r: &mut Reader, path: &[String]) -> Option<Option<PathBuf>> {
+    let text: String = r.at(path)?;
+    Some((!text.is_empty()).then(|| text.into()))
+}
+
+/// Validates these settings and the files that they refer to. `hostnames` are this registry's own names.
+pub(super) fn check(upstream: &UpstreamSettings, hostnames: &[String], r: &mut Reader) {
+    limits(r, &["upstream"], &upstream.everybody, None);
+    if let Some(Err(why)) = upstream.everybody.auth_file.as_deref().map(credentials::read) {
+        r.problem("upstream.auth_file", why);
+    }
+    for (host, own) in &upstream.hosts {
+        let key = |key: &str| shown(&["upstream".to_owned(), host.to_string(), key.to_owned()]);
+        if own.endpoint.as_ref().is_some_and(|url| url.scheme() == "http") && !own.insecure {
+            r.problem(key("endpoint"), "uses plain HTTP: set insecure = true to allow this");
+        }
+        limits(r, &["upstream", host.as_str()], own, Some(&upstream.everybody));
+        if let Some(Err(why)) = own.ca.as_deref().map(trusted_certificates::read) {
+            r.problem(key("ca"), why);
+        }
+        let own_file = own.auth_file.as_deref().filter(|_| own.auth_file != upstream.everybody.auth_file);
+        if let Some(Err(why)) = own_file.map(credentials::read) {
+            r.problem(key("auth_file"), why);
+        }
+        for realm in own.realms.iter().filter(|realm| !is_host(realm) && !is_host_port(realm)) {
+            r.problem(
+                key("realms"),
+                format!("expected a token service host with an optional port, not {realm:?}"),
+            );
+        }
+    }
+    check_prefixes(upstream, hostnames, r);
+}
+
+/// Validates the prefixes that map to registries.
+pub(super) fn check_prefixes(upstream: &UpstreamSettings, hostnames: &[String], r: &mut Reader) {
+    for (prefix, host) in &upstream.prefixes {
+        let key = shown(&["prefixes".to_owned(), prefix.clone()]);
+        if hostnames.iter().any(|own| own.parse().is_ok_and(|own: Host| own == *host)) {
+            r.problem(key.clone(), format!("{host} is this registry, according to server.hostnames"));
+        }
+        if prefix == ROOT {
+            r.problem(key, format!("{ROOT}/ is reserved for upstream repositories: choose another name"));
+        } else if prefix.parse::<RepoName>().is_err() || prefix.contains('/') {
+            r.problem(key, "is not a valid repository name component");
+        }
+    }
+}
+
+/// Validates the limits in the table `at`. A value inherited from `[upstream]` is reported only there.
+fn limits(r: &mut Reader, at: &[&str], host: &HostSettings, everybody: Option<&HostSettings>) {
+    let key = |key: &str| shown(&at.iter().chain(&[key]).map(|part| (*part).to_owned()).collect::<Vec<_>>());
+    let is_own =
+        |same: fn(&HostSettings, &HostSettings) -> bool| everybody.is_none_or(|all| !same(host, all));
+    if !(1..=CONCURRENCY_MAX).contains(&host.concurrency) && is_own(|a, b| a.concurrency == b.concurrency) {
+        r.problem(key("concurrency"), format!("expected 1 to {CONCURRENCY_MAX} concurrent requests"));
+    }
+    if host.timeout.is_zero() && is_own(|a, b| a.timeout == b.timeout) {
+        r.problem(key("timeout"), "must be more than 0s");
+    }
+}

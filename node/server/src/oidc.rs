@@ -1,0 +1,192 @@
+//! Validates tokens from OIDC providers, such as GitHub or the Kubernetes API server, and caches their keys.
+//!
+//! Each node fetches keys independently and in the background, so a request waits for a provider only if its
+//! token is signed with a key that this node has never seen.
+//!
+//! - **Invariant:** only URLs derived from the access policy are requested, never one taken from a token.
+//! - **Invariant:** errors for a token's bearer reveal no URLs, files or underlying causes.
+
+mod fetch;
+mod files;
+mod key_set;
+mod keyring;
+mod meter;
+mod source;
+#[cfg(test)]
+mod tests;
+mod token;
+
+use std::collections::HashMap;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::SystemTime;
+
+use async_trait::async_trait;
+pub use fetch::AskKubernetes;
+use fetch::{FetchError, Fetcher};
+use files::KeyFiles;
+use futures::future::join_all;
+use key_set::KeySet;
+use keyring::Keyring;
+use source::Source;
+use token::{Flaw, Token};
+use tokio::sync::watch;
+use trow_api_oci::current_rules::CurrentRules;
+use trow_api_policy::access::oidc::{
+    OidcProvider, ProviderProblem, TokenRejection, TokenVerifier, VerifiedToken,
+};
+use trow_blobs::store::blocking;
+
+const NO_KUBERNETES: &str = "this node does not use the Kubernetes API (kubernetes.statefulset is empty), so it \
+    rejects this issuer's tokens: set `keys` to the output of `kubectl get --raw /openid/v1/jwks`";
+
+/// The token verifier, with the keys of all OIDC providers. Cheap to clone.
+#[derive(Clone)]
+pub struct Issuers(Arc<Inner>);
+
+struct Inner {
+    fetcher: Fetcher,
+    files: KeyFiles,
+    /// The keyrings by key source. Providers that differ only in name and audience share one.
+    keyrings: Mutex<HashMap<Source, Arc<Keyring>>>,
+    /// The keyrings of the current access policy, by provider name.
+    named: Mutex<Vec<(String, Arc<Keyring>)>>,
+}
+
+impl Issuers {
+    /// Creates a verifier that caches keys under `data_dir`. `kubernetes` is `None` outside Kubernetes.
+    pub fn new(data_dir: &Path, kubernetes: Option<AskKubernetes>) -> Issuers {
+        let (fetcher, files) = (Fetcher { kubernetes }, KeyFiles::below(data_dir));
+        Issuers(Arc::new(Inner { fetcher, files, keyrings: Mutex::default(), named: Mutex::default() }))
+    }
+
+    /// Refreshes the keys of the configured providers. `applied` signals metadata changes.
+    ///
+    /// Each new revision of the access policy triggers an immediate refresh of all keys. This lets an administrator
+    /// drop a key that its provider has revoked, without waiting for the hourly refresh.
+    pub async fn follow(self, rules: CurrentRules, mut applied: watch::Receiver<u64>) {
+        loop {
+            // An unreadable metadata store terminates the process elsewhere.
+            let Ok(current) = rules.get() else { return };
+            let keyrings = self.put_in_force(current.issuers());
+            let (files, sources) =
+                (self.0.files.clone(), Vec::from_iter(lock(&self.0.keyrings).keys().cloned()));
+            blocking(move || files.remove_old(&sources)).await;
+            let keep = async {
+                join_all(keyrings.iter().map(Keyring::keep_fresh)).await;
+                std::future::pending().await
+            };
+            let next_revision = async {
+                while rules.get().is_ok_and(|now| now.revision() == current.revision()) {
+                    applied.changed().await?;
+                }
+                Ok::<(), watch::error::RecvError>(())
+            };
+            let changed = tokio::select! { never = keep => never, changed = next_revision => changed };
+            if changed.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Returns the keyrings of `issuers`, and drops those of all other providers.
+    fn put_in_force(&self, issuers: &[OidcProvider]) -> Vec<Arc<Keyring>> {
+        let mut named = Vec::new();
+        for issuer in issuers.iter().filter(|issuer| issuer.keys.is_none()) {
+            match self.keyring(issuer) {
+                Some(keyring) => named.push((issuer.name.clone(), keyring)),
+                None => tracing::warn!(issuer = issuer.name, "{NO_KUBERNETES}"),
+            }
+        }
+        let mut keyrings = lock(&self.0.keyrings);
+        keyrings.retain(|_, keyring| named.iter().any(|(_, named)| Arc::ptr_eq(named, keyring)));
+        *lock(&self.0.named) = named;
+        keyrings.values().cloned().collect()
+    }
+
+    /// Returns the provider's keyring, or `None` for the Kubernetes provider outside Kubernetes.
+    fn keyring(&self, issuer: &OidcProvider) -> Option<Arc<Keyring>> {
+        if issuer.is_kubernetes() && self.0.fetcher.kubernetes.is_none() {
+            return None;
+        }
+        let new =
+            |source: &Source| Keyring::new(source.clone(), self.0.fetcher.clone(), self.0.files.clone());
+        Some(lock(&self.0.keyrings).entry(Source::of(issuer)).or_insert_with_key(new).clone())
+    }
+
+    async fn check_signature(&self, issuer: &OidcProvider, token: &Token<'_>) -> Result<(), Flaw> {
+        match &issuer.keys {
+            // With `kubernetes: true` there is no `iss` to compare. The keys alone identify the cluster.
+            Some(keys) => KeySet::parse(keys).map_err(|_| Flaw::UnknownKey)?.check(token),
+            None => self.keyring(issuer).ok_or(Flaw::UnknownIssuer)?.check(token).await,
+        }
+    }
+
+    async fn verify_now(&self, issuers: &[OidcProvider], text: &str) -> Result<VerifiedToken, Flaw> {
+        let token = Token::parse(text)?;
+        let candidates = token.candidates(issuers)?;
+        // Check this before the signature, so that an expired token with an old key triggers no fetch.
+        let expires_at = token.check_times(now())?;
+        let mut flaw = Flaw::UnknownIssuer;
+        for issuer in candidates {
+            match self.check_signature(issuer, &token).await {
+                Ok(()) => {
+                    return Ok(VerifiedToken {
+                        provider: issuer.name.clone(),
+                        claims: token.claims,
+                        expires_at,
+                    });
+                }
+                Err(other) if flaw != Flaw::KeyNotAtHand => flaw = other,
+                Err(_) => {}
+            }
+        }
+        Err(flaw)
+    }
+}
+
+#[async_trait]
+impl TokenVerifier for Issuers {
+    async fn verify(&self, issuers: &[OidcProvider], token: &str) -> Result<VerifiedToken, TokenRejection> {
+        self.verify_now(issuers, token).await.map_err(|flaw| match flaw {
+            Flaw::KeyNotAtHand => TokenRejection::Unavailable(flaw.to_string()),
+            _ => TokenRejection::Invalid(flaw.to_string()),
+        })
+    }
+
+    async fn check(&self, issuer: &OidcProvider) -> Option<ProviderProblem> {
+        if let Some(Err(why)) = issuer.ca.as_deref().map(source::certificates) {
+            return Some(ProviderProblem::Error(why));
+        }
+        if let Some(keys) = &issuer.keys {
+            let why = KeySet::parse(keys).err()?;
+            return Some(ProviderProblem::Error(format!(
+                "keys {why}: paste the content of the provider's jwks_uri"
+            )));
+        }
+        if issuer.is_kubernetes() && self.0.fetcher.kubernetes.is_none() {
+            return Some(ProviderProblem::Warning(NO_KUBERNETES.to_owned()));
+        }
+        let source = Source::of(issuer);
+        let error = self.0.fetcher.fetch(&source).await.err()?;
+        let keyring = lock(&self.0.keyrings).get(&source).cloned();
+        let age = match keyring {
+            Some(keyring) => keyring.last_good().await.map(|keys| keys.age(now())),
+            None => None,
+        };
+        // A provider that has worked before is only a warning. Otherwise its outage would block revoking permissions.
+        Some(match (age, &error) {
+            (None, FetchError::Wrong(_)) => ProviderProblem::Error(error.to_string()),
+            _ => ProviderProblem::Warning(format!("{error}; {}", keyring::meanwhile(age))),
+        })
+    }
+}
+
+/// Returns the Unix time in seconds.
+fn now() -> u64 {
+    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs())
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

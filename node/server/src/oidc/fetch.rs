@@ -1,0 +1,205 @@
+//! Fetches a provider's keys through OpenID Connect Discovery.
+//!
+//! Error messages are for administrators. They include the URL, but never a response body.
+//!
+//! **Invariant:** keys are fetched over TLS or from a provider on this host, and every fetch has a timeout.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use http::StatusCode;
+use http::header::ACCEPT;
+use reqwest::{Client, Url, redirect};
+use serde::Deserialize;
+use trow_api_admin::text::with_causes;
+use trow_blobs::store::blocking;
+use trow_tls::server_certificate;
+
+use super::key_set::KeySet;
+use super::now;
+use super::source::{self, Published, Source};
+
+const DISCOVERY: &str = "/.well-known/openid-configuration";
+/// Used instead of the advertised `jwks_uri`, whose host may not be in the API server's certificate.
+const KUBERNETES_KEYS: &str = "/openid/v1/jwks";
+/// The timeout for both requests together. `trow access set` and tokens with a new key wait for them.
+const TIME_MAX: Duration = Duration::from_secs(5);
+/// The response size limit. The largest key sets, which include certificates, are about 20 KiB.
+const LENGTH_MAX: usize = 512 << 10;
+const REDIRECTS_MAX: usize = 3;
+
+/// A function that reads a path from the Kubernetes API.
+pub type AskKubernetes =
+    Arc<dyn Fn(&'static str) -> BoxFuture<'static, Result<String, String>> + Send + Sync>;
+
+/// A failure to fetch keys.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FetchError {
+    /// A retry may succeed.
+    #[error("{0}")]
+    Unreachable(String),
+    /// A server responded, but not as this provider.
+    #[error("{0}")]
+    Wrong(String),
+}
+
+#[derive(Clone)]
+pub(super) struct Fetcher {
+    pub kubernetes: Option<AskKubernetes>,
+}
+
+#[derive(Deserialize)]
+struct Discovery {
+    issuer: String,
+    jwks_uri: String,
+}
+
+impl Fetcher {
+    pub async fn fetch(&self, source: &Source) -> Result<Published, FetchError> {
+        let fetch = async {
+            match source {
+                Source::Kubernetes => self.of_kubernetes().await,
+                Source::Discovery { url, ca } => discover(url, ca.clone()).await,
+            }
+        };
+        let late =
+            |_| FetchError::Unreachable(format!("{source} did not respond within {} s", TIME_MAX.as_secs()));
+        tokio::time::timeout(TIME_MAX, fetch).await.map_err(late)?
+    }
+
+    async fn of_kubernetes(&self) -> Result<Published, FetchError> {
+        let ask = self
+            .kubernetes
+            .as_ref()
+            .ok_or_else(|| FetchError::Unreachable(super::NO_KUBERNETES.to_owned()))?;
+        let get =
+            async |path| ask(path).await.map_err(|why| FetchError::Unreachable(format!("GET {path}: {why}")));
+        let Discovery { issuer, .. } =
+            discovery(&format!("{DISCOVERY} of Kubernetes"), &get(DISCOVERY).await?)?;
+        published(&format!("{KUBERNETES_KEYS} of Kubernetes"), issuer, get(KUBERNETES_KEYS).await?)
+    }
+}
+
+async fn discover(issuer: &str, ca: Option<String>) -> Result<Published, FetchError> {
+    let at = format!("{}{DISCOVERY}", issuer.trim_end_matches('/'));
+    let url = Url::parse(&at).ok().filter(|url| is_safe(url, true));
+    let url = url.ok_or_else(|| FetchError::Wrong(format!("{issuer} is not an https:// URL")))?;
+    let is_local = is_loopback(&url);
+    // Building the client reads the system certificates from disk.
+    let client = blocking(move || client(ca.as_deref(), is_local)).await.map_err(|why| {
+        FetchError::Unreachable(format!(
+            "failed to create a client for {issuer} ({why}): check its `ca` and HTTPS_PROXY"
+        ))
+    })?;
+    let found = discovery(&at, &get(&client, url).await?)?;
+    if found.issuer != issuer {
+        return Err(FetchError::Wrong(format!(
+            "{at} reports the issuer \"{}\": `url` must match the iss claim exactly",
+            shortened(&found.issuer)
+        )));
+    }
+    let keys_at = Url::parse(&found.jwks_uri).ok().filter(|url| is_safe(url, is_local));
+    let keys_at = keys_at.ok_or_else(|| {
+        FetchError::Wrong(format!("{at} has a jwks_uri that is not an https:// URL: set the issuer's `keys`"))
+    })?;
+    published(&shortened(keys_at.as_str()), found.issuer, get(&client, keys_at).await?)
+}
+
+/// Builds the HTTP client, which uses the same proxy variables as the upstream clients.
+fn client(ca: Option<&str>, is_local: bool) -> Result<Client, String> {
+    let redirects = redirect::Policy::custom(move |next| match is_safe(next.url(), is_local) {
+        true if next.previous().len() <= REDIRECTS_MAX => next.follow(),
+        _ => next.stop(),
+    });
+    let mut builder = Client::builder()
+        .user_agent(concat!("trow/", env!("CARGO_PKG_VERSION")))
+        .redirect(redirects)
+        .referer(false)
+        .http1_only();
+    if is_local {
+        // A proxy would resolve loopback to its own host, and the request has no TLS.
+        builder = builder.no_proxy();
+    }
+    if let Some(ca) = ca {
+        let tls = server_certificate::trusting_only(source::certificates(ca)?);
+        let mut tls = tls.map_err(|error| error.to_string())?;
+        tls.alpn_protocols = vec![b"http/1.1".to_vec()];
+        builder = builder.tls_backend_preconfigured(tls);
+    }
+    builder.build().map_err(|error| with_causes(&error))
+}
+
+async fn get(client: &Client, url: Url) -> Result<String, FetchError> {
+    let at = shortened(url.as_str());
+    let unreachable = |error: reqwest::Error| {
+        let why = anyhow::Error::from(error.without_url()).root_cause().to_string();
+        let remedy = if why.contains("certificate") { ": set the issuer's `ca`" } else { "" };
+        FetchError::Unreachable(format!("{at} is unreachable ({why}){remedy}"))
+    };
+    let request = client.get(url).header(ACCEPT, "application/json, application/jwk-set+json");
+    let mut response = request.send().await.map_err(unreachable)?;
+    let status = response.status();
+    if status.is_server_error()
+        || matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT)
+    {
+        return Err(FetchError::Unreachable(format!("{at} returned {status}")));
+    }
+    if status != StatusCode::OK {
+        return Err(FetchError::Wrong(format!("{at} returned {status}: {CHECK_URL}")));
+    }
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(unreachable)? {
+        if body.len() + chunk.len() > LENGTH_MAX {
+            return Err(FetchError::Wrong(format!(
+                "{at} returned more than {} KiB: {CHECK_URL}",
+                LENGTH_MAX >> 10
+            )));
+        }
+        body.extend_from_slice(&chunk);
+    }
+    Ok(String::from_utf8_lossy(&body).trim_start_matches('\u{feff}').to_owned())
+}
+
+const CHECK_URL: &str = "check the issuer's `url` and any proxy in between";
+
+fn discovery(at: &str, text: &str) -> Result<Discovery, FetchError> {
+    refuse_html(at, text)?;
+    serde_json::from_str(text).map_err(|_| {
+        FetchError::Wrong(format!("{at} did not return JSON with issuer and jwks_uri: {CHECK_URL}"))
+    })
+}
+
+fn published(at: &str, issuer: String, text: String) -> Result<Published, FetchError> {
+    refuse_html(at, &text)?;
+    let keys = KeySet::parse(&text).map_err(|why| FetchError::Wrong(format!("{at} {why}")))?;
+    Ok(Published { issuer, keys, text, fetched_at: now() })
+}
+
+fn refuse_html(at: &str, text: &str) -> Result<(), FetchError> {
+    match text.trim_start().starts_with('<') {
+        true => Err(FetchError::Wrong(format!("{at} returned HTML instead of JSON: {CHECK_URL}"))),
+        false => Ok(()),
+    }
+}
+
+/// Returns whether `url` may be requested. Plain HTTP is allowed only from a loopback provider to loopback.
+pub(super) fn is_safe(url: &Url, issuer_is_local: bool) -> bool {
+    let has_credentials = !url.username().is_empty() || url.password().is_some();
+    !has_credentials
+        && (url.scheme() == "https" || url.scheme() == "http" && issuer_is_local && is_loopback(url))
+}
+
+fn is_loopback(url: &Url) -> bool {
+    match url.host() {
+        Some(url::Host::Domain(name)) => name == "localhost",
+        Some(url::Host::Ipv4(address)) => address.is_loopback(),
+        Some(url::Host::Ipv6(address)) => address.is_loopback(),
+        None => false,
+    }
+}
+
+/// Truncates provider-supplied text and removes control characters, so that it fits on one line.
+fn shortened(text: &str) -> String {
+    text.chars().filter(|letter| !letter.is_control()).take(200).collect()
+}

@@ -1,0 +1,179 @@
+//! This node's cache of one provider's keys, and its refresh schedule.
+//!
+//! - **Invariant:** at most one fetch is in flight, and a token whose key is cached never waits for it.
+//! - **Invariant:** a failed fetch changes no key.
+//! - **Invariant:** tokens with unknown keys trigger at most one fetch per minute.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::sync::OnceCell;
+use tokio::time::{Instant, sleep};
+use trow_api_admin::text::human_duration;
+use trow_blobs::store::blocking;
+
+use super::fetch::Fetcher;
+use super::files::KeyFiles;
+use super::source::{KEYS_LIFE, Published, Source};
+use super::token::{Flaw, Token};
+use super::{lock, now};
+
+const HOUR: Duration = Duration::from_secs(3600);
+/// The minimum interval between fetches triggered by tokens, and the maximum backoff after a failure.
+const MINUTE: Duration = Duration::from_secs(60);
+
+pub(super) struct Keyring {
+    source: Source,
+    fetcher: Fetcher,
+    files: KeyFiles,
+    /// Set once the file has been read.
+    loaded: OnceCell<()>,
+    state: Mutex<State>,
+    /// Held during a fetch. Contains the time of the last fetch that a token triggered.
+    turn: tokio::sync::Mutex<Option<Instant>>,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct State {
+    /// The last successfully fetched keys, even if they have expired.
+    pub last_good: Option<Arc<Published>>,
+    /// If the last fetch failed: the error, and whether the cached keys were still valid.
+    trouble: Option<(String, bool)>,
+    pub failures: u64,
+}
+
+impl Keyring {
+    pub fn new(source: Source, fetcher: Fetcher, files: KeyFiles) -> Arc<Keyring> {
+        let (loaded, state, turn) = Default::default();
+        Arc::new(Keyring { source, fetcher, files, loaded, state, turn })
+    }
+
+    pub fn state(&self) -> State {
+        lock(&self.state).clone()
+    }
+
+    /// Returns the most recently fetched keys, including those from before this node started.
+    pub async fn last_good(&self) -> Option<Arc<Published>> {
+        let load = async || {
+            let (files, source) = (self.files.clone(), self.source.clone());
+            let kept = blocking(move || files.read(&source, false)).await;
+            lock(&self.state).last_good = kept.map(Arc::new);
+        };
+        self.loaded.get_or_init(load).await;
+        lock(&self.state).last_good.clone()
+    }
+
+    /// Verifies that this provider signed the token.
+    pub async fn check(self: &Arc<Self>, token: &Token<'_>) -> Result<(), Flaw> {
+        let by_keys_at_hand = async || match self.last_good().await.filter(|keys| keys.counts(now())) {
+            Some(keys) => keys.check(token),
+            None => Err(Flaw::KeyNotAtHand),
+        };
+        let is_final = |verdict: &Result<(), Flaw>| matches!(verdict, Ok(()) | Err(Flaw::Signature));
+        let verdict = by_keys_at_hand().await;
+        if is_final(&verdict) {
+            return verdict;
+        }
+        // A fetch in flight may return the key, which saves this minute's fetch.
+        drop(self.turn.lock().await);
+        let verdict = by_keys_at_hand().await;
+        if is_final(&verdict) {
+            return verdict;
+        }
+        self.in_turn(|caused| may_cause_fetch(caused, Instant::now())).await;
+        match by_keys_at_hand().await {
+            Err(Flaw::UnknownKey) if lock(&self.state).trouble.is_some() => Err(Flaw::KeyNotAtHand),
+            verdict => verdict,
+        }
+    }
+
+    /// Fetches immediately, then hourly, retrying sooner after a failure. Never returns.
+    pub async fn keep_fresh(self: &Arc<Self>) {
+        let mut failures = 0u32;
+        loop {
+            failures = if self.refresh().await { 0 } else { failures.saturating_add(1) };
+            sleep(pause_after(failures)).await;
+        }
+    }
+
+    /// Fetches immediately, and returns whether that succeeded.
+    pub async fn refresh(self: &Arc<Self>) -> bool {
+        self.in_turn(|_| true).await;
+        lock(&self.state).trouble.is_none()
+    }
+
+    /// Takes the fetch lock and fetches if `is_due`. Runs in a task, so that a disconnecting client does not cancel
+    /// the fetch for others.
+    async fn in_turn(self: &Arc<Self>, is_due: fn(&mut Option<Instant>) -> bool) {
+        let this = self.clone();
+        let task = tokio::spawn(async move {
+            let mut turn = this.turn.lock().await;
+            if is_due(&mut turn) {
+                this.fetch().await;
+            }
+        });
+        // The task fails only while the process is exiting.
+        let _ = task.await;
+    }
+
+    async fn fetch(&self) {
+        let before = self.last_good().await;
+        let fetched = self.fetcher.fetch(&self.source).await.map(Arc::new);
+        match &fetched {
+            Ok(keys) => self.note_success(keys),
+            Err(error) => self.note_failure(error.to_string()),
+        }
+        let (files, source) = (self.files.clone(), self.source.clone());
+        blocking(move || {
+            let lost = before.filter(|_| files.read(&source, true).is_none());
+            if let Some(keys) = fetched.ok().or(lost) {
+                files.write(&source, &keys);
+            }
+        })
+        .await;
+    }
+
+    fn note_success(&self, keys: &Arc<Published>) {
+        let mut state = lock(&self.state);
+        let before = state.last_good.replace(keys.clone());
+        if state.trouble.take().is_some() || before.is_none_or(|before| before.text != keys.text) {
+            tracing::info!(issuer = %self.source, keys = keys.keys.count(), "fetched OIDC keys");
+        }
+    }
+
+    /// Records a failure. It is logged once per cause, and again when the keys expire.
+    fn note_failure(&self, why: String) {
+        let mut state = lock(&self.state);
+        state.failures += 1;
+        let age = state.last_good.as_ref().map(|keys| keys.age(now()));
+        let trouble = (why, age.is_some_and(|age| age < KEYS_LIFE));
+        if state.trouble.as_ref() != Some(&trouble) {
+            tracing::warn!(issuer = %self.source, cause = trouble.0, "failed to fetch OIDC keys; {}", meanwhile(age));
+        }
+        state.trouble = Some(trouble);
+    }
+}
+
+/// Returns whether a token may trigger a fetch at `now`, and if so updates `caused`, the time of the last one.
+pub(super) fn may_cause_fetch(caused: &mut Option<Instant>, now: Instant) -> bool {
+    let may = caused.is_none_or(|at| now >= at + MINUTE);
+    if may {
+        *caused = Some(now);
+    }
+    may
+}
+
+/// Returns the delay until the next background fetch, given the number of consecutive failures.
+pub(super) fn pause_after(failures: u32) -> Duration {
+    if failures == 0 { HOUR } else { MINUTE.min(Duration::from_secs(2u64.saturating_pow(failures))) }
+}
+
+/// Describes the effect of a provider's outage on its tokens, given the age of the cached keys.
+pub(super) fn meanwhile(age: Option<u64>) -> String {
+    match age.filter(|age| *age < KEYS_LIFE) {
+        Some(age) => {
+            format!("cached keys are valid for another {}", human_duration((KEYS_LIFE - age) * 1000))
+        }
+        None => "logins from this provider fail with 503".to_owned(),
+    }
+}

@@ -1,0 +1,72 @@
+//! Finds the blobs that no survivor stores, and the images that use them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use trow_api_admin::types::recovery::Missing;
+use trow_blobs::peers::PeerBlobs;
+use trow_blobs::store::{Store, blocking};
+use trow_raft_state::{StateError, View};
+use trow_raft_types::{Digest, NodeId, PartitionId};
+
+use super::RecoveryError;
+
+/// Returns the blobs of `view` that neither this node's store nor the `others` have, and a summary of those in use.
+pub(super) async fn find(
+    view: View,
+    store: &Store,
+    peers: &PeerBlobs,
+    others: &[NodeId],
+) -> Result<(Vec<Digest>, Missing), RecoveryError> {
+    let (view, mut lost) = (Arc::new(view), Vec::new());
+    for partition in PartitionId::all() {
+        let (view, store) = (view.clone(), store.clone());
+        let mut lacking = blocking(move || {
+            let mut blobs = view.blobs_in(partition, None, usize::MAX)?;
+            blobs.retain(|(digest, row)| store.has(digest) != Some(row.size));
+            Ok::<_, StateError>(blobs)
+        })
+        .await?;
+        for node in others {
+            let digests: Vec<Digest> = lacking.iter().map(|(digest, _)| *digest).collect();
+            let has = peers.has(*node, &digests, None, false).await;
+            let mut has = has
+                .map_err(|error| {
+                    RecoveryError::Unavailable(format!("a surviving node stopped responding: {error}"))
+                })?
+                .into_iter();
+            lacking.retain(|_| has.next() == Some(false));
+        }
+        lost.append(&mut lacking);
+    }
+    blocking(move || {
+        let mut missing = Missing::default();
+        for (digest, row) in lost.iter().filter(|(_, row)| row.unlinked_since.is_none()) {
+            missing.blobs += 1;
+            missing.bytes += row.size;
+            missing.images.extend(images_using(&view, digest)?);
+        }
+        Ok((lost.into_iter().map(|(digest, _)| digest).collect(), missing))
+    })
+    .await
+}
+
+/// Returns the images that need `blob`: the tags of its manifests and their parent indexes, or the digest of an
+/// untagged manifest. Deleted manifests are excluded.
+pub(crate) fn images_using(view: &View, blob: &Digest) -> Result<BTreeSet<String>, StateError> {
+    let mut images = BTreeSet::new();
+    for (repo, manifest) in view.manifests_referencing(blob)? {
+        let (mut unvisited, mut seen, mut is_tagged) = (vec![manifest], BTreeSet::new(), false);
+        while let Some(digest) = unvisited.pop() {
+            for tag in view.tags_of(&repo, &digest)? {
+                images.insert(format!("{repo}:{tag}"));
+                is_tagged = true;
+            }
+            unvisited.extend(view.parents(&repo, &digest)?.into_iter().filter(|parent| seen.insert(*parent)));
+        }
+        if !is_tagged && view.manifest(&repo, &manifest)?.is_some() {
+            images.insert(format!("{repo}@{manifest}"));
+        }
+    }
+    Ok(images)
+}

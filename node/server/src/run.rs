@@ -1,0 +1,211 @@
+//! The lifecycle of a node. This file contains only the order of the phases.
+//!
+//! A node starts from the disk up (directories, blobs, peers, consensus, clients, membership), and
+//! stops from the
+//! clients down. See [`stop`].
+//!
+//! **Invariant:** nothing is served before its dependencies are open, and the process exits if an essential
+//! component stops.
+
+pub mod data_dir;
+
+mod audit;
+mod auth;
+mod changeover;
+mod clients;
+mod cluster;
+mod content;
+mod disk;
+mod end;
+mod health;
+mod initial_sync;
+mod issuers;
+mod keep_quorum;
+mod kubernetes;
+mod leave;
+mod other_clusters;
+mod peer_server;
+mod policy_store;
+mod ports;
+mod ready;
+mod settings;
+mod stall;
+mod stop;
+#[cfg(test)]
+mod tests;
+mod upstreams;
+mod webhook;
+mod wiring;
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use trow_blobs::gc as reclaim;
+use trow_cluster::former_members;
+use trow_cluster::peers::probe;
+use trow_kubernetes::{Kubernetes, is_scaled_away};
+use trow_raft_types::Planted;
+
+use crate::config::{Config, Sources};
+use crate::listener;
+use end::{Ended, Signals};
+use ready::Startup;
+use stop::Running;
+
+/// Runs a node until SIGTERM or SIGINT. `config` must have been read from `sources`.
+///
+/// # Errors
+/// Fails if the node cannot start, or is removed from its cluster while running.
+pub fn run(config: Config, sources: &Sources) -> anyhow::Result<()> {
+    let planted = Planted::from_env()?;
+    ports::raise_file_limit();
+    loop {
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().enable_all().build().context("start the runtime")?;
+        let ended = runtime.block_on(async {
+            let signals = Signals::catch()?;
+            let kubernetes = Kubernetes::open(&config.kubernetes, crate::config::host_name()).await?;
+            run_once(&config, sources, planted, signals, kubernetes.as_ref()).await
+        });
+        runtime.shutdown_timeout(Duration::from_secs(1));
+        match ended? {
+            Ended::Stopped => return Ok(()),
+            Ended::Removed => end::prepare_to_join_again(&config)?,
+            Ended::OtherKeys => end::forget_keys(&config)?,
+            Ended::Replaced(_) => {}
+        }
+    }
+}
+
+async fn run_once(
+    config: &Config,
+    sources: &Sources,
+    planted: Planted,
+    mut signals: Signals,
+    kubernetes: Option<&Kubernetes>,
+) -> anyhow::Result<Ended> {
+    let closing = CancellationToken::new();
+    let mut tasks = JoinSet::new();
+
+    // Local resources: directories, ports, certificates and users. Health checks are served from here on.
+    let disk = tokio::select! {
+        disk = disk::open(config, kubernetes) => disk?,
+        () = signals.next() => return Ok(Ended::Stopped),
+    };
+    let has_orphaned_blobs = cluster::check_blobs(config, &disk)?;
+    let ports = ports::take(config).await?;
+    let addresses = ports.addresses()?;
+    let tls = settings::tls(config, &closing)?;
+    let health = health::serve(config, disk.identity.id(), ports.ops, &mut tasks);
+    let mut api = settings::api(config, &health.problems, &closing)?;
+
+    // The cluster: the blob store, the peers and the replicated metadata.
+    let store = disk.open_store(planted).await?;
+    let me = settings::member(config, disk.identity.id(), &addresses, &store);
+    tracing::info!(node = %me.id, name = me.name, client = me.client, peer = me.peer, ops = %addresses.ops, webhook = addresses.webhook.map(tracing::field::display), data = %disk.data.path().display(), "starting");
+    let trail = audit::open(config, &disk).await?;
+    let cluster = cluster::open(config, &disk, me, &api.auth, trail, &health, planted).await?;
+    let registries = upstreams::open(config, sources, &closing, &mut tasks);
+    api.prefixes = registries.prefixes();
+    let namespaces = kubernetes::namespaces(kubernetes);
+    let (content, upkeep) =
+        content::build(config, &disk, &cluster, store, registries, namespaces.clone(), planted);
+    let peer_server = peer_server::start(ports.peers, &cluster, &content);
+
+    // Clients and the admission webhook. Both listeners open once this node has caught up.
+    let verifier = issuers::start(&disk, &cluster, kubernetes, &health, &mut tasks)?;
+    let audit = audit::start(config, &cluster, &health, &closing, &mut tasks)?;
+    let auth = auth::build(&api.auth, &disk, &cluster, verifier);
+    let drain = stop::for_requests(config.server.stop_within);
+    let limits = listener::Limits { drain, ..Default::default() };
+    let webhook = webhook::open(config, ports.webhook, &disk, &cluster, &closing)?;
+    let certificates = (tls.as_ref(), webhook.as_ref().map(|webhook| &*webhook.tls));
+    let metrics = health.register(config, certificates, &cluster, &content, &upkeep, kubernetes)?;
+    let startup = Startup::begin(&disk, &cluster, webhook.is_some(), &mut tasks)?;
+    health.readiness.count_with(ready::missing_blobs(&cluster.metadata, upkeep.repair.meter()));
+    let check = startup.check(&cluster.metadata, &content.registries, has_orphaned_blobs);
+    let state_scrub = content.scrub.state.clone();
+    let (disks, id) = (content.disks.clone(), disk.identity.id());
+    let check = move || state_scrub.refusal().or_else(|| disks.refusal(id)).or_else(&check);
+    health.readiness.check_with(kubernetes::with_its_reason(kubernetes, check));
+    let webhook = webhook.map(|webhook| {
+        let prefixes = api.prefixes.clone();
+        let router = webhook::router(config, prefixes, &cluster, &content, &metrics, namespaces);
+        let (metadata, open) = (cluster.metadata.clone(), startup.webhook_open.clone());
+        webhook.serve(content.scrub.state.guard(router), limits.drain, metadata, open, closing.clone())
+    });
+    let trust = webhook::trust(config, &disk, &cluster);
+    let router = clients::router(
+        (api, config.server.console),
+        (auth, audit),
+        &cluster,
+        &content,
+        metrics,
+        trust.clone(),
+        kubernetes,
+    );
+    let clients = clients::serve(
+        ports.clients,
+        content.scrub.state.guard(other_clusters::reject_writes(&cluster.peers, router)),
+        tls,
+        limits,
+        &cluster.metadata,
+        &startup.clients_open,
+        &closing,
+    );
+    let mut listeners = webhook::join(clients, webhook);
+
+    // Membership and background tasks.
+    tasks.spawn(initial_sync::new(config, &cluster, &content, &upkeep, &startup.newcomer, planted).watch());
+    tasks.spawn(disk::follow_growth(content.store.clone(), cluster.metadata.clone()));
+    let membership =
+        cluster.bootstrap(config, &disk, startup.newcomer, has_orphaned_blobs, kubernetes, planted);
+    let (data_dir, peers, metadata) = (disk.data.path(), cluster.peers.clone(), cluster.metadata.clone());
+    tasks.spawn(probe::run(peers.clone(), former_members::load(data_dir)));
+    tasks.spawn(changeover::report_unrecovered(
+        data_dir.to_owned(),
+        metadata.clone(),
+        cluster.problems.clone(),
+        config.gc_grace,
+    ));
+    upkeep.start(&cluster, &content, &mut tasks);
+    let workloads = kubernetes::workloads(config, kubernetes, &cluster.metadata, &mut tasks);
+    tasks.spawn(reclaim::run(
+        cluster.metadata.clone(),
+        content.reclaim,
+        content.reclaim_meter.clone(),
+        workloads,
+    ));
+    if let Some(kubernetes) = kubernetes {
+        let webhook = (trust, startup.webhook_open);
+        kubernetes::start(config, kubernetes, &cluster, &content, webhook, &mut tasks)?;
+    }
+
+    let other_keys = kubernetes::other_keys(config, kubernetes, &cluster.metadata)?;
+    let confirmed = || startup.confirmed.load(Ordering::Relaxed) && metadata.fork().is_none();
+    let ended = tokio::select! {
+        biased;
+        ended = end::wait(&mut signals, membership, &mut listeners, &peers, confirmed, other_keys) => ended,
+        overlooked = other_clusters::watch(&cluster, config.cluster.join_recovered) => Err(overlooked),
+    };
+    if let Ok(Ended::Replaced(replacement)) = &ended {
+        changeover::begin(replacement, data_dir, &peers, &metadata).await?;
+    }
+    if let (Ok(Ended::Stopped), Some(kubernetes)) = (&ended, kubernetes) {
+        keep_quorum::wait(kubernetes, &cluster, &mut signals).await;
+        if is_scaled_away(kubernetes).await {
+            // Clients move to the other nodes, which also receive this node's blobs.
+            closing.cancel();
+            leave::leave(kubernetes, &cluster, &mut signals).await;
+        }
+    }
+    let running = Running { health, closing, listeners, uploads: content.blobs, tasks, cluster, peer_server };
+    running.stop(config.server.stop_within).await;
+    if matches!((&ended, metadata.fork()), (Ok(Ended::Replaced(_)), _) | (Ok(Ended::Removed), Some(_))) {
+        changeover::summarize(data_dir, &peers, &metadata).await?;
+    }
+    ended
+}

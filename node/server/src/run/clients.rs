@@ -1,0 +1,122 @@
+//! The client listener, which serves the registry API, the admin API and the console.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use anyhow::Context as _;
+use axum::Router;
+use tokio::net::TcpSocket;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+use trow_api_oci::upstreams::Upstreams;
+use trow_api_oci::{Api, Auth};
+use trow_blobs::peers::PeerBlobs;
+use trow_blobs::{removal, scrub};
+use trow_cache::warm::Warmer;
+use trow_cluster::trace_context;
+use trow_console as console;
+use trow_console::Node;
+use trow_kubernetes::Kubernetes;
+use trow_raft_consensus::Metadata;
+
+use super::cluster::Cluster;
+use super::content::Content;
+use super::health::ApiMetrics;
+use super::{kubernetes, ready, wiring};
+use crate::admin::{self, Admin};
+use crate::listener::{self, Limits};
+use crate::recovery::restore::Restore;
+use crate::tls::certificate::ServerTls;
+use crate::webhook_tls::Trust;
+
+/// The listen backlog.
+pub(super) const BACKLOG: u32 = 1024;
+
+/// Builds the router for clients and administrators.
+pub(super) fn router(
+    (settings, has_console): (trow_api_oci::Settings, bool),
+    (auth, audit): (Auth, admin::audit::AuditQueries),
+    cluster: &Cluster,
+    content: &Content,
+    metrics: ApiMetrics,
+    trust: Trust,
+    kubernetes: Option<&Kubernetes>,
+) -> Router {
+    let upstreams: Arc<dyn Upstreams> = Arc::new(content.cache.clone());
+    let registries = content.registries.clone();
+    let admin = Admin {
+        metadata: cluster.metadata.clone(),
+        blobs: content.blobs.clone(),
+        survey: wiring::survey(&cluster.peers, content.status.clone()),
+        is_heard: wiring::is_heard(&cluster.peers),
+        last_status: admin::status::LastStatus::default(),
+        blobs_in: wiring::blobs_in(&content.counts),
+        holds: wiring::holds(&cluster.peers, cluster.metadata.clone(), content.store.clone()),
+        scrub: scrub::peers::ask_members(content.scrub.clone(), PeerBlobs::over(&cluster.peers)),
+        auth: auth.clone(),
+        prefixes: settings.prefixes.clone(),
+        audit,
+        warmer: Warmer::new(Arc::clone(&upstreams)),
+        trust,
+        images: admin::images::Images::new(
+            cluster.metadata.clone(),
+            content.reclaim,
+            content.reclaim_meter.clone(),
+            removal::peers::ask_members(content.removal.clone(), PeerBlobs::over(&cluster.peers)),
+        ),
+        browse: admin::browse::Browse::new(cluster.metadata.clone(), content.reclaim.may_delete),
+        explainer: content.explainer.clone(),
+        observer: content.observer.clone(),
+        usage: admin::usage::Usage::new(content.reclaim),
+        policy_origin: kubernetes::policy_origin(kubernetes),
+        stateful_set: kubernetes::stateful_set(kubernetes),
+        survivors: content.survivors.clone(),
+        restore: Restore {
+            founder: content.survivors.founder.clone(),
+            allow_founding: kubernetes::allow_founding(kubernetes),
+        },
+    };
+    let node = Node {
+        me: cluster.peers.me().clone(),
+        hostname: settings.hostnames.first().cloned(),
+        auth: auth.clone(),
+    };
+    let api = Api {
+        metadata: cluster.metadata.clone(),
+        blobs: Arc::new(content.blobs.clone()),
+        upstreams,
+        is_loop: Arc::new(move |headers| registries.is_own_request(headers)),
+        node: cluster.peers.me().name.clone(),
+        auth,
+        manifest_cache: metrics.manifest_cache,
+        metrics: metrics.requests,
+        settings,
+        admin: admin::router(admin),
+        link_trace: trace_context::adopt,
+    };
+    trow_api_oci::router_with(api, |api| if has_console { console::router(node, api) } else { Router::new() })
+}
+
+/// Listens from the time this node has caught up until `closing`, and sets `open` when it starts. In-flight
+/// requests are completed at shutdown. Earlier connections are refused, so that clients use an up-to-date node.
+pub(super) fn serve(
+    socket: TcpSocket,
+    router: Router,
+    tls: Option<ServerTls>,
+    limits: Limits,
+    metadata: &Metadata,
+    open: &Arc<AtomicBool>,
+    closing: &CancellationToken,
+) -> JoinHandle<anyhow::Result<()>> {
+    let (metadata, open, closing) = (metadata.clone(), open.clone(), closing.clone());
+    tokio::spawn(async move {
+        tokio::select! {
+            () = closing.cancelled() => return Ok(()),
+            () = ready::until_caught_up(&metadata) => {}
+        }
+        let listener = socket.listen(BACKLOG).context("server.listen: listen")?;
+        open.store(true, Ordering::Relaxed);
+        listener::serve(listener, router, tls.map(|tls| tls.config.into()), limits, closing).await;
+        Ok(())
+    })
+}

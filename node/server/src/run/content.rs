@@ -1,0 +1,197 @@
+//! Builds the components that handle blobs: serving, the pull-through cache and background maintenance.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use tokio::task::JoinSet;
+use trow_api_admin::clock;
+use trow_api_admission::{Explainer, Namespaces, SeenImages};
+use trow_api_oci::ManifestCache;
+use trow_blobs::peers::PeerBlobs;
+use trow_blobs::removal::{Removal, unrecovered};
+use trow_blobs::repair::Repair;
+use trow_blobs::replica_counts::ReplicaCounter;
+use trow_blobs::scrub::Scrub;
+use trow_blobs::scrub::state::StateScrub;
+use trow_blobs::slow_disks::{DiskWatch, SlowDisks};
+use trow_blobs::store::Store;
+use trow_blobs::{AgreedState, ClusterBlobs, gc as reclaim, store_health};
+use trow_cache::cache::{self, Cache};
+use trow_cache::eviction::Evictor;
+use trow_cache::expiry;
+use trow_cache::upstream::Registries;
+use trow_cluster::peers::StatusFn;
+use trow_raft_types::Planted;
+
+use super::cluster::Cluster;
+use super::disk::OnDisk;
+use super::{settings, wiring};
+use crate::config::Config;
+use crate::recovery::survivors::Survivors;
+use crate::recovery::{Founder, Links};
+use crate::stats::Observer;
+
+/// The components that serve clients and peers.
+pub(super) struct Content {
+    pub store: Store,
+    pub blobs: ClusterBlobs,
+    pub cache: Cache,
+    /// The upstream registries.
+    pub registries: Registries,
+    /// Counts of missing and surplus replicas on this node.
+    pub counts: ReplicaCounter,
+    /// This node's own status.
+    pub status: StatusFn,
+    /// Evaluates images in the same way as the webhook.
+    pub explainer: Explainer,
+    /// Collects statistics from this node and its peers.
+    pub observer: Observer,
+    /// The garbage collection settings.
+    pub reclaim: reclaim::Settings,
+    /// Deletes the files that this node no longer needs, and reports on them.
+    pub removal: Removal,
+    /// Checks this node's data for corruption.
+    pub scrub: Scrub,
+    /// Recovers from the loss of a majority.
+    pub survivors: Survivors,
+    /// Tracks the members with slow disks.
+    pub disks: SlowDisks,
+    /// The in-memory manifest cache.
+    pub manifest_cache: ManifestCache,
+    /// The garbage collection metrics.
+    pub reclaim_meter: reclaim::Meter,
+}
+
+/// The components that fetch and delete blobs in the background, once [`Maintenance::start`] is called.
+pub(super) struct Upkeep {
+    pub repair: Repair,
+    pub evictor: Evictor,
+    data_dir: PathBuf,
+}
+
+/// Builds all components on top of `store`.
+pub(super) fn build(
+    config: &Config,
+    disk: &OnDisk,
+    cluster: &Cluster,
+    store: Store,
+    registries: Registries,
+    namespaces: Arc<dyn Namespaces>,
+    planted: Planted,
+) -> (Content, Upkeep) {
+    let (me, metadata) = (cluster.peers.me().clone(), &cluster.metadata);
+    let agreed = AgreedState::from(metadata);
+    let counts = ReplicaCounter::new(store.clone(), agreed.clone());
+    let peer_blobs = PeerBlobs::over(&cluster.peers);
+    let disks = peer_blobs.disks().clone();
+    let others = wiring::others(&peer_blobs);
+    let state_scrub = StateScrub::open(
+        &disk.data.path().join("raft"),
+        metadata.clone(),
+        store.clone(),
+        peer_blobs.clone(),
+        config.scrub.rate,
+    );
+    let peers = cluster.peers.clone();
+    let founder =
+        Founder::new(metadata.clone(), disk.data.path().to_owned(), move |new| peers.set_replaced(new));
+    let scrubbed = state_scrub.clone();
+    let survivors = Survivors {
+        founder,
+        peers: peer_blobs.clone(),
+        links: Links::over(&cluster.peers),
+        store: store.clone(),
+        state_differs: Arc::new(move || scrubbed.refusal().is_some()),
+    };
+    let secret = disk.cluster_dir.derive("uploads");
+    let blobs = ClusterBlobs::new(
+        me.id,
+        store.clone(),
+        agreed.clone(),
+        peer_blobs.clone(),
+        &secret,
+        settings::limits(config),
+        planted,
+    );
+    let observer = Observer {
+        metadata: metadata.clone(),
+        peers: peer_blobs.clone(),
+        store: store.clone(),
+        blobs: blobs.clone(),
+        tally: registries.tally().clone(),
+        seen: SeenImages::default(),
+        started: clock::now(),
+    };
+    let cache = Cache::new(cache::Parts {
+        me: me.id,
+        store: store.clone(),
+        agreed: agreed.clone(),
+        peers: peer_blobs,
+        blobs: blobs.clone(),
+        registries: registries.clone(),
+        rules: cluster.rules.clone(),
+    });
+    let explainer = Explainer::new(
+        metadata.clone(),
+        Arc::new(blobs.clone()),
+        Arc::new(cache.clone()),
+        namespaces,
+        &config.server.hostnames,
+        &registries.prefixes(),
+    );
+    let scrub = Scrub::open(disk.data.path(), config.scrub, store.clone(), agreed.clone(), state_scrub);
+    let status = wiring::status(
+        me,
+        cluster,
+        store.clone(),
+        counts.clone(),
+        blobs.clone(),
+        scrub.clone(),
+        disks.clone(),
+    );
+    let repair = Repair::new(store.clone(), agreed.clone(), others.clone(), config.repair_rate.0);
+    let manifest_cache = ManifestCache::default();
+    let forget = wiring::forget(disk.data.path(), metadata.clone(), manifest_cache.clone(), cache.clone());
+    let removal = Removal::new(store.clone(), agreed.clone(), others, config.gc_grace, planted);
+    let removal = removal.forgetting(forget).reporting_to(cluster.problems.clone());
+    let evictor = Evictor::new(store.clone(), agreed, settings::watermarks(config));
+    (
+        Content {
+            store,
+            blobs,
+            cache,
+            registries,
+            counts,
+            status,
+            explainer,
+            observer,
+            removal,
+            scrub,
+            survivors,
+            disks,
+            manifest_cache,
+            reclaim_meter: reclaim::Meter::default(),
+            reclaim: settings::reclaim(config),
+        },
+        Upkeep { repair, evictor, data_dir: disk.data.path().to_owned() },
+    )
+}
+
+impl Upkeep {
+    /// Starts the background tasks.
+    pub(super) fn start(self, cluster: &Cluster, content: &Content, tasks: &mut JoinSet<()>) {
+        tasks.spawn(content.counts.clone().run());
+        tasks.spawn(content.scrub.clone().run(cluster.problems.clone()));
+        tasks.spawn(content.scrub.state.clone().run());
+        let (disks, store) = (content.disks.clone(), content.store.clone());
+        let (metadata, peers) = (cluster.metadata.clone(), cluster.peers.clone());
+        tasks.spawn(DiskWatch { disks, metadata, store, peers }.run());
+        tasks.spawn(store_health::watch(content.store.clone(), cluster.problems.clone()));
+        tasks.spawn(self.repair.run());
+        tasks.spawn(unrecovered::protect(content.store.clone(), self.data_dir));
+        tasks.spawn(content.removal.clone().run());
+        tasks.spawn(self.evictor.run());
+        tasks.spawn(expiry::run(cluster.metadata.clone()));
+        tasks.spawn(content.cache.logins.clone().run());
+    }
+}

@@ -1,0 +1,182 @@
+//! Starts the Kubernetes integration and connects it to the other components.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use futures::future::BoxFuture;
+use tokio::task::JoinSet;
+use trow_api_admission::{Namespaces, NoNamespaces};
+use trow_blobs::gc::running::ListWorkloads;
+use trow_cluster::directory::ClusterFiles;
+use trow_kubernetes::{
+    Budget, ClusterSecret, Enforcement, Founding, Kubernetes, NamespaceLabels, Origin, PolicyObject,
+    RoleWatch, WebhookConfigurations, WebhookSources, WorkloadWatch, finish_leaving, watch_spread,
+};
+use trow_raft_consensus::Metadata;
+use trow_raft_state::View;
+use trow_tls::watch;
+
+use super::cluster::Cluster;
+use super::content::Content;
+use super::policy_store::ClusterPolicyStore;
+use super::ready::NO_MEMBER;
+use crate::admin::StatefulSet;
+use crate::admin::policy::AskOrigin;
+use crate::config::Config;
+use crate::recovery::restore::AllowFounding;
+use crate::webhook_tls::{Trust, TrustError};
+
+/// Starts the background tasks, most of which are active only on the leader.
+pub(super) fn start(
+    config: &Config,
+    kubernetes: &Kubernetes,
+    cluster: &Cluster,
+    content: &Content,
+    webhook: (Trust, Arc<AtomicBool>),
+    tasks: &mut JoinSet<()>,
+) -> anyhow::Result<()> {
+    let (metadata, silence) = (&cluster.metadata, cluster.peers.silence_fn());
+    let copy = config.has_own_cluster_dir().then(|| ClusterFiles::read(&config.cluster.dir)).transpose()?;
+    tasks.spawn(kubernetes.clone().follow());
+    tasks.spawn(ClusterSecret(kubernetes.clone()).keep(metadata.clone(), copy));
+    tasks.spawn(finish_leaving(kubernetes.clone(), metadata.clone(), silence));
+    tasks.spawn(watch_spread(kubernetes.clone(), metadata.clone()));
+    let (labels, agreed) = (NamespaceLabels(kubernetes.clone()), metadata.clone());
+    tasks.spawn(async move {
+        labels.check_right().await;
+        labels.watch(agreed).await;
+    });
+    tasks.spawn(Budget(kubernetes.clone()).keep(
+        metadata.clone(),
+        cluster.peers.clone(),
+        content.counts.clone(),
+    ));
+    let enforcement =
+        tokio::sync::watch::Sender::new(match (config.webhook.listen, &config.kubernetes.webhooks) {
+            (None, _) => Enforcement::Disabled,
+            (_, None) => Enforcement::Unmanaged,
+            _ => Enforcement::Pending,
+        });
+    tasks.spawn(PolicyObject(kubernetes.clone()).keep(
+        metadata.clone(),
+        ClusterPolicyStore { metadata: metadata.clone(), explainer: content.explainer.clone() },
+        enforcement.subscribe(),
+    ));
+    tasks.spawn(
+        RoleWatch::new(kubernetes.clone(), metadata.clone(), cluster.rules.clone(), config.kubernetes.roles)
+            .run(),
+    );
+    if let Some(file) = config.kubernetes.webhooks.clone() {
+        let (trust, is_open) = webhook;
+        let certificate = config.webhook.tls.as_ref().map(|tls| tls.cert.clone());
+        let ca_bundle = Box::new(move |view: &View| ca_bundle(&trust, certificate.as_deref(), view));
+        let sources = WebhookSources { file, ca_bundle, is_open };
+        tasks.spawn(WebhookConfigurations(kubernetes.clone()).keep(metadata.clone(), sources, enforcement));
+    }
+    Ok(())
+}
+
+/// Returns a future that completes when the Secret's keys change, for a node that has never been a member.
+pub(super) fn other_keys(
+    config: &Config,
+    kubernetes: Option<&Kubernetes>,
+    metadata: &Metadata,
+) -> anyhow::Result<BoxFuture<'static, ()>> {
+    let follows = kubernetes.filter(|_| config.has_own_cluster_dir() && !metadata.has_log()).cloned();
+    let copy = follows.is_some().then(|| ClusterFiles::read(&config.cluster.dir)).transpose()?;
+    let metadata = metadata.clone();
+    Ok(Box::pin(async move {
+        if let (Some(kubernetes), Some(copy)) = (follows, copy) {
+            ClusterSecret(kubernetes).keys_replaced(&copy).await;
+            if !metadata.has_log() {
+                return;
+            }
+        }
+        std::future::pending().await
+    }))
+}
+
+/// Starts tracking the images in use, if `retention.running` is enabled.
+pub(super) fn workloads(
+    config: &Config,
+    kubernetes: Option<&Kubernetes>,
+    metadata: &Metadata,
+    tasks: &mut JoinSet<()>,
+) -> Option<ListWorkloads> {
+    let watch = Arc::new(WorkloadWatch::new(kubernetes.filter(|_| config.retention_running)?.clone()));
+    let (running, metadata) = (watch.clone(), metadata.clone());
+    tasks.spawn(async move { running.run(&metadata).await });
+    Some(Arc::new(move || watch.list()))
+}
+
+/// Returns a function that checks whether an `ImagePolicy` object manages the policy.
+pub(super) fn policy_origin(kubernetes: Option<&Kubernetes>) -> AskOrigin {
+    let kubernetes = kubernetes.cloned();
+    Arc::new(move || {
+        let kubernetes = kubernetes.clone();
+        Box::pin(async move {
+            match kubernetes {
+                Some(kubernetes) => PolicyObject(kubernetes).origin().await,
+                None => Origin::Commands,
+            }
+        })
+    })
+}
+
+/// Returns a function that removes an earlier cluster's bootstrap record from the Secret, if it blocks
+/// this node.
+pub(super) fn allow_founding(kubernetes: Option<&Kubernetes>) -> AllowFounding {
+    let kubernetes = kubernetes.cloned();
+    Arc::new(move || {
+        let founding = kubernetes.clone().map(Founding);
+        Box::pin(async move {
+            match founding {
+                Some(founding) => founding.allow_again().await.map_err(|error| error.to_string()),
+                None => Ok(()),
+            }
+        })
+    })
+}
+
+/// Returns a function that reports the StatefulSet's desired scale.
+pub(super) fn stateful_set(kubernetes: Option<&Kubernetes>) -> StatefulSet {
+    let kubernetes = kubernetes.cloned();
+    Arc::new(move || kubernetes.as_ref().map(Kubernetes::stateful_set))
+}
+
+/// Returns the source of namespace labels.
+pub(super) fn namespaces(kubernetes: Option<&Kubernetes>) -> Arc<dyn Namespaces> {
+    match kubernetes {
+        Some(kubernetes) => Arc::new(NamespaceLabels(kubernetes.clone())),
+        None => Arc::new(NoNamespaces),
+    }
+}
+
+/// Wraps a readiness check to report a more specific reason when the bootstrap record blocks this node.
+pub(super) fn with_its_reason<C: Fn() -> Option<String> + Send + Sync>(
+    kubernetes: Option<&Kubernetes>,
+    check: C,
+) -> impl Fn() -> Option<String> + Send + Sync + use<C> {
+    let founding = kubernetes.cloned().map(Founding);
+    move || {
+        let reason = check()?;
+        let better = founding.as_ref().filter(|_| reason == NO_MEMBER).and_then(Founding::held_up);
+        Some(better.unwrap_or(reason))
+    }
+}
+
+/// Returns the webhook's CA bundle. If its certificate is a file without the CA, `ca.crt` in the same directory is used.
+fn ca_bundle(trust: &Trust, certificate: Option<&Path>, view: &View) -> Result<String, String> {
+    let beside = || {
+        let file = certificate?.with_file_name("ca.crt");
+        String::from_utf8(watch::read(&file).ok()?).ok()
+    };
+    match trust.bundle(view) {
+        Ok(bundle) => Ok(bundle.pem),
+        Err(error @ TrustError::Files(_)) => {
+            beside().ok_or_else(|| format!("{error}, or provide it as ca.crt in the same directory"))
+        }
+        Err(error) => Err(error.to_string()),
+    }
+}

@@ -1,0 +1,92 @@
+//! Drains a node before it stops permanently: its blobs move to other nodes, then its membership ends.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use trow_api_admin::text::counted;
+use trow_cluster::drain::nobody_takes_over;
+use trow_kubernetes::{Kubernetes, do_all_stop, tell};
+use trow_raft_consensus::Metadata;
+use trow_raft_state::StateError;
+use trow_raft_types::command::SYSTEM;
+use trow_raft_types::{Command, MemberState, Outcome};
+
+use super::cluster::Cluster;
+use super::end::Signals;
+
+/// The intervals at which progress is checked and reported.
+const LOOK: Duration = Duration::from_millis(500);
+const TELL: Duration = Duration::from_secs(300);
+
+/// Drains this node and returns when the cluster has removed it. A second signal aborts the wait, and the other
+/// nodes then finish the drain once this node has been unreachable for `repair.grace`.
+pub(super) async fn leave(kubernetes: &Kubernetes, cluster: &Cluster, signals: &mut Signals) {
+    tokio::select! {
+        () = signals.next() => tracing::warn!("received second signal, exiting before drain completed"),
+        left = until_removed(kubernetes, cluster) => match left {
+            Ok(()) => {}
+            Err(error) => tracing::error!(cause = %error, "failed to read the metadata store, exiting before drain completed"),
+        },
+    }
+}
+
+async fn until_removed(kubernetes: &Kubernetes, cluster: &Cluster) -> Result<(), StateError> {
+    let Cluster { peers, metadata, .. } = cluster;
+    let (id, removed, mut tell_at) = (metadata.id(), peers.removed(), Instant::now());
+    loop {
+        let view = metadata.local();
+        if *removed.borrow() || view.removed(id)? {
+            tracing::info!("drain completed, this node has left the cluster");
+            tell(
+                kubernetes,
+                "Left",
+                &format!("{} has left the cluster; its volume may be deleted", peers.me().name),
+            )
+            .await;
+            return Ok(());
+        }
+        let Some(me) = view.member(id)? else { return Ok(()) };
+        if let Some(why) = nobody_takes_over(&me, &view.members()?) {
+            tracing::warn!(cause = why, "this node cannot be drained, stopping without a drain");
+            return Ok(());
+        }
+        let partitions = view.partitions()?;
+        drop(view);
+        if do_all_stop(kubernetes, metadata.leadership().quorum).await {
+            tracing::warn!("all nodes are stopping, exiting before drain completed; keep this volume");
+            return Ok(());
+        }
+        if me.state != MemberState::Draining {
+            set_draining(metadata).await;
+        }
+        if tell_at <= Instant::now() {
+            let holds = |partition: &&trow_raft_types::Partition| {
+                partition.owned_by(id) || partition.sources.contains(&id)
+            };
+            let left = partitions.iter().filter(holds).count();
+            let left = format!("{} of {}", left, counted(partitions.len() as u64, "partition"));
+            tracing::info!(left, "draining this node after scale-down");
+            tell(
+                kubernetes,
+                "Leaving",
+                &format!("{} is moving its blobs to other nodes: {left} left", me.name),
+            )
+            .await;
+            tell_at = Instant::now() + TELL;
+        }
+        sleep(LOOK).await;
+    }
+}
+
+async fn set_draining(metadata: &Metadata) {
+    let command = Command::SetMemberState { node: metadata.id(), state: MemberState::Draining };
+    match metadata.propose(SYSTEM, command).await.map(|applied| applied.outcome) {
+        Ok(Outcome::Rejected(why)) => {
+            tracing::warn!(cause = %why, "drain is blocked, will retry")
+        }
+        Ok(_) => {}
+        Err(error) => {
+            tracing::info!(cause = %error, "failed to start drain, will retry")
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! The peer listener, which serves consensus, blob and control requests from other nodes.
+//!
+//! It starts after the Raft log, the metadata store and the blob store are open, so that it can serve
+//! any request.
+
+use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+use trow_blobs::{removal, scrub};
+use trow_cluster::peers::listener::{self, PeerRoutes};
+use trow_cluster::peers::poll;
+
+use super::cluster::Cluster;
+use super::content::Content;
+
+/// The running peer listener.
+pub(super) struct PeerServer {
+    task: JoinHandle<()>,
+    closing: CancellationToken,
+}
+
+/// Starts serving the other nodes.
+pub(super) fn start(listener: TcpListener, cluster: &Cluster, content: &Content) -> PeerServer {
+    let Cluster { peers, metadata, audit, .. } = cluster;
+    poll::start(peers, metadata, content.status.clone());
+    let raft = tonic::service::Routes::new(metadata.service());
+    let blobs = content.blobs.peer_router().merge(content.cache.peer_router());
+    let blobs =
+        blobs.merge(scrub::peers::router(content.scrub.clone())).merge(content.survivors.peer_router());
+    let blobs =
+        blobs.merge(content.observer.peer_router()).merge(removal::peers::router(content.removal.clone()));
+    let routes = PeerRoutes {
+        raft,
+        direct: Some(metadata.direct_service()),
+        blobs: blobs.merge(audit.clone().peer_router()),
+    };
+    let closing = CancellationToken::new();
+    let task = tokio::spawn(listener::serve(listener, peers.clone(), routes, closing.clone()));
+    PeerServer { task, closing }
+}
+
+impl PeerServer {
+    /// Stops accepting requests, and waits for those in flight.
+    pub(super) async fn stop(self) {
+        self.closing.cancel();
+        let _ = self.task.await;
+    }
+}

@@ -1,0 +1,224 @@
+//! Connects a node's components through closures.
+//!
+//! The closures only forward calls and convert types. They contain no logic.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use trow_api_admin::types::node::PeerInodes;
+use trow_api_oci::ManifestCache;
+use trow_blobs::ClusterBlobs;
+use trow_blobs::other_nodes::OtherNodes;
+use trow_blobs::peers::PeerBlobs;
+use trow_blobs::removal::Forget;
+use trow_blobs::replica_counts::{ReplicaCounter, ReplicaCounts};
+use trow_blobs::scrub::Scrub;
+use trow_blobs::slow_disks::SlowDisks;
+use trow_blobs::store::{Store, blocking};
+use trow_cache::cache::Cache;
+use trow_cluster::peers::{
+    PeerAudit, PeerCounts, PeerDisk, PeerHealth, PeerStatus, PeerUploads, Peers, StatusFn, poll,
+};
+use trow_cluster::previous;
+use trow_raft_consensus::Metadata;
+use trow_raft_types::command::max_level;
+use trow_raft_types::{Digest, Member};
+
+use super::cluster::Cluster;
+use crate::admin::distinct;
+use crate::admin::survey::{BlobsIn, Holds, IsHeard, MemberReport, Question, Survey};
+
+/// Returns the interface to other nodes that repair and removal use.
+pub(super) fn others(peers: &PeerBlobs) -> OtherNodes {
+    let (fetch, confirm, verify) = (peers.clone(), peers.clone(), peers.clone());
+    OtherNodes {
+        fetch: Arc::new(move |node, digest| {
+            let peers = fetch.clone();
+            Box::pin(async move {
+                let fetched = peers.fetch(node, &digest, None).await.map_err(|error| error.to_string())?;
+                Ok(fetched.body)
+            })
+        }),
+        confirm: Arc::new(move |node, digests| {
+            let peers = confirm.clone();
+            Box::pin(async move { peers.confirm(node, &digests).await.map_err(|error| error.to_string()) })
+        }),
+        verify: Arc::new(move |node, digest, max_age| {
+            let peers = verify.clone();
+            Box::pin(
+                async move { peers.verify(node, &digest, max_age).await.map_err(|error| error.to_string()) },
+            )
+        }),
+        silence: peers.silence_fn(),
+    }
+}
+
+/// Returns a function that erases purged manifests from consensus, from previous clusters' metadata, and from
+/// the in-memory caches.
+pub(super) fn forget(
+    data_dir: &std::path::Path,
+    metadata: Metadata,
+    pushed: ManifestCache,
+    cache: Cache,
+) -> Forget {
+    let data_dir = data_dir.to_owned();
+    Arc::new(move |index| {
+        let (metadata, pushed, cache, data_dir) =
+            (metadata.clone(), pushed.clone(), cache.clone(), data_dir.clone());
+        Box::pin(async move {
+            let ancestors = metadata.local().ancestors().map_err(|error| error.to_string())?;
+            blocking(move || previous::discard_contained(&data_dir, &ancestors))
+                .await
+                .map_err(|error| format!("raft.before: {error}"))?;
+            let forgotten = metadata.purge_history_through(index).await;
+            // Do this last, because a request that started before the purge may still have cached a manifest.
+            pushed.drop_outdated();
+            cache.forget_manifests();
+            forgotten
+        })
+    })
+}
+
+/// The time that a status request waits for up-to-date counts. The caller's timeout is one second.
+const COUNTED: Duration = Duration::from_millis(300);
+/// The maximum age of a member's last status for it to count as slow rather than unreachable.
+const LATE: Duration = Duration::from_secs(2);
+
+/// Returns the function that reports this node's status to peers and administrators.
+pub(super) fn status(
+    me: Member,
+    cluster: &Cluster,
+    store: Store,
+    counts: ReplicaCounter,
+    blobs: ClusterBlobs,
+    scrub: Scrub,
+    disks: SlowDisks,
+) -> StatusFn {
+    let (metadata, readiness, problems) =
+        (cluster.metadata.clone(), cluster.readiness.clone(), cluster.problems.clone());
+    Arc::new(move |with_audit| {
+        let (readiness, problems) = (readiness.clone(), problems.clone());
+        let (me, metadata, store, counts) = (me.clone(), metadata.clone(), store.clone(), counts.clone());
+        let uploads = blobs.stats();
+        let uploads = PeerUploads { sessions: uploads.home + uploads.mirror, bytes: uploads.bytes };
+        let (asked, scrub) = (store.clone(), scrub.clone());
+        let speed = disks.speed(me.id);
+        let work = move || {
+            let leadership = metadata.leadership();
+            let figures = metadata.metrics();
+            let disk = store.disk();
+            let inodes = store.space().inodes().map(|(total, free)| PeerInodes { total, free });
+            let view = metadata.local();
+            let (state_hash, state_hash_at) = view.state_hash().unwrap_or_default();
+            PeerStatus {
+                name: me.name,
+                zone: me.zone,
+                client: me.client,
+                peer: me.peer,
+                applied: view.applied().unwrap_or_default(),
+                committed: figures.committed,
+                term: leadership.term,
+                leader: leadership.leader,
+                state_hash,
+                state_hash_at,
+                max_level: max_level(),
+                version: env!("CARGO_PKG_VERSION").to_owned(),
+                disk: PeerDisk { total: disk.total, free: disk.free, blobs: disk.blobs, inodes, speed },
+                uploads: Some(uploads),
+                counts: None,
+                audit: None,
+                scrub: Some(scrub.status()),
+                health: Some(PeerHealth {
+                    not_ready: readiness.reason(),
+                    problems: problems.with_log(&metadata),
+                }),
+            }
+        };
+        Box::pin(async move {
+            // Reading the metadata store may block.
+            let mut status = blocking(work).await;
+            // Count after reading the applied index, so that the counts cover it.
+            let counted = if with_audit { counts.now(COUNTED).await } else { counts.latest() };
+            status.counts = Some(peer_counts(&counted));
+            if with_audit && counted.uncounted == 0 && counted.index >= status.applied {
+                let (cached, cached_least) = blocking(move || asked.cached().least(distinct::SAMPLE)).await;
+                let ReplicaCounts { sum, .. } = counted;
+                let (missing, strays) = (sum.missing, sum.strays);
+                status.audit =
+                    Some(PeerAudit { missing, strays, cached, cached_least, ..PeerAudit::default() });
+            }
+            status
+        })
+    })
+}
+
+fn peer_counts(counted: &ReplicaCounts) -> PeerCounts {
+    let ReplicaCounts { index, uncounted, sum, done_in, .. } = *counted;
+    PeerCounts {
+        index,
+        uncounted,
+        missing: sum.missing,
+        missing_bytes: sum.missing_bytes,
+        strays: sum.strays,
+        oldest: sum.oldest,
+        done_in_ms: done_in.map(|rest| u64::try_from(rest.as_millis()).unwrap_or(u64::MAX)),
+    }
+}
+
+/// Returns a function that requests the status of every member, including this node.
+pub(super) fn survey(peers: &Peers, status: StatusFn) -> Survey {
+    let (peers, started) = (peers.clone(), Instant::now());
+    Arc::new(move |question, limit: Duration| {
+        let (peers, status) = (peers.clone(), status.clone());
+        Box::pin(async move {
+            let with_counts = question == Question::Counts;
+            let theirs = poll::status_all(&peers, with_counts, limit);
+            let (mine, theirs) = tokio::join!(status(with_counts), theirs);
+            let me = MemberReport {
+                node: peers.id(),
+                report: Some(mine),
+                late: None,
+                silent_for: Some(Duration::ZERO),
+                quiet_for: Duration::ZERO,
+            };
+            let others = theirs.into_iter().map(|(node, report)| {
+                let late = if report.is_none() { peers.last_status(node, LATE) } else { None };
+                let silent_for = peers.silence(node);
+                let quiet_for = silent_for.unwrap_or_else(|| started.elapsed());
+                MemberReport { node, report, late, silent_for, quiet_for }
+            });
+            std::iter::once(me).chain(others).collect()
+        })
+    })
+}
+
+/// Returns a function that checks whether a member responded recently, without sending a request.
+pub(super) fn is_heard(peers: &Peers) -> IsHeard {
+    let peers = peers.clone();
+    Arc::new(move |node| node == peers.id() || peers.last_status(node, LATE).is_some())
+}
+
+/// Returns a function that counts the durable blobs in a partition.
+pub(super) fn blobs_in(counts: &ReplicaCounter) -> BlobsIn {
+    let counts = counts.clone();
+    Arc::new(move |id| counts.blobs_in(id))
+}
+
+/// Returns a function that queries every member, including this node, for the blobs on its disk.
+pub(super) fn holds(peers: &Peers, metadata: Metadata, store: Store) -> Holds {
+    let (me, peers) = (peers.id(), PeerBlobs::over(peers));
+    Arc::new(move |digests: Vec<Digest>| {
+        let (peers, store, metadata) = (peers.clone(), store.clone(), metadata.clone());
+        Box::pin(async move {
+            let members = metadata.local().members().unwrap_or_default();
+            let others = members.iter().map(|member| member.id).filter(|id| *id != me);
+            let (peers, asked) = (&peers, &digests);
+            let asked = others.map(|node| async move { (node, peers.has(node, asked, None, false).await) });
+            let answered = join_all(asked).await.into_iter();
+            let answered = answered.filter_map(|(node, has)| Some((node, has.ok()?)));
+            let here = digests.iter().map(|digest| store.has(digest).is_some()).collect();
+            std::iter::once((me, here)).chain(answered).collect()
+        })
+    })
+}

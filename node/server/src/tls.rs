@@ -1,0 +1,4 @@
+//! The TLS certificates that listeners present.
+
+pub mod certificate;
+pub mod files;

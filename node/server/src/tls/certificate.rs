@@ -1,0 +1,178 @@
+//! The certificate that a listener presents, reloaded when its files change.
+//!
+//! The certificate and key are replaced together, and only by a matching pair. If the files are invalid, the
+//! previous pair stays in use. Open connections are unaffected.
+
+mod expiry;
+#[cfg(test)]
+pub(crate) mod tests;
+
+use std::fmt;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use prometheus_client::registry::Registry;
+use rustls::ServerConfig;
+use rustls::crypto::ring::default_provider;
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use rustls_pki_types::pem::PemObject as _;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_util::sync::CancellationToken;
+use trow_tls::watch::{self, Content};
+
+use crate::tls::files::{CertificateFiles, CertificateOf};
+use expiry::Expiry;
+
+pub use expiry::WEBHOOK_EXPIRY;
+
+/// A certificate and its key, ready to be served.
+#[derive(Debug)]
+pub struct Pair {
+    key: Arc<CertifiedKey>,
+    expiry: Expiry,
+}
+
+/// All problems found in the certificate and key files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CertificateError(pub Vec<FileProblem>);
+
+/// A problem with one of the files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FileProblem {
+    /// The setting that names the file.
+    pub setting: &'static str,
+    /// A description of the problem.
+    pub why: String,
+}
+
+impl fmt::Display for CertificateError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (n, problem) in self.0.iter().enumerate() {
+            let separator = if n == 0 { "" } else { "; " };
+            write!(f, "{separator}{}: {}", problem.setting, problem.why)?;
+        }
+        Ok(())
+    }
+}
+
+impl std::error::Error for CertificateError {}
+
+/// The TLS configuration of a listener, with a certificate that may be replaced.
+pub struct ServerTls {
+    /// For HTTP/1.1 and HTTP/2, TLS 1.2 or 1.3.
+    pub config: Arc<ServerConfig>,
+    current: Arc<Current>,
+    of: CertificateOf,
+}
+
+#[derive(Debug)]
+struct Current(ArcSwap<Pair>);
+
+impl ResolvesServerCert for Current {
+    fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        Some(self.0.load().key.clone())
+    }
+}
+
+/// Reads the certificate and key.
+///
+/// # Errors
+/// The files do not contain a matching certificate and key.
+pub fn read(files: &CertificateFiles) -> Result<Pair, CertificateError> {
+    parse(files, &contents(files))
+}
+
+/// Loads a listener's certificate, and reloads it when its files change until `closing` is cancelled.
+///
+/// # Errors
+/// See [`read`].
+pub fn follow(files: &CertificateFiles, closing: CancellationToken) -> Result<ServerTls, CertificateError> {
+    let held = contents(files);
+    let pair = parse(files, &held)?;
+    let current = Arc::new(Current(ArcSwap::from_pointee(pair)));
+    let mut config = ServerConfig::builder().with_no_client_auth().with_cert_resolver(current.clone());
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    let (of, paths) = (files.of, [files.cert.clone(), files.key.clone()]);
+    let (served, files) = (current.clone(), files.clone());
+    tokio::spawn(watch::on_change(paths, held, closing.clone(), move |contents| {
+        match parse(&files, contents) {
+            Ok(pair) => {
+                tracing::info!(file = %files.cert.display(), expires = %pair.expiry, "reloaded {}", of.description());
+                pair.expiry.warn(of);
+                served.0.store(Arc::new(pair));
+            }
+            Err(error) => {
+                tracing::error!(
+                    cause = %error,
+                    "failed to reload {}, keeping the previous one",
+                    of.description()
+                );
+            }
+        }
+    }));
+    tokio::spawn(expiry::remind(closing, of, {
+        let current = current.clone();
+        move || current.0.load().expiry
+    }));
+    Ok(ServerTls { config: Arc::new(config), current, of })
+}
+
+impl ServerTls {
+    /// Registers the certificate expiry metric.
+    pub fn register(&self, registry: &mut Registry) {
+        let current = self.current.clone();
+        expiry::register(registry, self.of, move || current.0.load().expiry);
+    }
+
+    /// Returns a resolver of the current certificate, for a listener with its own TLS configuration.
+    pub fn resolver(&self) -> Arc<dyn ResolvesServerCert> {
+        self.current.clone()
+    }
+}
+
+fn contents(files: &CertificateFiles) -> [Content; 2] {
+    [watch::read(&files.cert), watch::read(&files.key)]
+}
+
+fn parse(files: &CertificateFiles, [cert, key]: &[Content; 2]) -> Result<Pair, CertificateError> {
+    let read = (chain(files, cert), private_key(files, key));
+    let ((chain, expiry), key) = match read {
+        (Ok(chain), Ok(key)) => (chain, key),
+        (cert, key) => return Err(CertificateError(cert.err().into_iter().chain(key.err()).collect())),
+    };
+    let key = CertifiedKey::from_der(chain, key, &default_provider()).map_err(|error| {
+        let key = files.key.display();
+        let why = match error {
+            rustls::Error::InconsistentKeys(_) => format!("{key} does not match {}", files.cert.display()),
+            error => format!("{key} cannot be used: {error}"),
+        };
+        CertificateError(vec![FileProblem { setting: files.of.key_setting(), why }])
+    })?;
+    Ok(Pair { key: Arc::new(key), expiry })
+}
+
+fn chain(
+    files: &CertificateFiles,
+    content: &Content,
+) -> Result<(Vec<CertificateDer<'static>>, Expiry), FileProblem> {
+    let bad = |why: String| FileProblem {
+        setting: files.of.cert_setting(),
+        why: format!("{} {why}", files.cert.display()),
+    };
+    let bytes = content.as_ref().map_err(|why| bad(why.clone()))?;
+    let chain = CertificateDer::pem_slice_iter(bytes).collect::<Result<Vec<_>, _>>();
+    let chain = chain.map_err(|error| bad(format!("is not PEM: {error}")))?;
+    let leaf = chain.first().ok_or_else(|| bad("contains no PEM certificate".to_owned()))?;
+    let expiry = Expiry::of(leaf).ok_or_else(|| bad("contains no X.509 certificate".to_owned()))?;
+    Ok((chain, expiry))
+}
+
+fn private_key(files: &CertificateFiles, content: &Content) -> Result<PrivateKeyDer<'static>, FileProblem> {
+    let bad = |why: &str| FileProblem {
+        setting: files.of.key_setting(),
+        why: format!("{} {why}", files.key.display()),
+    };
+    let bytes = content.as_ref().map_err(|why| bad(why))?;
+    PrivateKeyDer::from_pem_slice(bytes).map_err(|_| bad("contains no unencrypted PEM private key"))
+}

@@ -1,0 +1,149 @@
+//! TLS for the admission webhook: its server certificate, client authentication and CA bundle.
+//!
+//! The certificate comes from files (`webhook.tls`), or from a CA that the cluster creates and rotates itself.
+//! That CA's key is encrypted in the metadata. Admission decisions are made in `api/admission`.
+
+mod authority;
+mod callers;
+mod keeper;
+mod keyring;
+mod leaf;
+mod served;
+#[cfg(test)]
+mod tests;
+mod trust;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use prometheus_client::registry::Registry;
+use rustls::ServerConfig;
+use rustls::crypto::ring::default_provider;
+use rustls::server::{NoServerSessionStorage, ResolvesServerCert};
+use tokio_util::sync::CancellationToken;
+
+pub use callers::check as check_client_ca;
+pub use keeper::ServerNames;
+pub use keyring::WebhookCaError;
+pub use trust::{Bundle, Trust, TrustError};
+
+use trow_blobs::AgreedState;
+use trow_cluster::directory::ClusterDir;
+use trow_tls::client_certificate::ClientVerifier;
+
+use crate::listener;
+use crate::tls::certificate::{self, CertificateError};
+use crate::tls::files::CertificateFiles;
+use keeper::Keeper;
+use keyring::Keyring;
+use served::ServedCertificate;
+
+/// An error in setting up TLS for the webhook.
+#[derive(Debug, thiserror::Error)]
+pub enum WebhookError {
+    /// The files of `webhook.tls` cannot be used.
+    #[error(transparent)]
+    Certificate(#[from] CertificateError),
+    /// The file of `webhook.client_ca` cannot be used.
+    #[error("webhook.client_ca: {0}")]
+    ClientCa(String),
+    /// TLS cannot be configured.
+    #[error("set up TLS for the webhook: {0}")]
+    Rustls(#[from] rustls::Error),
+}
+
+/// The webhook's TLS settings.
+pub struct Settings {
+    /// The subject names of the cluster-issued certificate.
+    pub names: ServerNames,
+    /// A certificate to use instead of the cluster's own.
+    pub tls: Option<CertificateFiles>,
+    /// The CAs for client certificates. If unset, clients are not authenticated.
+    pub client_ca: Option<PathBuf>,
+    /// The allowed client names. Empty allows any name.
+    pub client_names: Vec<String>,
+}
+
+/// TLS for the webhook's listener.
+pub struct WebhookTls {
+    /// HTTP/1.1 and HTTP/2 over TLS 1.2 or 1.3. Existing connections close when `webhook.client_ca` changes.
+    pub accepts: listener::Tls,
+    certificate: Certificate,
+}
+
+/// The source of the server certificate.
+enum Certificate {
+    Files(certificate::ServerTls),
+    OwnAuthority(ServedCertificate),
+}
+
+/// Sets up TLS, and keeps the certificate current in the background until `closing`.
+///
+/// # Errors
+/// Fails if the configured files are unusable.
+pub fn start(
+    settings: Settings,
+    agreed: AgreedState,
+    cluster: Arc<ClusterDir>,
+    closing: &CancellationToken,
+) -> Result<WebhookTls, WebhookError> {
+    let (certificate, resolver): (_, Arc<dyn ResolvesServerCert>) = match &settings.tls {
+        Some(files) => {
+            let tls = certificate::follow(files, closing.clone())?;
+            let resolver = tls.resolver();
+            (Certificate::Files(tls), resolver)
+        }
+        None => {
+            let served = ServedCertificate::default();
+            let keyring = Keyring { agreed, cluster };
+            let keeper = Keeper { keyring, names: settings.names, served: served.clone(), stored: None };
+            tokio::spawn(keeper.run(closing.clone()));
+            (Certificate::OwnAuthority(served.clone()), Arc::new(served))
+        }
+    };
+    let epoch = listener::Epoch::default();
+    let names = settings.client_names;
+    let callers =
+        settings.client_ca.map(|path| callers::verifier(path, names, epoch.clone(), closing.clone()));
+    let config = config(resolver, callers.transpose().map_err(WebhookError::ClientCa)?)?;
+    Ok(WebhookTls { accepts: listener::Tls { config: Arc::new(config), epoch }, certificate })
+}
+
+fn config(
+    resolver: Arc<dyn ResolvesServerCert>,
+    callers: Option<Arc<ClientVerifier>>,
+) -> Result<ServerConfig, rustls::Error> {
+    let builder = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+        .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])?;
+    let verifies_callers = callers.is_some();
+    let builder = match callers {
+        Some(callers) => builder.with_client_cert_verifier(callers),
+        None => builder.with_no_client_auth(),
+    };
+    let mut config = builder.with_cert_resolver(resolver);
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    if verifies_callers {
+        // A resumed session would remain valid after the client CA is replaced.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+    }
+    Ok(config)
+}
+
+impl WebhookTls {
+    /// Returns whether the first attempt to obtain a certificate has finished, successfully or not.
+    pub fn has_looked(&self) -> bool {
+        match &self.certificate {
+            Certificate::Files(_) => true,
+            Certificate::OwnAuthority(served) => served.has_looked(),
+        }
+    }
+
+    /// Registers the certificate expiry metrics.
+    pub fn register(&self, registry: &mut Registry) {
+        match &self.certificate {
+            Certificate::Files(tls) => tls.register(registry),
+            Certificate::OwnAuthority(served) => served.register(registry),
+        }
+    }
+}

@@ -1,0 +1,6 @@
+//! Verification of client and server certificates, and watching of the files that hold certificates and credentials.
+
+pub mod client_certificate;
+pub mod server_certificate;
+pub mod trusted_certificates;
+pub mod watch;
